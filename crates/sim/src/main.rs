@@ -9,6 +9,9 @@ use clap::Parser;
 use ottla_sim::kernel::SECOND;
 use ottla_sim::{Outcome, Setting, run};
 
+#[global_allocator]
+static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
+
 /// Lives through seeds of the simulated cluster.
 #[derive(Parser)]
 #[command(name = "cargo xtask sim")]
