@@ -68,7 +68,7 @@ pub enum Event {
     /// A node's process is started, if it is not running.
     Start(usize),
     /// Something goes wrong.
-    Fault,
+    Fault(u32),
     /// Something that went wrong is over.
     Relief(Relief),
     /// The world moves on to its next phase.

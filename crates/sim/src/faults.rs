@@ -11,6 +11,7 @@ use crate::event::{Event, Relief};
 use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::{Cut, Machine};
 use crate::network::Weather;
+use crate::parts::Part;
 use crate::process::Message;
 use crate::world::World;
 
@@ -118,12 +119,20 @@ impl Disaster {
 
 impl World {
     /// Lets something go wrong, and plans the next fault.
-    pub(crate) fn fault(&mut self) {
+    pub(crate) fn fault(&mut self, number: u32) {
         let sim = Rc::clone(&self.sim);
         if sim.phase() != Phase::Trouble || self.disasters.is_empty() {
             return;
         }
-        sim.after(sim.range(500 * MS, 12 * SECOND), Event::Fault);
+        sim.after(self.fate.range(500 * MS, 12 * SECOND), Event::Fault(number + 1));
+        let (part, random) = (Part::Fault(number), self.fate.split());
+        if sim.admits(part) {
+            sim.with_random(random, || self.strike(part));
+        }
+    }
+
+    fn strike(&mut self, part: Part) {
+        let sim = Rc::clone(&self.sim);
         if self.is_wanting().is_none() {
             for machine in &mut self.machines {
                 (machine.has_ended, machine.has_forgotten) = (false, false);
@@ -140,7 +149,7 @@ impl World {
         if disaster == Disaster::Kill && !self.may_end(index) {
             disaster = Disaster::Pause;
         }
-        sim.say(|| format!("fault on node {}: {}", index + 1, disaster.name()));
+        sim.take_part(part, &format!("fault {part} on node {}: {}", index + 1, disaster.name()));
         *self.faults.entry(disaster.name()).or_default() += 1;
         match disaster {
             Disaster::Kill => self.cut_power(index, Survival::Everything),

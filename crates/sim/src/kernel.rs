@@ -13,6 +13,7 @@ use std::task::{Context, Poll, Waker};
 use crate::agenda::Agenda;
 use crate::event::Event;
 use crate::network::Network;
+use crate::parts::{Part, Parts};
 use crate::random::Random;
 use crate::world::Setting;
 
@@ -62,6 +63,9 @@ pub struct Kernel {
     hash: Cell<u64>,
     is_loud: bool,
     leisure: u64,
+    only: Parts,
+    /// What has taken part so far, each with a line for people.
+    pub parts: RefCell<Vec<(Part, String)>>,
     /// The clients' connections.
     pub network: RefCell<Network>,
 }
@@ -83,6 +87,8 @@ impl Kernel {
             is_loud,
             network: RefCell::new(Network::new(setting.nodes)),
             leisure: setting.leisure,
+            only: setting.only,
+            parts: RefCell::default(),
         })
     }
 
@@ -133,6 +139,25 @@ impl Kernel {
         draw(&mut self.random.borrow_mut())
     }
 
+    /// Does something in which another generator decides all that is left to chance.
+    pub fn with_random(&self, random: Random, act: impl FnOnce()) {
+        let usual = self.random.replace(random);
+        act();
+        self.random.replace(usual);
+    }
+
+    /// Whether a part is not left out.
+    #[must_use]
+    pub fn admits(&self, part: Part) -> bool {
+        self.only.has(part)
+    }
+
+    /// Takes note that a fault happens, or that clients begin.
+    pub fn take_part(&self, part: Part, what: &str) {
+        self.say(|| what.to_owned());
+        self.parts.borrow_mut().push((part, self.line(what)));
+    }
+
     /// Whether something happens that happens so many times in a thousand.
     #[must_use]
     pub fn chance(&self, permille: u64) -> bool {
@@ -165,8 +190,12 @@ impl Kernel {
     /// Writes a line of the trace, if anybody reads it.
     pub fn say(&self, line: impl FnOnce() -> String) {
         if self.is_loud {
-            println!("{:>11.6} {}", self.now.get() as f64 / SECOND as f64, line());
+            println!("{}", self.line(&line()));
         }
+    }
+
+    fn line(&self, what: &str) -> String {
+        format!("{:>11.6} {what}", self.now.get() as f64 / SECOND as f64)
     }
 
     /// Begins a task.

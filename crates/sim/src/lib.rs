@@ -16,11 +16,14 @@ pub mod history;
 pub mod inspector;
 pub mod kernel;
 pub mod machine;
+mod minimise;
 pub mod network;
+pub mod parts;
 pub mod peers;
 pub mod process;
 pub mod random;
 mod workload;
 pub mod world;
 
+pub use minimise::minimise;
 pub use world::{Outcome, Setting, run};

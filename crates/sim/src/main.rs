@@ -7,7 +7,8 @@ use std::thread;
 
 use clap::Parser;
 use ottla_sim::kernel::SECOND;
-use ottla_sim::{Outcome, Setting, run};
+use ottla_sim::parts::Parts;
+use ottla_sim::{Outcome, Setting, minimise, run};
 
 #[global_allocator]
 static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
@@ -28,6 +29,12 @@ struct Arguments {
     /// Live through one seed and print everything that happens.
     #[arg(long, conflicts_with = "seeds")]
     seed: Option<u64>,
+    /// With `--seed`: leave out faults and clients as long as the same rule breaks, and tell what remains.
+    #[arg(long, requires = "seed")]
+    minimise: bool,
+    /// Of a seed's kinds of clients and numbered faults, leave out all but these: `producers,share,3,7`.
+    #[arg(long, default_value_t = Parts::ALL)]
+    only: Parts,
     /// Live through these seeds: `A..B`, without B, and through those that broke a rule once.
     #[arg(long, value_parser = range, default_value = "0..100")]
     seeds: (u64, u64),
@@ -55,7 +62,7 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 
 impl Arguments {
     const fn setting(&self) -> Setting {
-        Setting { nodes: self.nodes, is_calm: self.calm, leisure: self.leisure }
+        Setting { nodes: self.nodes, is_calm: self.calm, leisure: self.leisure, only: self.only }
     }
 }
 
@@ -66,6 +73,7 @@ fn main() {
         std::process::exit(i32::from(!plant(name, arguments.setting(), arguments.seeds)));
     }
     let is_clean = match arguments.seed {
+        Some(seed) if arguments.minimise => run_smallest(seed, arguments.setting()),
         Some(seed) => run_one(seed, arguments.setting(), arguments.logs.as_deref()),
         None => run_all(&arguments),
     };
@@ -110,9 +118,20 @@ fn run_one(seed: u64, setting: Setting, logs: Option<&str>) -> bool {
     println!("trace {:016x}, {} events", outcome.hash, outcome.events);
     match &outcome.violation {
         None => println!("seed {seed} keeps every promise"),
-        Some(violation) => println!("seed {seed} breaks a rule: {violation}"),
+        Some(violation) => println!("seed {seed} breaks a rule: {violation}\n  {}", setting.command(seed)),
     }
     outcome.violation.is_none()
+}
+
+fn run_smallest(seed: u64, setting: Setting) -> bool {
+    std::panic::set_hook(Box::new(|_| {}));
+    let Some((setting, Outcome { parts, violation: Some(violation), .. })) = minimise(setting, seed) else {
+        println!("seed {seed} keeps every promise");
+        return true;
+    };
+    parts.iter().for_each(|(_, line)| println!("{line}"));
+    println!("with no more than this, seed {seed} breaks a rule: {violation}\n  {}", setting.command(seed));
+    false
 }
 
 /// A long run says how far it is after so many seeds.
@@ -169,15 +188,15 @@ fn regressions(nodes: usize) -> impl Iterator<Item = (u64, u64)> {
     })
 }
 
-/// A seed's life, and whether a second one was the same, if there was one.
-type Lived = (Outcome, Option<bool>);
+/// A seed's world and life, and whether a second one was the same, if there was one.
+type Lived = (Setting, Outcome, Option<bool>);
 
 fn run_all(arguments: &Arguments) -> bool {
     // Assertions are told with their seeds.
     std::panic::set_hook(Box::new(|_| {}));
     let mut totals = Totals::default();
     let mut failed = Vec::new();
-    live_at_once(arguments, |(outcome, is_same)| {
+    live_at_once(arguments, |(setting, outcome, is_same)| {
         let seed = outcome.seed;
         totals.add(&outcome);
         totals.twice += u64::from(is_same == Some(true));
@@ -191,13 +210,17 @@ fn run_all(arguments: &Arguments) -> bool {
             println!("seed {seed}: two lives, two traces");
         }
         if outcome.violation.is_some() || is_same == Some(false) {
+            println!("  {}", setting.command(seed));
             failed.push(seed);
         }
     });
     totals.print();
     if !failed.is_empty() {
         failed.sort_unstable();
-        println!("{} seeds failed: {failed:?}; `cargo xtask sim --seed N` shows one", failed.len());
+        println!(
+            "{} seeds failed: {failed:?}; the command under each shows it, and with `--minimise` makes it small",
+            failed.len()
+        );
     }
     failed.is_empty()
 }
@@ -225,7 +248,7 @@ fn live_at_once(arguments: &Arguments, mut tell: impl FnMut(Lived)) {
             let outcome = run(setting, seed, false);
             let is_twice = arguments.twice > 0 && seed.is_multiple_of(arguments.twice);
             let is_same = is_twice.then(|| run(setting, seed, false).hash == outcome.hash);
-            if lived.send((outcome, is_same)).is_err() {
+            if lived.send((setting, outcome, is_same)).is_err() {
                 return;
             }
         }

@@ -1,4 +1,4 @@
-//! Where all chance comes from: one generator, seeded once.
+//! Where all chance comes from: one generator, seeded once, and those that are split off it.
 
 /// SplitMix64. The same seed gives the same numbers.
 #[derive(Clone, Debug)]
@@ -9,6 +9,12 @@ impl Random {
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d)
+    }
+
+    /// Another generator: how much is drawn from one does not change the other.
+    #[must_use]
+    pub const fn split(&mut self) -> Self {
+        Self::new(self.next_u64())
     }
 
     /// 64 random bits.

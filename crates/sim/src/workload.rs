@@ -9,7 +9,8 @@ use ottla_protocol::messages::create_topics_request::{
 
 use crate::client::Client;
 use crate::history::{Promise, Scene};
-use crate::kernel::SECOND;
+use crate::kernel::{Kernel, SECOND};
+use crate::parts::{Clients, Part};
 
 mod admin;
 mod auditor;
@@ -43,9 +44,16 @@ pub const TOPICS: [(&str, i32); 4] = [(EVENTS, 4), (TRANSFERS, 3), (ORDERS, 2), 
 pub fn begin(scene: &Scene) {
     let sim = Rc::clone(&scene.sim);
     let own = scene.clone();
+    let kinds = choose_clients(&sim);
     sim.spawn("setup", async move {
         create_topics(&own).await;
-        start_clients(&own);
+        for kind in kinds {
+            let part = Part::Clients(kind);
+            if own.sim.admits(part) {
+                own.sim.take_part(part, &format!("clients begin: {part}"));
+                start_clients(&own, kind);
+            }
+        }
     });
 }
 
@@ -87,7 +95,40 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
 }
 
-fn start_clients(scene: &Scene) {
+/// The kinds of clients of a seed.
+fn choose_clients(_sim: &Kernel) -> Vec<Clients> {
+    Clients::ALL.into_iter().filter(|kind| !matches!(kind, Clients::Share | Clients::Streams)).collect()
+}
+
+fn start_clients(scene: &Scene, kind: Clients) {
+    let sim = &scene.sim;
+    match kind {
+        Clients::Producers => start_producers(scene),
+        Clients::Pipeline => start_pipeline(scene),
+        Clients::Transactions => {
+            for index in 0..4 {
+                // Two of them have the same name, and fence each other.
+                let id = format!("transfer-{}", index / 2 * 2 + index % 2 * usize::from(index < 2));
+                sim.spawn(format!("transfers {index} as {id}"), transactions::run(scene.clone(), id));
+            }
+        }
+        Clients::Classic => start_members(scene, "classic", classic_member::run),
+        Clients::Consumer => start_members(scene, "consumer", consumer_member::run),
+        Clients::Share | Clients::Streams => {}
+        Clients::Readers => start_readers(scene),
+        Clients::Churn => sim.spawn("churn", churn::run(scene.clone())),
+        Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(scene.clone())),
+        Clients::Admin => sim.spawn("operator", operator::run(scene.clone())),
+    }
+}
+
+fn start_members<F: Future<Output = ()> + 'static>(scene: &Scene, group: &str, run: fn(Scene, usize) -> F) {
+    for index in 0..3 {
+        scene.sim.spawn(format!("{group} member {index}"), run(scene.clone(), index));
+    }
+}
+
+fn start_producers(scene: &Scene) {
     let sim = &scene.sim;
     for partition in 0..4 {
         let promise = [Promise::ExactlyOnce, Promise::AtLeastOnce, Promise::ExactlyOnce, Promise::Nothing];
@@ -99,6 +140,10 @@ fn start_clients(scene: &Scene) {
             );
         }
     }
+}
+
+fn start_pipeline(scene: &Scene) {
+    let sim = &scene.sim;
     for partition in 0..2 {
         sim.spawn(
             format!("orders {partition}"),
@@ -111,27 +156,15 @@ fn start_clients(scene: &Scene) {
             );
         }
     }
-    for index in 0..4 {
-        // Two of them have the same name, and fence each other.
-        let id = format!("transfer-{}", index / 2 * 2 + index % 2 * usize::from(index < 2));
-        sim.spawn(format!("transfers {index} as {id}"), transactions::run(scene.clone(), id));
-    }
-    for index in 0..3 {
-        sim.spawn(format!("classic member {index}"), classic_member::run(scene.clone(), index));
-        sim.spawn(format!("consumer member {index}"), consumer_member::run(scene.clone(), index));
-    }
+}
+
+fn start_readers(scene: &Scene) {
+    let sim = &scene.sim;
     for (topic, partition) in [(TRANSFERS, 0), (TRANSFERS, 1), (TRANSFERS, 2), (INVOICES, 0)] {
         sim.spawn(format!("watcher {topic} {partition}"), watcher::run(scene.clone(), topic, partition));
-    }
-    sim.spawn("churn", churn::run(scene.clone()));
-    if sim.nodes() > 1 {
-        sim.spawn("administrator", admin::run(scene.clone()));
     }
     // With one node, readers see records before they are on the disk (docs/decisions/0003).
     for partition in (0..4).filter(|_| sim.nodes() > 1) {
         sim.spawn(format!("witness {partition}"), witness::run(scene.clone(), EVENTS, partition));
-    }
-    if sim.nodes() == 1 {
-        sim.spawn("operator", operator::run(scene.clone()));
     }
 }

@@ -14,7 +14,9 @@ use crate::inspector::Inspector;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
 use crate::machine::Machine;
 use crate::network::{Caller, Frame, LinkId, Lost, Weather};
+use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
+use crate::random::Random;
 use crate::workload;
 
 /// How long a phase may take before somebody is found to wait for ever.
@@ -33,6 +35,8 @@ pub struct Outcome {
     pub events: u64,
     /// How often things of each kind went wrong.
     pub faults: BTreeMap<&'static str, u64>,
+    /// The faults and the kinds of clients that it had, each with a line for people.
+    pub parts: Vec<(Part, String)>,
     /// What the workloads achieved.
     pub achieved: BTreeMap<&'static str, u64>,
     /// Stands for everything that happened: the same for the same seed.
@@ -45,6 +49,8 @@ pub struct Outcome {
 pub struct World {
     pub(crate) sim: Sim,
     pub(crate) scene: Scene,
+    /// Says when faults come, and gives each a generator of its own: leaving one out does not change the others.
+    pub(crate) fate: Random,
     pub(crate) machines: Vec<Machine>,
     pub(crate) faults: BTreeMap<&'static str, u64>,
     pub(crate) disasters: Vec<Disaster>,
@@ -60,13 +66,24 @@ pub struct Setting {
     pub is_calm: bool,
     /// How many times longer than usual clients take over everything.
     pub leisure: u64,
+    /// The faults and clients that are not left out.
+    pub only: Parts,
 }
 
 impl Setting {
     /// One node, in trouble.
-    pub const NODE: Self = Self { nodes: 1, is_calm: false, leisure: 1 };
+    pub const NODE: Self = Self { nodes: 1, is_calm: false, leisure: 1, only: Parts::ALL };
     /// A cluster of three nodes, in trouble.
-    pub const CLUSTER: Self = Self { nodes: 3, is_calm: false, leisure: 1 };
+    pub const CLUSTER: Self = Self { nodes: 3, is_calm: false, leisure: 1, only: Parts::ALL };
+
+    /// The command that lives through a seed in this world.
+    #[must_use]
+    pub fn command(self, seed: u64) -> String {
+        let Self { nodes, is_calm, leisure, only } = self;
+        let calm = if is_calm { " --calm" } else { "" };
+        let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
+        format!("cargo xtask sim --nodes {nodes} --leisure {leisure}{calm} --seed {seed}{only}")
+    }
 }
 
 /// Lives through a seed in such a world. A loud one prints what happens.
@@ -100,6 +117,7 @@ pub fn run(setting: Setting, seed: u64, is_loud: bool) -> Outcome {
         virtual_time: sim.now(),
         events,
         faults,
+        parts: sim.parts.take(),
         achieved: std::mem::take(&mut history.achieved),
         hash: sim.hash(),
         violation: history.violation.take(),
@@ -115,6 +133,7 @@ impl World {
         Self {
             sim: Rc::clone(sim),
             scene: scene.clone(),
+            fate: sim.random(Random::split),
             machines,
             faults: BTreeMap::new(),
             disasters,
@@ -129,7 +148,7 @@ impl World {
         }
         workload::begin(&self.scene);
         let trouble = sim.range(40 * SECOND, 100 * SECOND);
-        sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault);
+        sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
         sim.after(trouble, Event::NextPhase);
         let mut entered = 0;
         loop {
@@ -212,7 +231,7 @@ impl World {
                 }
             }
             Event::Start(machine) => self.start(machine),
-            Event::Fault => self.fault(),
+            Event::Fault(number) => self.fault(number),
             Event::Relief(relief) => self.relieve(relief),
             Event::NextPhase => match sim.phase() {
                 Phase::Trouble => {

@@ -1,0 +1,145 @@
+//! What can be left out of a seed's life: each of its faults, and each kind of clients.
+
+use std::fmt;
+use std::str::FromStr;
+
+/// A kind of clients.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Clients {
+    /// Plain and idempotent producers.
+    Producers,
+    /// Those who turn orders into invoices, exactly once.
+    Pipeline,
+    /// Producers of transactions.
+    Transactions,
+    /// Members of a classic group.
+    Classic,
+    /// Members of a consumer group (KIP-848).
+    Consumer,
+    /// Members of a share group (KIP-932).
+    Share,
+    /// Members of a streams group (KIP-1071).
+    Streams,
+    /// Readers without a group.
+    Readers,
+    /// Who creates and deletes topics.
+    Churn,
+    /// Who moves replicas, or changes configs.
+    Admin,
+}
+
+impl Clients {
+    /// All kinds.
+    pub const ALL: [Self; 10] = [
+        Self::Producers,
+        Self::Pipeline,
+        Self::Transactions,
+        Self::Classic,
+        Self::Consumer,
+        Self::Share,
+        Self::Streams,
+        Self::Readers,
+        Self::Churn,
+        Self::Admin,
+    ];
+}
+
+/// Something that can be left out.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Part {
+    /// All clients of a kind.
+    Clients(Clients),
+    /// A fault, by its index among those of the seed.
+    Fault(u32),
+}
+
+impl Part {
+    /// Faults of a seed, which has a dozen as a rule. Further ones do not happen.
+    const FAULTS_MAX: u32 = u128::BITS - Clients::ALL.len() as u32;
+
+    fn all() -> impl Iterator<Item = Self> {
+        Clients::ALL.into_iter().map(Self::Clients).chain((0..Self::FAULTS_MAX).map(Self::Fault))
+    }
+
+    fn bit(self) -> u128 {
+        Self::all().position(|part| part == self).map_or(0, |position| 1 << position)
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Clients(kind) => formatter.write_str(&format!("{kind:?}").to_lowercase()),
+            Self::Fault(index) => write!(formatter, "{index}"),
+        }
+    }
+}
+
+/// A set of parts, written `producers,share,3,7`, `all` or `none`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Parts(u128);
+
+impl Parts {
+    /// Nothing is left out.
+    pub const ALL: Self = Self(u128::MAX);
+    /// Everything is.
+    pub const NONE: Self = Self(0);
+
+    /// Whether a part is one of these.
+    #[must_use]
+    pub fn has(self, part: Part) -> bool {
+        self.0 & part.bit() != 0
+    }
+}
+
+impl FromIterator<Part> for Parts {
+    fn from_iter<I: IntoIterator<Item = Part>>(parts: I) -> Self {
+        Self(parts.into_iter().fold(0, |bits, part| bits | part.bit()))
+    }
+}
+
+impl fmt::Display for Parts {
+    fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match *self {
+            Self::ALL => formatter.write_str("all"),
+            Self::NONE => formatter.write_str("none"),
+            _ => {
+                let names = Part::all().filter(|part| self.has(*part)).map(|part| part.to_string());
+                formatter.write_str(&names.collect::<Vec<_>>().join(","))
+            }
+        }
+    }
+}
+
+impl FromStr for Parts {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let part = |name: &str| {
+            Part::all().find(|part| part.to_string() == name).ok_or_else(|| {
+                let kinds: Self = Clients::ALL.into_iter().map(Part::Clients).collect();
+                format!("{name} is neither the number of a fault nor one of {kinds}")
+            })
+        };
+        match text {
+            "all" => Ok(Self::ALL),
+            "none" => Ok(Self::NONE),
+            _ => text.split(',').map(part).collect(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn parts_are_read_as_they_are_written() {
+        for text in ["all", "none", "0", "producers,share,3,7"] {
+            assert_eq!(text.parse::<Parts>().unwrap().to_string(), text);
+        }
+        for text in ["", "nobody", "3,", "1000"] {
+            assert!(text.parse::<Parts>().is_err(), "{text}");
+        }
+    }
+}
