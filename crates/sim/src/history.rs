@@ -13,9 +13,11 @@ use crate::kernel::Sim;
 
 mod judge;
 mod ownership;
+mod sharing;
 mod witness;
 
 pub use ownership::Lease;
+pub use sharing::{Delivery, Exchange, ShareTerms};
 
 /// A rule that was broken.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -117,6 +119,8 @@ pub struct History {
     committed: BTreeMap<(String, Place), Vec<(u64, i64)>>,
     processed: BTreeMap<(String, Place), BTreeSet<i64>>,
     leases: ownership::Leases,
+    coverage: BTreeMap<&'static str, ownership::Coverage>,
+    sharing: sharing::Sharing,
     witnessed: witness::Witnessed,
     /// What the auditor found, with and without what is not committed.
     logs: Logs,

@@ -67,6 +67,7 @@ impl Inspector {
         if self.had.insert(index, offset) == Some(offset) {
             return None;
         }
+        note_leaderships(index, image, sim.now(), history);
         let is_newest = self.images.last_key_value().is_none_or(|(newest, _)| offset > *newest);
         if is_newest {
             check_fences(image, history);
@@ -127,6 +128,17 @@ impl Inspector {
         }
         if high_watermark > *committed {
             (*epoch, *committed) = (leader_epoch, high_watermark);
+        }
+    }
+}
+
+/// Writes down which partitions a node believes that it leads.
+fn note_leaderships(node: usize, image: &MetadataImage, now: u64, history: &mut History) {
+    for topic in image.topics.iter() {
+        for (index, partition) in &topic.partitions {
+            if partition.leader == BrokerId(node as i32 + 1) {
+                history.lead(&(topic.name.to_string(), *index), partition.leader_epoch.0, node, now);
+            }
         }
     }
 }

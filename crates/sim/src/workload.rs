@@ -3,9 +3,12 @@
 use std::rc::Rc;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
+use ottla_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
+use ottla_protocol::types::Uuid;
 
 use crate::client::Client;
 use crate::history::{Promise, Scene};
@@ -22,12 +25,16 @@ mod operator;
 mod pipeline;
 mod producer;
 mod reading;
+mod share_member;
+mod share_session;
+mod streams_member;
 mod transactions;
 mod watcher;
 mod witness;
 
 /// Written by plain and idempotent producers.
 pub const EVENTS: &str = "events";
+const EVENTS_PARTITIONS: i32 = 4;
 /// Written in transactions over its partitions.
 pub const TRANSFERS: &str = "transfers";
 /// The input of the pipeline.
@@ -38,28 +45,42 @@ pub const INVOICES: &str = "invoices";
 pub const PIPELINE_GROUP: &str = "pipeline";
 
 /// Name and partitions of every topic that is audited.
-pub const TOPICS: [(&str, i32); 4] = [(EVENTS, 4), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
+pub const TOPICS: [(&str, i32); 4] =
+    [(EVENTS, EVENTS_PARTITIONS), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
 
 /// Begins everybody's work.
 pub fn begin(scene: &Scene) {
     let sim = Rc::clone(&scene.sim);
     let own = scene.clone();
-    let kinds = choose_clients(&sim);
+    let mut kinds = choose_clients(&sim);
+    kinds.retain(|kind| sim.admits(Part::Clients(*kind)));
+    let terms = share_member::choose_terms(&sim);
     sim.spawn("setup", async move {
+        if kinds.contains(&Clients::Share) {
+            share_member::configure(&own, terms).await;
+        }
         create_topics(&own).await;
         for kind in kinds {
             let part = Part::Clients(kind);
-            if own.sim.admits(part) {
-                own.sim.take_part(part, &format!("clients begin: {part}"));
-                start_clients(&own, kind);
-            }
+            own.sim.take_part(part, &format!("clients begin: {part}"));
+            start_clients(&own, kind);
         }
     });
 }
 
-/// Reads every log.
+/// Reads every log, and sees that the share group gets what is in them.
 pub fn audit(scene: &Scene) {
-    scene.sim.spawn("auditor", auditor::run(scene.clone(), &TOPICS));
+    let own = scene.clone();
+    scene.sim.spawn("auditor", async move {
+        auditor::run(own.clone(), &TOPICS).await;
+        share_member::drain(&own).await;
+    });
+}
+
+/// A name that a member gives itself.
+fn member_id(sim: &Kernel) -> String {
+    let bits = sim.random(|random| (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64()));
+    Uuid::from_u128(bits).to_string()
 }
 
 async fn create_topics(scene: &Scene) {
@@ -95,9 +116,11 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
 }
 
-/// The kinds of clients of a seed.
-fn choose_clients(_sim: &Kernel) -> Vec<Clients> {
-    Clients::ALL.into_iter().filter(|kind| !matches!(kind, Clients::Share | Clients::Streams)).collect()
+/// The kinds of clients of a seed. Of the types of groups it has one or two: each makes it dearer.
+fn choose_clients(sim: &Kernel) -> Vec<Clients> {
+    const GROUPS: [Clients; 4] = [Clients::Classic, Clients::Consumer, Clients::Share, Clients::Streams];
+    let chosen = [GROUPS[sim.index(GROUPS.len())], GROUPS[sim.index(GROUPS.len())]];
+    Clients::ALL.into_iter().filter(|kind| !GROUPS.contains(kind) || chosen.contains(kind)).collect()
 }
 
 fn start_clients(scene: &Scene, kind: Clients) {
@@ -113,8 +136,13 @@ fn start_clients(scene: &Scene, kind: Clients) {
             }
         }
         Clients::Classic => start_members(scene, "classic", classic_member::run),
-        Clients::Consumer => start_members(scene, "consumer", consumer_member::run),
-        Clients::Share | Clients::Streams => {}
+        Clients::Consumer => {
+            start_members(scene, "consumer", consumer_member::run::<ConsumerGroupHeartbeatRequest>)
+        }
+        Clients::Share => start_members(scene, "share", share_member::run),
+        Clients::Streams => {
+            start_members(scene, "streams", consumer_member::run::<StreamsGroupHeartbeatRequest>)
+        }
         Clients::Readers => start_readers(scene),
         Clients::Churn => sim.spawn("churn", churn::run(scene.clone())),
         Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(scene.clone())),
@@ -130,7 +158,7 @@ fn start_members<F: Future<Output = ()> + 'static>(scene: &Scene, group: &str, r
 
 fn start_producers(scene: &Scene) {
     let sim = &scene.sim;
-    for partition in 0..4 {
+    for partition in 0..EVENTS_PARTITIONS {
         let promise = [Promise::ExactlyOnce, Promise::AtLeastOnce, Promise::ExactlyOnce, Promise::Nothing];
         for index in 0..2 {
             let promise = promise[(partition as usize + index) % 4];
@@ -164,7 +192,7 @@ fn start_readers(scene: &Scene) {
         sim.spawn(format!("watcher {topic} {partition}"), watcher::run(scene.clone(), topic, partition));
     }
     // With one node, readers see records before they are on the disk (docs/decisions/0003).
-    for partition in (0..4).filter(|_| sim.nodes() > 1) {
+    for partition in (0..EVENTS_PARTITIONS).filter(|_| sim.nodes() > 1) {
         sim.spawn(format!("witness {partition}"), witness::run(scene.clone(), EVENTS, partition));
     }
 }

@@ -17,6 +17,7 @@ impl History {
         self.judge_witnessed(&logs);
         self.judge_transactions(&logs);
         self.judge_groups(&logs);
+        self.judge_deliveries(&logs);
         self.judge_pipeline(&logs);
     }
 

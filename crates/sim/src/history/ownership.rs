@@ -20,6 +20,14 @@ pub struct Lease {
 #[derive(Default)]
 pub(super) struct Leases(BTreeMap<(String, Place), Lease>);
 
+/// How far a group is with giving every partition an owner after healing.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Coverage {
+    /// Leases count that last until then: those of the dead end before.
+    Awaited(u64),
+    Reached,
+}
+
 impl History {
     /// A member is told that a partition is its own.
     pub fn own(&mut self, group: &str, place: &Place, lease: &Lease, now: u64) {
@@ -53,6 +61,18 @@ impl History {
         if self.leases.0.iter().any(|((of, _), lease)| is_its(of, lease) && lease.until > since) {
             self.renew(group, member, until);
         }
+    }
+
+    /// Whether all `count` partitions of a group have had owners at once, whose leases last until the time that was first asked for.
+    pub fn has_owned_all(&mut self, group: &'static str, count: usize, until: u64) -> bool {
+        let coverage = self.coverage.entry(group).or_insert(Coverage::Awaited(until));
+        if let Coverage::Awaited(until) = *coverage
+            && self.leases.0.iter().filter(|((of, _), lease)| of == group && lease.until >= until).count()
+                == count
+        {
+            *coverage = Coverage::Reached;
+        }
+        matches!(coverage, Coverage::Reached)
     }
 
     /// A member gives a partition up, or all of them.

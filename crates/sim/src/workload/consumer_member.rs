@@ -1,24 +1,48 @@
-//! A member of a group of the KIP-848 protocol: its heartbeats say what it has, the answers what it shall have.
+//! A member of a group of the KIP-848 protocol, or of a streams group: its heartbeats say what it has, the answers what it shall have.
 
 use std::collections::BTreeSet;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::message::Request;
 use ottla_protocol::messages::consumer_group_heartbeat_request::{
     ConsumerGroupHeartbeatRequest, TopicPartitions,
 };
 use ottla_protocol::types::Uuid;
 
-use super::EVENTS;
 use super::consumer::{Consumer, Membership};
+use super::{EVENTS, EVENTS_PARTITIONS, member_id};
 use crate::client::{Client, Coordinated};
 use crate::history::{Lease, Place, Scene};
 use crate::kernel::{MS, SECOND};
-use crate::random::Random;
 
-const GROUP: &str = "consumer";
-/// `group.consumer.session.timeout.ms`.
+/// `group.consumer.session.timeout.ms`, and that of streams groups.
 const SESSION: u64 = 8 * SECOND;
-const REBALANCE_MS: i32 = 20_000;
+/// How long a member may take to give partitions up.
+pub const REBALANCE_MS: i32 = 20_000;
+
+/// What a member has to say.
+pub struct Beat<'a> {
+    /// Who it is.
+    pub membership: &'a Membership,
+    /// The topic that it reads.
+    pub topic_id: Uuid,
+    /// The partitions that it has.
+    pub owned: Vec<i32>,
+    /// Whether it says what has not changed, too.
+    pub says_all: bool,
+}
+
+/// The request in which the members of one type of groups say it.
+pub trait Heartbeat: Request {
+    /// The name of the group of this type.
+    const GROUP: &str;
+    /// The request.
+    fn of(beat: Beat<'_>) -> Self;
+    /// The error of an answer.
+    fn error_code(answer: &Self::Response) -> i16;
+    /// The member's epoch, and the partitions that it shall have if they are told.
+    fn told(answer: Self::Response) -> (i32, Option<Vec<i32>>);
+}
 
 /// What came of a member's life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,66 +53,56 @@ enum End {
 }
 
 /// Is a member, again and again, until the work is over.
-pub async fn run(scene: Scene, index: usize) {
+pub async fn run<H: Heartbeat>(scene: Scene, index: usize) {
     let sim = scene.sim.clone();
-    let mut client = Client::new(&scene, format!("consumer-{index}"));
+    let mut client = Client::new(&scene, format!("{}-{index}", H::GROUP));
     sim.doze(0, 5 * SECOND).await;
-    while sim.is_working() {
-        let bits = sim.random(|random: &mut Random| {
-            (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64())
-        });
-        let member_id = Uuid::from_u128(bits).to_string();
-        let end = live(&scene, &mut client, &member_id).await;
+    while !is_over(&scene, H::GROUP) {
+        let member_id = member_id(&sim);
+        let end = live::<H>(&scene, &mut client, &member_id).await;
         sim.say(|| format!("{}: {end:?}", client.name));
         if end == End::Died {
             client.disconnect_all();
             sim.doze(SECOND, 15 * SECOND).await;
         } else {
-            scene.history().release(GROUP, &member_id, None);
+            scene.history().release(H::GROUP, &member_id, None);
         }
     }
     client.disconnect_all();
 }
 
-async fn live(scene: &Scene, client: &mut Client, member_id: &str) -> End {
+async fn live<H: Heartbeat>(scene: &Scene, client: &mut Client, member_id: &str) -> End {
     let sim = scene.sim.clone();
     let topic_id = client.topic(EVENTS).await.id;
     let mut consumer = Consumer::new(scene);
-    let mut membership = Membership { group: GROUP, member_id: member_id.to_owned(), generation: 0 };
+    let mut membership = Membership { group: H::GROUP, member_id: member_id.to_owned(), generation: 0 };
     let (mut says_all, mut next_heartbeat) = (true, sim.now());
     loop {
-        if !sim.is_working() {
+        if is_over(scene, H::GROUP) {
             let _ = consumer.commit(client, &membership).await;
-            scene.history().release(GROUP, member_id, None);
+            scene.history().release(H::GROUP, member_id, None);
             membership.generation = -1;
-            let request = heartbeat(&membership, None, false);
-            let _ =
-                client.ask_coordinator(Coordinated::Group, GROUP, &request, |answer| answer.error_code).await;
+            let request =
+                H::of(Beat { membership: &membership, topic_id, owned: Vec::new(), says_all: false });
+            let _ = client.ask_coordinator(Coordinated::Group, H::GROUP, &request, H::error_code).await;
             return End::Left;
         }
         if sim.now() >= next_heartbeat {
-            let owned: Vec<i32> = consumer.places().map(|place| place.1).collect();
-            let topics = if owned.is_empty() {
-                Vec::new()
-            } else {
-                vec![TopicPartitions { topic_id, partitions: owned }]
-            };
-            let request = heartbeat(&membership, Some(topics), says_all);
+            let owned = consumer.places().map(|place| place.1).collect();
+            let request = H::of(Beat { membership: &membership, topic_id, owned, says_all });
             let since = sim.now();
-            let answer =
-                client.ask_coordinator(Coordinated::Group, GROUP, &request, |answer| answer.error_code).await;
+            let answer = client.ask_coordinator(Coordinated::Group, H::GROUP, &request, H::error_code).await;
             next_heartbeat = sim.now() + 1500 * MS;
             match answer {
                 Ok((answer, ErrorCode::NONE)) => {
                     says_all = false;
-                    membership.generation = answer.member_epoch;
-                    scene.history().renew(GROUP, member_id, since + SESSION);
-                    let Some(assignment) = answer.assignment else { continue };
-                    let indexes = assignment.topic_partitions.iter().flat_map(|topic| &topic.partitions);
-                    let target: BTreeSet<Place> = indexes.map(|index| (EVENTS.to_owned(), *index)).collect();
-                    sim.say(|| {
-                        format!("{} shall have {target:?} in epoch {}", client.name, answer.member_epoch)
-                    });
+                    let (epoch, indexes) = H::told(answer);
+                    membership.generation = epoch;
+                    scene.history().renew(H::GROUP, member_id, since + SESSION);
+                    let Some(indexes) = indexes else { continue };
+                    let target: BTreeSet<Place> =
+                        indexes.into_iter().map(|index| (EVENTS.to_owned(), index)).collect();
+                    sim.say(|| format!("{} shall have {target:?} in epoch {epoch}", client.name));
                     if adopt(scene, client, &mut consumer, &membership, &target, since).await {
                         next_heartbeat = sim.now();
                     }
@@ -97,15 +111,15 @@ async fn live(scene: &Scene, client: &mut Client, member_id: &str) -> End {
                 _ => says_all = true,
             }
         }
-        consumer.read(client, GROUP).await;
+        consumer.read(client, H::GROUP).await;
         if sim.chance(200) {
             // A stale epoch is told a new one with the next heartbeat.
             let _ = consumer.commit(client, &membership).await;
         }
-        if sim.chance(15) {
+        if sim.is_working() && sim.chance(15) {
             let _ = consumer.stall(client, &membership).await;
         }
-        if sim.chance(3) {
+        if sim.is_working() && sim.chance(3) {
             return End::Died;
         }
     }
@@ -129,30 +143,46 @@ async fn adopt(
     }
     for place in owned.difference(target) {
         consumer.drop_place(place);
-        scene.history().release(GROUP, &membership.member_id, Some(place));
+        scene.history().release(membership.group, &membership.member_id, Some(place));
     }
     for place in target.difference(&owned) {
         let lease = Lease { member: membership.member_id.clone(), until: since + SESSION };
-        scene.history().own(GROUP, place, &lease, client.sim.now());
+        scene.history().own(membership.group, place, &lease, client.sim.now());
     }
     for place in target.difference(&owned) {
-        consumer.take(client, GROUP, place).await;
+        consumer.take(client, membership.group, place).await;
     }
     true
 }
 
-fn heartbeat(
-    membership: &Membership,
-    owned: Option<Vec<TopicPartitions>>,
-    says_all: bool,
-) -> ConsumerGroupHeartbeatRequest {
-    ConsumerGroupHeartbeatRequest {
-        group_id: GROUP.to_owned(),
-        member_id: membership.member_id.clone(),
-        member_epoch: membership.generation,
-        rebalance_timeout_ms: if says_all { REBALANCE_MS } else { -1 },
-        subscribed_topic_names: says_all.then(|| vec![EVENTS.to_owned()]),
-        topic_partitions: owned,
-        ..Default::default()
+/// Whether members may leave: the work is over, and since then every partition has had an owner.
+fn is_over(scene: &Scene, group: &'static str) -> bool {
+    !scene.sim.is_working()
+        && scene.history().has_owned_all(group, EVENTS_PARTITIONS as usize, scene.sim.now() + SESSION)
+}
+
+impl Heartbeat for ConsumerGroupHeartbeatRequest {
+    const GROUP: &str = "consumer";
+
+    fn of(Beat { membership, topic_id, owned, says_all }: Beat<'_>) -> Self {
+        let topic = (!owned.is_empty()).then_some(TopicPartitions { topic_id, partitions: owned });
+        Self {
+            group_id: Self::GROUP.to_owned(),
+            member_id: membership.member_id.clone(),
+            member_epoch: membership.generation,
+            rebalance_timeout_ms: if says_all { REBALANCE_MS } else { -1 },
+            subscribed_topic_names: says_all.then(|| vec![EVENTS.to_owned()]),
+            topic_partitions: Some(topic.into_iter().collect()),
+            ..Default::default()
+        }
+    }
+
+    fn error_code(answer: &Self::Response) -> i16 {
+        answer.error_code
+    }
+
+    fn told(answer: Self::Response) -> (i32, Option<Vec<i32>>) {
+        let topics = answer.assignment.map(|assignment| assignment.topic_partitions.into_iter());
+        (answer.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions).collect()))
     }
 }

@@ -1,5 +1,8 @@
 //! Reading a partition as client libraries do, aborted transactions left out.
 
+use std::collections::BTreeMap;
+
+use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use ottla_protocol::messages::fetch_response::PartitionData;
@@ -116,6 +119,13 @@ pub async fn fetch_from(
     };
     let (records, next_offset) = read(&partition, offset, isolation);
     Ok(Some(Fetched { records, next_offset, end }))
+}
+
+/// The values in some batches, by offset.
+pub fn values(batches: Bytes) -> BTreeMap<i64, Value> {
+    let partition = PartitionData { records: Some(batches), ..Default::default() };
+    let (records, _) = read(&partition, 0, Isolation::Uncommitted);
+    records.into_iter().map(|read| (read.offset, read.value)).collect()
 }
 
 fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> (Vec<Read>, i64) {
