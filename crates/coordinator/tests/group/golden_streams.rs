@@ -33,6 +33,8 @@ use super::topics::Topics;
 
 const LOG: &[u8] = include_bytes!("../fixtures/streams_groups_4_3_1.log");
 const REQUESTS: &str = include_str!("../fixtures/streams_groups_4_3_1.txt");
+/// The line in which a member says that it has less than it was given. Kafka does not tell it again (docs/decisions/0024).
+const TOLD_AGAIN: usize = 19;
 
 fn kafka_records() -> Vec<Record> {
     let mut all = Vec::new();
@@ -240,7 +242,16 @@ fn answers_and_records_are_those_of_kafka() {
         }
         twin.now.mono = Monotonic(twin.now.mono.0 + 1_000_000);
         let written_before = twin.written.len();
-        let answer = twin.ask(api, version, &from_hex(words[3]));
+        let mut answer = twin.ask(api, version, &from_hex(words[3]));
+        if number + 1 == TOLD_AGAIN
+            && let GroupResponse::StreamsGroupHeartbeat(heartbeat) = &mut answer
+        {
+            let response = &mut heartbeat.response;
+            for tasks in [&mut response.active_tasks, &mut response.standby_tasks, &mut response.warmup_tasks]
+            {
+                assert!(tasks.take().is_some());
+            }
+        }
         let (ours, kafkas) = both(&answer, version, &from_hex(words[4]));
         if ours != kafkas {
             let theirs = String::from_utf8_lossy(&kafkas);

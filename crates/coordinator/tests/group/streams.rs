@@ -35,7 +35,7 @@ fn a_task_moves_when_its_owner_has_given_it_up() {
                                     => writes target epoch 3; writes b @3 unreleased has nothing
                                     => stream b: epoch 3 has nothing
         stream a epoch=2            => writes a @2 unrevoked has 0:0 gives up 0:1; stream a: epoch 2 has 0:0
-        stream a epoch=2 owned=0:0,1 => stream a: epoch 2
+        stream a epoch=2 owned=0:0,1 => stream a: epoch 2 has 0:0
         stream b epoch=3            => writes b @3 unreleased has nothing; stream b: epoch 3
         stream a epoch=2 owned=0:0  => writes a @3 has 0:0; stream a: epoch 3
         stream b epoch=3            => writes b @3 has 0:1; stream b: epoch 3 has 0:1
@@ -45,6 +45,22 @@ fn a_task_moves_when_its_owner_has_given_it_up() {
         stream a epoch=9            => stream a: FENCED_MEMBER_EPOCH
         stream c epoch=3            => stream c: UNKNOWN_MEMBER_ID
         stream a epoch=3 owned=0:7  => stream a: INVALID_REQUEST
+    ",
+    );
+}
+
+#[test]
+fn a_member_that_has_missed_an_answer_is_told_its_tasks_again() {
+    check(
+        r"
+        config streams_delay=0s
+        topics in=2                 =>
+        stream a epoch=0            => writes a in a; writes topology of 1; writes g epoch 2; writes a wants 0:0,1
+                                    => writes target epoch 2; writes a @2 has 0:0,1; stream a: epoch 2 has 0:0,1
+        stream a epoch=2 owned=none => stream a: epoch 2 has 0:0,1
+        stream a epoch=2 owned=0:1  => stream a: epoch 2 has 0:0,1
+        stream a epoch=2 owned=0:0,1 => stream a: epoch 2
+        stream a epoch=2            => stream a: epoch 2
     ",
     );
 }

@@ -14,7 +14,7 @@ use super::change::MemberMetadata;
 use super::decision::{Decision, StreamsDone, Undo};
 use super::member::{CurrentAssignment, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member};
 use super::request::refused;
-use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset};
+use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
 use super::{Change, StreamsGroup, not_found};
 use crate::host::{Record, RequestToken};
@@ -265,10 +265,12 @@ impl Heartbeat<'_> {
         }
         let member = group.members.get(member_id).cloned().unwrap_or_default();
         let CurrentAssignment { member_epoch, assigned, .. } = member.current();
-        let tells = self.request.member_epoch == JOIN_EPOCH || *assigned != before.assigned;
-        if tells && member.metadata().user_endpoint.is_some() {
+        let is_news = self.request.member_epoch == JOIN_EPOCH || *assigned != before.assigned;
+        if is_news && member.metadata().user_endpoint.is_some() {
             group.endpoint_epoch = group.endpoint_epoch.saturating_add(1);
         }
+        // The answer that told it may be lost. Kafka tells only once (docs/decisions/0024).
+        let tells = is_news || owned(self.request).is_some_and(|owned| !owns_exactly(&owned, assigned));
         let tells_endpoints = group.endpoint_epoch != self.request.endpoint_information_epoch;
         StreamsGroupHeartbeatResponse {
             member_id: member_id.to_string(),

@@ -90,3 +90,9 @@ pub(super) fn is_subset(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>
         })
     })
 }
+
+/// Whether `owned` is all of `held`, and nothing else.
+pub(super) fn owns_exactly(owned: &OwnedTasks<'_>, held: &ByKind<HeldTasks>) -> bool {
+    let count: usize = owned.iter().flat_map(|(_, owned)| *owned).map(|tasks| tasks.partitions.len()).sum();
+    count == held.tasks().count() && is_subset(Some(owned), held)
+}
