@@ -298,3 +298,14 @@ fn holes_of_a_loaded_state_are_delivered_whatever_happens_before_them() {
     assert!(world.partition.next_fetch_offset() >= Offset(500));
     assert_eq!(world.fetch("a", 100, &[(500, 999), (1000, 1009)]), [(1000, 1009, 1)]);
 }
+
+#[test]
+fn the_start_moves_over_all_that_was_done_with_behind_a_gap() {
+    let mut world = World::loaded(Limits { in_flight_max: 5, ..LIMITS }, &[(1, 2, 2, 2), (3, 7, 2, 1)]);
+    let log = [(0, 3), (4, 7), (8, 11)];
+    assert_eq!(world.fetch("a", 4, &log), [(0, 0, 1)]);
+    assert_eq!(world.say("a", 0, 0, Accept), Ok(()));
+    // Nothing else would move it: there is no room for more in flight, and nobody holds anything.
+    assert_eq!(world.start(), 8);
+    assert_eq!(world.fetch("a", 4, &log), [(8, 11, 1)]);
+}

@@ -97,12 +97,11 @@ impl SharePartition {
     /// interest. Source: Kafka `SharePartition.maybeUpdateCachedStateAndOffsets`.
     pub(super) fn advance_start(&mut self) -> bool {
         let before = self.start_offset;
-        let gap = self.open_gap();
         while let Some((first, batch)) = self.batches.first_key_value() {
             let (first, last) = (*first, batch.last());
             // What lies between two batches and is in no gap does not exist.
             let mut done = first.max(self.start_offset);
-            if let Some(gap) = gap
+            if let Some(gap) = self.open_gap()
                 && done > gap
             {
                 // It has yet to be delivered.
