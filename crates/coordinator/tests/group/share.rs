@@ -92,6 +92,22 @@ fn a_state_that_is_not_made_is_asked_for_again() {
 }
 
 #[test]
+fn a_clock_that_is_set_back_keeps_no_state_from_being_made() {
+    check(
+        r"
+        topics t=1              =>
+        clock-error 1d          =>
+        share-beat a epoch=0    => writes a reads t; writes g epoch 2; writes a wants nothing; writes target epoch 2
+                                => writes a @2 has nothing; writes states begun t:0
+                                => share-beat a: epoch 2 has nothing; asks state 2 of t:0 at [-1]
+        clock-error 0s          =>
+        after 30s               =>
+        share-beat a epoch=2    => writes states begun t:0; share-beat a: epoch 2; asks state 2 of t:0 at [-1]
+    ",
+    );
+}
+
+#[test]
 fn a_group_is_what_its_log_says() {
     check(
         r"

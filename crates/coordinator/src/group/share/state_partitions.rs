@@ -30,7 +30,9 @@ impl ShareGroup {
         for name in self.subscribed_topics() {
             let Some(topic) = topics.topic(name) else { continue };
             let initializing = state.initializing.get(&topic.id);
-            let initializing = initializing.filter(|topic| now_ms - topic.since_ms < retry_interval_ms);
+            // A time that is still to come says that the clock was set back: nobody waits for it.
+            let initializing =
+                initializing.filter(|topic| (0..retry_interval_ms).contains(&(now_ms - topic.since_ms)));
             let initialized = state.initialized.get(&topic.id);
             let known = |partition: &i32| {
                 let has = |topic: &&StateTopic| topic.partitions.contains(partition);
