@@ -1,5 +1,6 @@
 //! Share groups whose records, members and deliveries are kept by three different brokers.
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::describe_share_group_offsets_request::{
@@ -166,5 +167,22 @@ fn acknowledgements_wait_for_a_share_coordinator_that_cannot_be_reached() {
         let answer = world.take::<ShareFetchRequest>(ticket).expect("it is written");
         assert_eq!(answer.responses[0].partitions[0].acknowledge_error_code, 0);
         assert_eq!(progress(world), (0, 0));
+    });
+}
+
+#[test]
+fn a_broker_that_stops_confirms_no_acknowledgement_that_is_not_written() {
+    on_three_brokers(|world| {
+        write(world, &["a"]);
+        assert_eq!(fetch(world, "a", 0, &[]), Some((vec![(0, 0, 1)], 0)));
+        write(world, &["b"]);
+        world.cut(1, 3);
+        let request = share_fetch(world, "a", 1, &[(0, 0)]);
+        let ticket = world.send(1, ShareFetchRequest::API_KEY.max_stable_version(), &request);
+        world.after(seconds(1));
+        world.stop(1);
+        let answer = world.take::<ShareFetchRequest>(ticket).expect("whoever waits is answered");
+        let error = ErrorCode(answer.responses[0].partitions[0].acknowledge_error_code);
+        assert_eq!(error, ErrorCode::REQUEST_TIMED_OUT);
     });
 }

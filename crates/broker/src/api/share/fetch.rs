@@ -4,8 +4,8 @@
 //! asked for. If there was nothing, the request waits until one of them has news, or its time is up.
 //! Source: Kafka `KafkaApis.handleShareFetchRequest`, `handleShareAcknowledgeRequest`, `DelayedShareFetch`.
 
-use std::collections::BTreeMap;
 use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::Acquired;
@@ -40,7 +40,7 @@ pub(crate) struct Parked {
     /// What became of the acknowledgements so far.
     outcomes: Outcomes,
     /// Partitions whose acknowledgements are under way.
-    unacknowledged: usize,
+    unacknowledged: BTreeSet<PartitionId>,
     /// `None` for a ShareAcknowledge.
     fetch: Option<Fetch>,
     deadline: Monotonic,
@@ -140,7 +140,7 @@ fn try_fetch(
         member,
         is_final: request.share_session_epoch == FINAL_EPOCH,
         outcomes: BTreeMap::new(),
-        unacknowledged: 0,
+        unacknowledged: BTreeSet::new(),
         fetch: Some(fetch),
         deadline,
     };
@@ -176,7 +176,7 @@ fn try_acknowledge(
         member,
         is_final: epoch == FINAL_EPOCH,
         outcomes: BTreeMap::new(),
-        unacknowledged: 0,
+        unacknowledged: BTreeSet::new(),
         fetch: None,
         deadline: now.mono + PATIENCE,
     };
@@ -204,7 +204,7 @@ fn begin(
             Ok(said) if said.is_empty() => drop(parked.outcomes.insert(*id, None)),
             Ok(said) => {
                 by_shard.entry(shard.owner(*id)).or_default().push((*id, said));
-                parked.unacknowledged += 1;
+                parked.unacknowledged.insert(*id);
             }
         }
     }
@@ -352,7 +352,7 @@ fn advance(shard: &mut Shard, waiter: ParkedId, now: Now) {
         return shard.tell_share(owner, ShareMessage::Read(Box::new(reading)));
     }
     if let Some(Waiting::Share(parked)) = shard.purgatory.get_mut(waiter)
-        && parked.unacknowledged == 0
+        && parked.unacknowledged.is_empty()
         && let Some(Waiting::Share(parked)) = shard.purgatory.take(waiter)
     {
         respond(shard, *parked);
@@ -390,7 +390,7 @@ pub(crate) fn acknowledged(
 ) {
     if let Some(Waiting::Share(parked)) = shard.purgatory.get_mut(waiter) {
         parked.outcomes.insert(partition, error);
-        parked.unacknowledged -= 1;
+        parked.unacknowledged.remove(&partition);
         advance(shard, waiter, now);
     }
 }
@@ -420,7 +420,9 @@ pub(crate) fn turn_away(shard: &mut Shard, turned_away: &TurnedAway) {
 }
 
 fn respond(shard: &mut Shard, parked: Parked) {
-    let Parked { origin, member, outcomes, fetch, .. } = parked;
+    let Parked { origin, member, mut outcomes, unacknowledged, fetch, .. } = parked;
+    // To say nothing of acknowledgements that are still under way would say that they count.
+    outcomes.extend(unacknowledged.into_iter().map(|id| (id, Some(refused(ErrorCode::REQUEST_TIMED_OUT)))));
     match fetch {
         Some(mut fetch) => {
             fetch.given.append(&mut fetch.missing);
