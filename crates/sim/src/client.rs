@@ -157,7 +157,8 @@ impl Client {
     /// Any node.
     #[must_use]
     pub fn any_node(&self) -> usize {
-        self.sim.index(self.sim.nodes())
+        let members = &self.sim.network.borrow().members;
+        members[self.sim.index(members.len())]
     }
 
     /// Forgets who leads, who coordinates.

@@ -71,6 +71,8 @@ pub enum Event {
     Fault(u32),
     /// Something that went wrong is over.
     Relief(Relief),
+    /// The operator who replaces a node looks how far that has come.
+    Replace,
     /// The world moves on to its next phase.
     NextPhase,
 }

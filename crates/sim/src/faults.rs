@@ -2,7 +2,6 @@
 
 use std::rc::Rc;
 
-use ottla_broker::node::NodeInput;
 use ottla_protocol::api::ApiKey;
 use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
@@ -10,9 +9,8 @@ use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 use crate::event::{Event, Relief};
 use crate::kernel::{MS, Phase, SECOND};
 use crate::machine::{Cut, Machine};
-use crate::network::Weather;
+use crate::network::{CLIENTS, Weather};
 use crate::parts::Part;
-use crate::process::Message;
 use crate::world::World;
 
 /// The wall clock is wrong by at most so many milliseconds: less than half of what producer ids live.
@@ -59,6 +57,8 @@ pub enum Disaster {
     Partition,
     /// `kill -9` on all nodes at about the same time.
     KillAll,
+    /// A new node joins, and the node is drained and removed.
+    Replacement,
 }
 
 const ALL: [Disaster; 12] = [
@@ -113,6 +113,7 @@ impl Disaster {
             Self::BrokenConnections => "broken connections",
             Self::Partition => "network partition",
             Self::KillAll => "kill -9 of all",
+            Self::Replacement => "replacement",
         }
     }
 }
@@ -138,8 +139,12 @@ impl World {
                 (machine.has_ended, machine.has_forgotten) = (false, false);
             }
         }
-        let index = sim.index(self.machines.len());
+        let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
+        let index = present[sim.index(present.len())];
         let mut disaster = self.disasters[sim.index(self.disasters.len())];
+        if self.replacing_fault.map(Part::Fault) == Some(part) {
+            disaster = Disaster::Replacement;
+        }
         if disaster.may_forget() && !self.may_forget(index) {
             disaster = Disaster::Kill;
         }
@@ -167,14 +172,7 @@ impl World {
                 };
                 self.cut_power(index, survival);
             }
-            Disaster::Restart => {
-                if let Some(process) =
-                    self.machines[index].process.as_mut().filter(|process| process.is_ready)
-                {
-                    process.is_stopping = true;
-                    process.tell(&sim, 0, Message::Node(NodeInput::Stop));
-                }
-            }
+            Disaster::Restart => self.machines[index].stop(&sim),
             Disaster::Pause => {
                 self.machines[index].paused_until = sim.now() + sim.range(50 * MS, 20 * SECOND);
             }
@@ -206,8 +204,9 @@ impl World {
                 }
             }
             Disaster::Partition => self.cut_network(index),
+            Disaster::Replacement => self.begin_replacement(index),
             Disaster::KillAll => {
-                for index in 0..self.machines.len() {
+                for index in present {
                     self.cut_power(index, Survival::Everything);
                 }
             }
@@ -218,7 +217,7 @@ impl World {
     /// have everything.
     fn may_forget(&self, index: usize) -> bool {
         let is_sound = |machine: &Machine| machine.cut.is_none() && !machine.has_trouble;
-        let others = self.machines.iter().enumerate().filter(|(other, _)| *other != index);
+        let others = self.present().filter(|(other, _)| *other != index);
         self.machines.len() == 1
             || (others.map(|(_, machine)| machine).all(is_sound) && self.is_wanting().is_none())
     }
@@ -230,31 +229,38 @@ impl World {
             let will_forget = machine.cut.is_some_and(|cut| cut.survival != Survival::Everything);
             machine.has_forgotten || machine.has_trouble || will_forget
         };
-        self.machines.len() == 1 || !self.machines.iter().any(may_have_forgotten)
+        self.machines.len() == 1 || !self.present().any(|(_, machine)| may_have_forgotten(machine))
     }
 
-    /// Whether a node may end without a word: all may, or another one has lived on since all replicas were in sync.
+    /// Whether a node may end without a word: all may, or of any three, which may be a partition's, one has lived on since all
+    /// replicas were in sync.
     fn may_end(&self, index: usize) -> bool {
         let lives_on =
             |machine: &Machine| !machine.has_ended && !machine.has_trouble && machine.cut.is_none();
-        let mut others = self.machines.iter().enumerate().filter(|(other, _)| *other != index);
-        self.may_all_end() || others.any(|(_, machine)| lives_on(machine))
+        let others = self.present().filter(|(other, _)| *other != index);
+        let (living, ended): (Vec<_>, Vec<_>) = others.partition(|(_, machine)| lives_on(machine));
+        self.may_all_end() || (!living.is_empty() && ended.len() <= 1)
     }
 
     /// Cuts a node off, from everybody or somebody, in both directions or one.
     fn cut_network(&self, index: usize) {
         let sim = &self.sim;
         let until = sim.now() + [SECOND, 5 * SECOND, 25 * SECOND][sim.index(3)] + sim.range(0, SECOND);
-        let clients = self.machines.len();
-        let others: Vec<usize> = match sim.index(4) {
-            0 => (0..=clients).filter(|other| *other != index).collect(),
-            1 | 2 => (0..clients).filter(|other| *other != index).collect(),
-            _ => vec![(index + 1 + sim.index(clients)) % (clients + 1)],
-        };
+        let mut others: Vec<usize> =
+            self.present().map(|(other, _)| other).filter(|other| *other != index).collect();
+        match sim.index(4) {
+            0 => others.push(CLIENTS),
+            1 | 2 => {}
+            _ => others = vec![others.get(sim.index(others.len() + 1)).copied().unwrap_or(CLIENTS)],
+        }
         let ways = [(true, true), (true, true), (true, false), (false, true)][sim.index(4)];
-        sim.say(|| format!("node {} and {others:?} are cut off from each other: {ways:?}", index + 1));
         let mut network = sim.network.borrow_mut();
         for other in others {
+            sim.say(|| {
+                let other =
+                    if other == CLIENTS { "the clients".to_owned() } else { format!("node {}", other + 1) };
+                format!("node {} and {other} are cut off from each other: {ways:?}", index + 1)
+            });
             if ways.0 {
                 network.cut(index, other, until);
             }

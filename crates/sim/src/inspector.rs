@@ -12,7 +12,7 @@ use ottla_storage::io::Disk;
 
 use crate::history::History;
 use crate::kernel::{MS, Sim};
-use crate::machine::{Machine, VOTERS_MAX};
+use crate::machine::Machine;
 use crate::process::Process;
 use crate::world::World;
 
@@ -46,6 +46,12 @@ struct Reign {
 }
 
 impl Inspector {
+    /// The newest state of the cluster that any node has had.
+    #[must_use]
+    pub fn committed_image(&self) -> Option<Arc<MetadataImage>> {
+        self.images.values().next_back().cloned()
+    }
+
     /// Looks at a node's control plane. Answers how far the metadata log is committed, if this node is the first to say so.
     pub fn look_at_node(
         &mut self,
@@ -168,11 +174,11 @@ fn tell_partitions(sim: &Sim, before: Option<&MetadataImage>, image: &MetadataIm
                     |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(",");
                 sim.say(|| {
                     format!(
-                        "at {} {}-{index} has leader {leader} in epoch {epoch}, in sync {}, eligible {}",
+                        "at {} {}-{index} has leader {leader} in epoch {epoch}, in sync {}, eligible {}, of {}",
                         image.provenance.last_contained_offset,
                         topic.name,
                         ids(isr),
-                        ids(elr)
+                        ids(elr), ids(&partition.replicas)
                     )
                 });
             }
@@ -207,7 +213,7 @@ impl World {
     /// Why the cluster is not yet as it should be when nothing is wrong: `None` if every node serves, and every replica is in sync.
     pub(crate) fn is_wanting(&self) -> Option<String> {
         let down = |machine: &Machine| machine.process.as_ref().is_none_or(|process| !process.is_ready);
-        if let Some(index) = self.machines.iter().position(down) {
+        if let Some((index, _)) = self.present().find(|(_, machine)| down(machine)) {
             return Some(format!("node {} does not serve", index + 1));
         }
         let image = self.newest_image()?;
@@ -248,9 +254,13 @@ impl World {
 
     /// What is committed in the metadata log has been synced by a majority of the voters: no power cut takes it away.
     pub(crate) fn check_synced(&self, committed: Offset, history: &mut History) {
-        let voters = &self.machines[..self.machines.len().min(VOTERS_MAX)];
-        let ends: Vec<Offset> = voters.iter().map(synced_metadata_end).collect();
-        if ends.iter().filter(|end| **end > committed).count() <= voters.len() / 2 {
+        let sets = self.voter_sets();
+        let end = |voter: &usize| synced_metadata_end(&self.machines[*voter]);
+        let has_majority = |voters: &Vec<usize>| {
+            voters.iter().filter(|voter| end(voter) > committed).nth(voters.len() / 2).is_some()
+        };
+        if !sets.iter().any(has_majority) {
+            let ends: Vec<Vec<Offset>> = sets.iter().map(|voters| voters.iter().map(end).collect()).collect();
             let detail = format!("offset {committed} is committed, the voters have synced up to {ends:?}");
             history.fail("committed metadata outlives power cuts", detail);
         }
@@ -293,6 +303,8 @@ fn synced_metadata_end(machine: &Machine) -> Offset {
     let folder = Path::new("/data/__cluster_metadata-0");
     let mut end = Offset::ZERO;
     for (name, bytes) in machine.disk.synced_files(folder) {
+        let snapshot = name.strip_suffix(".checkpoint").and_then(|name| name.split_once('-')?.0.parse().ok());
+        end = end.max(Offset(snapshot.unwrap_or(0)));
         let Some(start) = name.strip_suffix(".log").and_then(|name| name.parse().ok()) else { continue };
         end = end.max(Offset(start));
         for batch in batches(&bytes).map_while(Result::ok) {

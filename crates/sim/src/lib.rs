@@ -22,6 +22,7 @@ pub mod parts;
 pub mod peers;
 pub mod process;
 pub mod random;
+mod replacement;
 mod workload;
 pub mod world;
 

@@ -1,6 +1,7 @@
 //! A node's machine: a disk that outlives the processes on it, a wall clock that may be wrong, and a supervisor that starts the
 //! broker again.
 
+use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
@@ -8,26 +9,76 @@ use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_broker::effect::ShardId;
 use ottla_broker::log_dirs::LogDirs;
 use ottla_broker::log_levels::LogLevels;
-use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeSetup};
+use ottla_broker::node::format::{self, FormatOptions, InitialQuorum, ReplicaKey, VoterEndpoint};
+use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
 use ottla_broker::replication_quota::ReplicationQuotas;
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, Shard, ShardSetup};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
-use ottla_protocol::types::BrokerId;
+use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{SimulatedDisk, Survival};
 
+use crate::event::Event;
 use crate::kernel::{MS, Sim};
 use crate::network::Door;
-use crate::process::Process;
+use crate::process::{Message, Process};
 
 /// Wall-clock time at which every world begins.
 const EPOCH: i64 = 1_700_000_000_000;
 /// Files that the logs of a broker may hold open: few, so that they are closed and opened again.
 const FILES_MAX: usize = 60;
 
+const CLUSTER_ID: &str = "simulated-cluster-0001";
+
 /// Controllers of a cluster.
 pub const VOTERS_MAX: usize = 3;
+
+/// How all nodes of a cluster are set up.
+#[derive(Clone, Copy, Debug)]
+pub struct Design {
+    /// `controller.quorum.election.timeout.ms`.
+    pub election_timeout_ms: u64,
+    /// Who votes.
+    pub quorum: Quorum,
+    /// Whether the metadata log is dropped soon after a snapshot: who is new, or was away, must fetch that.
+    pub has_short_metadata_log: bool,
+}
+
+/// Who votes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Quorum {
+    /// The first nodes, for ever.
+    Static,
+    /// The first nodes, until an operator says otherwise (KIP-853).
+    Dynamic,
+    /// The same, and a new node asks for a vote by itself.
+    AutoJoin,
+}
+
+/// Whether a machine's broker is meant to run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Duty {
+    /// It is started whenever it has ended.
+    Serving,
+    /// An operator keeps it down.
+    Held,
+    /// It belongs to the cluster no more.
+    Gone,
+}
+
+/// The id of the node on the machine with this index.
+#[must_use]
+pub const fn broker_id(index: usize) -> BrokerId {
+    BrokerId(index as i32 + 1)
+}
+
+/// Where the controller on the machine with this index listens.
+#[must_use]
+pub fn voter_endpoint(index: usize) -> VoterEndpoint {
+    let host = format!("node{}", broker_id(index));
+    VoterEndpoint { listener: Door::Nodes.name().to_owned(), host, port: Door::Nodes.port() }
+}
 
 /// What a power cut is waiting for.
 #[derive(Clone, Copy, Debug)]
@@ -67,18 +118,24 @@ pub struct Machine {
     pub is_dark: bool,
     /// How many shards the broker has.
     pub shard_count: u16,
-    /// `controller.quorum.election.timeout.ms`.
-    election_timeout_ms: u64,
+    /// How it is set up.
+    pub design: Design,
+    /// Whether its broker is meant to run.
+    pub duty: Duty,
+    /// The id of its log directory, in a dynamic quorum.
+    pub directory_id: Uuid,
 }
 
 impl Machine {
     /// A machine with an empty disk.
     #[must_use]
-    pub fn new(index: usize, sim: &Sim, election_timeout_ms: u64) -> Self {
+    pub fn new(index: usize, sim: &Sim, design: Design) -> Self {
         let disk = SimulatedDisk::new(sim.random(crate::random::Random::next_u64));
         // The disk is new: nothing of it can fail.
         let _ = disk.create_dir_all(Path::new("/data"));
         let _ = disk.sync_dir(Path::new("/"));
+        let directory_id =
+            if design.quorum == Quorum::Static { Uuid::ZERO } else { format_dynamic(index, &disk, sim) };
         Self {
             index,
             disk,
@@ -93,7 +150,9 @@ impl Machine {
             has_forgotten: false,
             is_dark: false,
             shard_count: 1 + sim.index(3) as u16,
-            election_timeout_ms,
+            design,
+            duty: Duty::Serving,
+            directory_id,
         }
     }
 
@@ -106,7 +165,6 @@ impl Machine {
     /// Starts the broker. Errors: why it does not start.
     pub fn start(&mut self, sim: &Sim) -> Result<(), String> {
         self.lives += 1;
-        self.is_dark = false;
         self.disk.set_time(self.wall(sim));
         let now = Now { wall: self.wall(sim), mono: Monotonic(0) };
         let config = Arc::new(StaticConfig::from_iter(self.configs(sim)));
@@ -119,7 +177,7 @@ impl Machine {
             advertised_listeners: resolved.node.advertised_listeners.clone(),
             controller_listeners: resolved.node.listeners.iter().filter(is_controller).cloned().collect(),
             shard_count: self.shard_count,
-            auto_format: AutoFormat::Always { cluster_id: Some("simulated-cluster-0001".to_owned()) },
+            auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.to_owned()) },
         };
         let seed = || sim.random(crate::random::Random::next_u64);
         let booted =
@@ -153,6 +211,30 @@ impl Machine {
         Ok(())
     }
 
+    /// Asks the broker to stop, if it is ready.
+    pub fn stop(&mut self, sim: &Sim) {
+        if let Some(process) = self.process.as_mut().filter(|process| process.is_ready) {
+            process.is_stopping = true;
+            process.tell(sim, 0, Message::Node(NodeInput::Stop));
+        }
+    }
+
+    /// Asks the broker to stop, and keeps it down. To be repeated until it is.
+    pub fn hold(&mut self, sim: &Sim) {
+        self.duty = Duty::Held;
+        if self.process.as_ref().is_some_and(|process| !process.is_stopping) {
+            self.stop(sim);
+        }
+    }
+
+    /// Lets a broker that was kept down run again.
+    pub fn release(&mut self, sim: &Sim) {
+        if self.duty == Duty::Held {
+            self.duty = Duty::Serving;
+            sim.after(MS, Event::Start(self.index));
+        }
+    }
+
     /// Timeouts are shorter than usual, and logs smaller, so that more happens in a minute.
     fn configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
         let nodes = sim.nodes();
@@ -160,23 +242,19 @@ impl Machine {
         // Where clients take their time, most of what happens would be followers that ask in vain.
         let fetch_wait_ms = if sim.is_leisurely() { "4000" } else { "500" };
         let text = |value: &str| value.to_owned();
-        let voters: Vec<String> =
-            (1..=nodes).map(|id| format!("{id}@node{id}:{}", Door::Nodes.port())).collect();
         let listeners =
             [Door::Clients, Door::Nodes].map(|door| format!("{}://node{id}:{}", door.name(), door.port()));
         // Nodes beyond the quorum are brokers only.
-        let (roles, listeners) = match self.index < VOTERS_MAX {
+        let (roles, listeners) = match self.index < VOTERS_MAX || self.is_new_voter(sim) {
             true => ("broker,controller", listeners.join(",")),
             false => ("broker", listeners[0].clone()),
         };
         let enough = replicas.min(2).to_string();
-        vec![
+        let mut configs = vec![
             ("node.id", id.to_string()),
             ("process.roles", text(roles)),
             ("controller.listener.names", text(Door::Nodes.name())),
             ("listeners", listeners),
-            ("controller.quorum.voters", voters.join(",")),
-            ("controller.quorum.election.timeout.ms", self.election_timeout_ms.to_string()),
             ("log.dirs", text("/data")),
             ("replica.fetch.wait.max.ms", text(fetch_wait_ms)),
             ("default.replication.factor", replicas.to_string()),
@@ -217,8 +295,67 @@ impl Machine {
             ("log.retention.check.interval.ms", text("10000")),
             ("log.segment.delete.delay.ms", text("3000")),
             ("metadata.log.max.record.bytes.between.snapshots", text("20000")),
-        ]
+        ];
+        configs.extend(self.quorum_configs(sim));
+        configs
     }
+
+    fn quorum_configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
+        let Design { election_timeout_ms, quorum, has_short_metadata_log } = self.design;
+        let (ids, port) = (1..=sim.nodes().min(VOTERS_MAX), Door::Nodes.port());
+        let (key, voters): (_, Vec<String>) = match quorum {
+            Quorum::Static => {
+                ("controller.quorum.voters", ids.map(|id| format!("{id}@node{id}:{port}")).collect())
+            }
+            _ => ("controller.quorum.bootstrap.servers", ids.map(|id| format!("node{id}:{port}")).collect()),
+        };
+        let joins = quorum == Quorum::AutoJoin && self.is_new_voter(sim);
+        let mut configs = vec![
+            (key, voters.join(",")),
+            ("controller.quorum.election.timeout.ms", election_timeout_ms.to_string()),
+            ("controller.quorum.auto.join.enable", joins.to_string()),
+        ];
+        if has_short_metadata_log {
+            let keys = [
+                "metadata.log.segment.ms",
+                "metadata.log.max.snapshot.interval.ms",
+                "metadata.max.retention.ms",
+            ];
+            configs.extend(keys.map(|key| (key, "5000".to_owned())));
+        }
+        configs
+    }
+
+    /// Whether it has come to take a voter's place.
+    fn is_new_voter(&self, sim: &Sim) -> bool {
+        self.design.quorum != Quorum::Static && self.index >= sim.nodes()
+    }
+}
+
+/// `ottla storage format` for a node of a dynamic quorum. Answers the id of its directory.
+fn format_dynamic(index: usize, disk: &SimulatedDisk, sim: &Sim) -> Uuid {
+    let voter = |index| {
+        (ReplicaKey::from_wire(broker_id(index).0, Uuid([index as u8 + 1; 16])), voter_endpoint(index))
+    };
+    let quorum = match index < VOTERS_MAX {
+        true => InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect()),
+        false => InitialQuorum::Unknown,
+    };
+    let options = FormatOptions {
+        cluster_id: Some(CLUSTER_ID.to_owned()),
+        node_id: broker_id(index),
+        log_dirs: vec!["/data".into()],
+        metadata_log_dir: "/data".into(),
+        metadata_version: format::newest_metadata_version(),
+        features: BTreeMap::new(),
+        quorum,
+        scram_credentials: Vec::new(),
+        ignore_formatted: false,
+    };
+    let seed = sim.random(crate::random::Random::next_u64);
+    let formatted = format::format(&disk.shared(), &options, Timestamp(EPOCH), seed);
+    let (.., directory_id) = formatted.expect("nothing of a new disk fails").directories[0];
+    directory_id.0
 }
 
 /// What every shard of a process is made of.

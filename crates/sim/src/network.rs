@@ -16,6 +16,9 @@ use ottla_protocol::api::ApiKey;
 use crate::event::Event;
 use crate::kernel::{Kernel, MICRO, MS, SECOND, Sim, TaskId};
 
+/// The place of all clients in the network. A node's is its index.
+pub const CLIENTS: usize = usize::MAX;
+
 /// Number of a connection.
 pub type LinkId = u64;
 
@@ -126,10 +129,11 @@ pub enum Weather {
 
 /// All connections.
 pub struct Network {
-    nodes: usize,
+    /// The nodes that clients are set up to ask, and that are given replicas.
+    pub members: Vec<usize>,
     links: BTreeMap<LinkId, Link>,
     next: LinkId,
-    /// Until when nothing gets from one place to another. Nodes are places, and behind them the one of all clients.
+    /// Until when nothing gets from one place to another.
     cuts: BTreeMap<(usize, usize), u64>,
     /// How it does.
     pub weather: Weather,
@@ -144,9 +148,9 @@ pub struct Network {
 impl Network {
     /// No connections, to so many nodes.
     #[must_use]
-    pub const fn new(nodes: usize) -> Self {
+    pub fn new(nodes: usize) -> Self {
         Self {
-            nodes,
+            members: (0..nodes).collect(),
             links: BTreeMap::new(),
             next: 0,
             cuts: BTreeMap::new(),
@@ -194,10 +198,16 @@ impl Network {
 }
 
 impl Kernel {
-    /// Count of the cluster's nodes.
+    /// Count of the cluster's nodes, but for the time in which one is replaced.
     #[must_use]
     pub fn nodes(&self) -> usize {
-        self.network.borrow().nodes
+        self.network.borrow().members.len()
+    }
+
+    /// The nodes that clients are set up to ask, and that are given replicas.
+    #[must_use]
+    pub fn members(&self) -> Vec<usize> {
+        self.network.borrow().members.clone()
     }
 
     /// Opens a client's connection to a node. Whether anybody is there shows with the first request.
@@ -237,10 +247,10 @@ impl Kernel {
             Event::Response { link, .. } | Event::Reset(link) => (link, false),
             _ => return None,
         };
-        let Network { nodes, links, cuts, .. } = &mut *network;
+        let Network { links, cuts, .. } = &mut *network;
         let link = links.get_mut(id)?;
         let caller = match link.caller {
-            Caller::Client => *nodes,
+            Caller::Client => CLIENTS,
             Caller::Node { machine, .. } => machine,
         };
         let way = if is_for_node { (caller, link.machine) } else { (link.machine, caller) };

@@ -12,11 +12,12 @@ use crate::faults::Disaster;
 use crate::history::{History, Scene, Violation};
 use crate::inspector::Inspector;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
-use crate::machine::Machine;
+use crate::machine::{Design, Duty, Machine, Quorum, VOTERS_MAX};
 use crate::network::{Caller, Frame, LinkId, Lost, Weather};
 use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
+use crate::replacement::Replacement;
 use crate::workload;
 
 /// How long a phase may take before somebody is found to wait for ever.
@@ -54,13 +55,16 @@ pub struct World {
     pub(crate) machines: Vec<Machine>,
     pub(crate) faults: BTreeMap<&'static str, u64>,
     pub(crate) disasters: Vec<Disaster>,
-    inspector: Inspector,
+    /// The number of the fault with which a node begins to be replaced, if one does.
+    pub(crate) replacing_fault: Option<u32>,
+    pub(crate) replacement: Option<Replacement>,
+    pub(crate) inspector: Inspector,
 }
 
 /// What kind of world a seed lives in.
 #[derive(Clone, Copy, Debug)]
 pub struct Setting {
-    /// Nodes of the cluster, each with a controller and a broker.
+    /// Nodes of the cluster, each with a broker, and the first three with a controller.
     pub nodes: usize,
     /// Nothing goes wrong.
     pub is_calm: bool,
@@ -128,7 +132,15 @@ impl World {
     fn new(sim: &Sim, scene: &Scene) -> Self {
         // Where it is short, several nodes want to lead at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
-        let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, election_timeout_ms)).collect();
+        let mut design =
+            Design { election_timeout_ms, quorum: Quorum::Static, has_short_metadata_log: false };
+        let replacing_fault = (sim.nodes() >= VOTERS_MAX && sim.chance(250)).then(|| sim.index(5) as u32);
+        if replacing_fault.is_some() {
+            design.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
+            design.has_short_metadata_log = sim.chance(500);
+        }
+        sim.say(|| format!("{design:?}"));
+        let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, design)).collect();
         let disasters = Disaster::choose(sim);
         Self {
             sim: Rc::clone(sim),
@@ -137,6 +149,8 @@ impl World {
             machines,
             faults: BTreeMap::new(),
             disasters,
+            replacing_fault,
+            replacement: None,
             inspector: Inspector::default(),
         }
     }
@@ -159,7 +173,9 @@ impl World {
             match sim.phase() {
                 // What arrives late would change what is audited.
                 Phase::Finishing
-                    if !sim.has_unfinished() && sim.now() > sim.network.borrow().all_arrived_at =>
+                    if !sim.has_unfinished()
+                        && sim.now() > sim.network.borrow().all_arrived_at
+                        && self.unfinished_operation().is_none() =>
                 {
                     sim.enter(Phase::Audit);
                     entered = sim.now();
@@ -170,7 +186,8 @@ impl World {
                     return self.scene.history().judge();
                 }
                 Phase::Finishing | Phase::Audit if entered > 0 && sim.now() > entered + PATIENCE => {
-                    let waiting = self.is_wanting().unwrap_or_else(|| sim.unfinished().join(", "));
+                    let waiting = self.is_wanting().or_else(|| self.unfinished_operation());
+                    let waiting = waiting.unwrap_or_else(|| sim.unfinished().join(", "));
                     self.scene.history().fail("everything ends after healing", waiting);
                     return;
                 }
@@ -187,6 +204,16 @@ impl World {
             }
             self.happen(event);
         }
+    }
+
+    /// What an operator has begun and not ended.
+    fn unfinished_operation(&self) -> Option<String> {
+        self.unfinished_replacement()
+    }
+
+    /// The machines that belong to the cluster, with their indexes.
+    pub(crate) fn present(&self) -> impl Iterator<Item = (usize, &Machine)> {
+        self.machines.iter().enumerate().filter(|(_, machine)| machine.duty != Duty::Gone)
     }
 
     /// Whether all nodes are together again, if there are several: then their logs are compared.
@@ -233,6 +260,7 @@ impl World {
             Event::Start(machine) => self.start(machine),
             Event::Fault(number) => self.fault(number),
             Event::Relief(relief) => self.relieve(relief),
+            Event::Replace => self.replace(),
             Event::NextPhase => match sim.phase() {
                 Phase::Trouble => {
                     sim.enter(Phase::Healed);
@@ -439,7 +467,8 @@ impl World {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
         let machine = &mut self.machines[index];
-        if machine.process.is_some() {
+        machine.is_dark = false;
+        if machine.process.is_some() || machine.duty != Duty::Serving {
             return;
         }
         let started = machine.start(&sim);

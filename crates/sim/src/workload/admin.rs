@@ -9,6 +9,7 @@ use super::TOPICS;
 use crate::client::Client;
 use crate::history::Scene;
 use crate::kernel::{Kernel, SECOND};
+use crate::machine::broker_id;
 
 /// Replicas that a partition has.
 const REPLICAS: usize = 3;
@@ -53,7 +54,7 @@ pub async fn run(scene: Scene) {
 
 /// Some nodes, in some order.
 fn replicas(sim: &Kernel) -> Vec<i32> {
-    let mut nodes: Vec<i32> = (1..=sim.nodes() as i32).collect();
+    let mut nodes: Vec<i32> = sim.members().into_iter().map(|index| broker_id(index).0).collect();
     let mut chosen = Vec::new();
     while chosen.len() < REPLICAS && !nodes.is_empty() {
         chosen.push(nodes.remove(sim.index(nodes.len())));

@@ -1,0 +1,227 @@
+//! A node is replaced by a new one, while everything else goes on going wrong.
+//!
+//! ```text
+//! brokers  the new one serves ─► the old one's replicas move ─┬─► it is stopped for good ─► and unregistered
+//! voters   the new one votes  ─► the old one votes no more  ──┘   (KIP-853; a static quorum does without one voter)
+//! ```
+//!
+//! The operator looks at the cluster again and again, and asks for what is missing: any request may be lost, or come late.
+
+use std::cell::Cell;
+use std::rc::Rc;
+
+use ottla_broker::image::MetadataImage;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::message::Request;
+use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
+use ottla_protocol::messages::alter_partition_reassignments_request::{
+    AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
+};
+use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
+use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
+
+use crate::client::Client;
+use crate::event::Event;
+use crate::kernel::{MS, SECOND};
+use crate::machine::{Duty, Machine, Quorum, VOTERS_MAX, broker_id, voter_endpoint};
+use crate::world::World;
+
+/// How far the replacement of a node has come.
+pub struct Replacement {
+    old: usize,
+    new: usize,
+    stage: Stage,
+    /// Shared with the requests that are under way.
+    voters: Rc<Cell<Voters>>,
+}
+
+/// What is waited for among the brokers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Stage {
+    Joining,
+    Draining,
+    Unregistering,
+    Done,
+}
+
+/// Which change of the voters is not known to be committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Voters {
+    Static,
+    Adding,
+    Removing,
+    Changed,
+}
+
+impl World {
+    /// Starts a machine with an empty disk, which is to take the place of this one.
+    pub(crate) fn begin_replacement(&mut self, old: usize) {
+        let (new, design) = (self.machines.len(), self.machines[old].design);
+        self.machines.push(Machine::new(new, &self.sim, design));
+        let voters = if design.quorum == Quorum::Static { Voters::Static } else { Voters::Adding };
+        self.replacement =
+            Some(Replacement { old, new, stage: Stage::Joining, voters: Rc::new(Cell::new(voters)) });
+        self.sim.after(MS, Event::Start(new));
+        self.sim.after(SECOND, Event::Replace);
+    }
+
+    /// What a replacement waits for, if one is under way.
+    pub(crate) fn unfinished_replacement(&self) -> Option<String> {
+        let Replacement { old, stage, voters, .. } = self.replacement.as_ref()?;
+        (*stage != Stage::Done)
+            .then(|| format!("replacement of node {}: {stage:?}, voters {:?}", old + 1, voters.get()))
+    }
+
+    /// The sets of voters that may count: two while a change is under way.
+    pub(crate) fn voter_sets(&self) -> Vec<Vec<usize>> {
+        let before: Vec<usize> = (0..self.sim.nodes().min(VOTERS_MAX)).collect();
+        let Some(Replacement { old, new, voters, .. }) = &self.replacement else { return vec![before] };
+        let both: Vec<usize> = before.iter().copied().chain([*new]).collect();
+        let after = both.iter().copied().filter(|voter| voter != old).collect();
+        match voters.get() {
+            Voters::Static => vec![before],
+            Voters::Adding => vec![before, both],
+            Voters::Removing => vec![both, after],
+            Voters::Changed => vec![after],
+        }
+    }
+
+    /// The operator takes a look. That never ends: a late request may register the old node again, or give it a replica.
+    pub(crate) fn replace(&mut self) {
+        self.sim.after(self.sim.range(200 * MS, 3 * SECOND), Event::Replace);
+        let Some(image) = self.inspector.committed_image() else { return };
+        let Some(mut replacement) = self.replacement.take() else { return };
+        self.change_voters(&replacement);
+        if replacement.stage != Stage::Joining {
+            self.drain(replacement.old, &image);
+        }
+        if let Some(stage) = self.change_brokers(&replacement, &image) {
+            self.sim.say(|| format!("replacement of node {}: {stage:?}", replacement.old + 1));
+            replacement.stage = stage;
+        }
+        self.replacement = Some(replacement);
+    }
+
+    /// Answers the next stage, if it is reached.
+    fn change_brokers(&mut self, replacement: &Replacement, image: &MetadataImage) -> Option<Stage> {
+        let Replacement { old, new, .. } = *replacement;
+        let is_fenced = |index| image.cluster.broker(broker_id(index)).is_none_or(|broker| broker.fenced);
+        match replacement.stage {
+            Stage::Joining if is_fenced(new) => None,
+            Stage::Joining => {
+                self.sim.network.borrow_mut().members[old] = new;
+                self.scene.history().count("nodes added", 1);
+                Some(Stage::Draining)
+            }
+            Stage::Draining => {
+                let mut partitions = image.topics.iter().flat_map(|topic| &topic.partitions);
+                let has_replicas =
+                    partitions.any(|(_, partition)| partition.replicas.contains(&broker_id(old)));
+                let machine = &mut self.machines[old];
+                if has_replicas || matches!(replacement.voters.get(), Voters::Adding | Voters::Removing) {
+                    machine.release(&self.sim);
+                    return None;
+                }
+                machine.hold(&self.sim);
+                // What it is given from now on it is never in sync with.
+                if machine.process.is_some() || !is_fenced(old) {
+                    return None;
+                }
+                machine.duty = Duty::Gone;
+                Some(Stage::Unregistering)
+            }
+            Stage::Unregistering | Stage::Done if image.cluster.broker(broker_id(old)).is_some() => {
+                self.ask(UnregisterBrokerRequest { broker_id: broker_id(old).0 }, drop);
+                None
+            }
+            Stage::Unregistering => {
+                self.scene.history().count("nodes removed", 1);
+                Some(Stage::Done)
+            }
+            Stage::Done => None,
+        }
+    }
+
+    /// Asks for some of the node's replicas to be moved, of whatever topic.
+    fn drain(&self, old: usize, image: &MetadataImage) {
+        let members = self.sim.members();
+        let mut topics = Vec::new();
+        for topic in image.topics.iter() {
+            let partitions = topic.partitions.iter().filter_map(|(index, partition)| {
+                let mut replicas = partition.replicas.clone();
+                replicas.retain(|id| !partition.removing_replicas.contains(id));
+                let at =
+                    replicas.iter().position(|id| *id == broker_id(old)).filter(|_| self.sim.chance(400))?;
+                let mut others: Vec<_> = members.iter().copied().map(broker_id).collect();
+                others.retain(|id| !replicas.contains(id));
+                replicas[at] = others[self.sim.index(others.len())];
+                let replicas = Some(replicas.iter().map(|id| id.0).collect());
+                Some(ReassignablePartition { partition_index: *index, replicas })
+            });
+            topics.push(ReassignableTopic { name: topic.name.to_string(), partitions: partitions.collect() });
+        }
+        topics.retain(|topic| !topic.partitions.is_empty());
+        if !topics.is_empty() {
+            self.ask(
+                AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics, ..Default::default() },
+                drop,
+            );
+        }
+    }
+
+    /// A leader says that there is nothing to change only when its voters are committed.
+    fn change_voters(&self, replacement: &Replacement) {
+        let (scene, voters, asked) =
+            (self.scene.clone(), Rc::clone(&replacement.voters), replacement.voters.get());
+        let advance = move |next, what| {
+            if voters.get() == asked {
+                voters.set(next);
+                scene.sim.say(|| format!("voters: {next:?}"));
+                scene.history().count(what, 1);
+            }
+        };
+        match asked {
+            Voters::Adding => {
+                let at = voter_endpoint(replacement.new);
+                let request = AddRaftVoterRequest {
+                    cluster_id: None,
+                    timeout_ms: 5_000,
+                    voter_id: broker_id(replacement.new).0,
+                    voter_directory_id: self.machines[replacement.new].directory_id,
+                    listeners: vec![Listener { name: at.listener, host: at.host, port: at.port }],
+                    ack_when_committed: true,
+                };
+                self.ask(request, move |answer| {
+                    if matches!(ErrorCode(answer.error_code), ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER) {
+                        advance(Voters::Removing, "voters added");
+                    }
+                });
+            }
+            // Four voters shall see some faults, too.
+            Voters::Removing if self.sim.chance(300) || !self.sim.is_working() => {
+                let request = RemoveRaftVoterRequest {
+                    cluster_id: None,
+                    voter_id: broker_id(replacement.old).0,
+                    voter_directory_id: self.machines[replacement.old].directory_id,
+                };
+                self.ask(request, move |answer| {
+                    if matches!(ErrorCode(answer.error_code), ErrorCode::NONE | ErrorCode::VOTER_NOT_FOUND) {
+                        advance(Voters::Changed, "voters removed");
+                    }
+                });
+            }
+            Voters::Removing | Voters::Static | Voters::Changed => {}
+        }
+    }
+
+    /// Asks any node once, as a command does.
+    fn ask<R: Request + 'static>(&self, request: R, hear: impl FnOnce(R::Response) + 'static) {
+        let mut client = Client::new(&self.scene, "replacement");
+        self.sim.spawn(R::NAME, async move {
+            if let Ok(answer) = client.ask(client.any_node(), &request).await {
+                hear(answer);
+            }
+            client.disconnect_all();
+        });
+    }
+}
