@@ -73,6 +73,8 @@ pub enum Event {
     Relief(Relief),
     /// The operator who replaces a node looks how far that has come.
     Replace,
+    /// The operator looks after a damaged replica.
+    Mend,
     /// The world moves on to its next phase.
     NextPhase,
 }

@@ -59,6 +59,8 @@ pub enum Disaster {
     KillAll,
     /// A new node joins, and the node is drained and removed.
     Replacement,
+    /// A bit flips in the log of one replica.
+    BitFlip,
 }
 
 const ALL: [Disaster; 12] = [
@@ -92,9 +94,9 @@ impl Disaster {
         chosen
     }
 
-    /// Whether the node may lose what it has written and not synced.
+    /// Whether the node may lose what it has written.
     const fn may_forget(self) -> bool {
-        matches!(self, Self::PowerLoss | Self::FullDisk | Self::DiskError)
+        matches!(self, Self::PowerLoss | Self::FullDisk | Self::DiskError | Self::BitFlip)
     }
 
     const fn name(self) -> &'static str {
@@ -114,6 +116,7 @@ impl Disaster {
             Self::Partition => "network partition",
             Self::KillAll => "kill -9 of all",
             Self::Replacement => "replacement",
+            Self::BitFlip => "bit flip",
         }
     }
 }
@@ -204,6 +207,7 @@ impl World {
                 }
             }
             Disaster::Partition => self.cut_network(index),
+            Disaster::BitFlip => self.begin_rot(index),
             Disaster::Replacement => self.begin_replacement(index),
             Disaster::KillAll => {
                 for index in present {

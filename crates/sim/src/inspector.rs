@@ -210,7 +210,7 @@ impl World {
         images.max_by_key(|image| image.provenance.last_contained_offset)
     }
 
-    /// Why the cluster is not yet as it should be when nothing is wrong: `None` if every node serves, and every replica is in sync.
+    /// Why the cluster is not yet as it should be when nothing is wrong: `None` if every node serves, and every replica is sound and in sync.
     pub(crate) fn is_wanting(&self) -> Option<String> {
         let down = |machine: &Machine| machine.process.as_ref().is_none_or(|process| !process.is_ready);
         if let Some((index, _)) = self.present().find(|(_, machine)| down(machine)) {
@@ -225,7 +225,7 @@ impl World {
                 }
             }
         }
-        None
+        self.rot.as_ref().map(ToString::to_string)
     }
 
     /// Writes into the trace who holds which part of every partition, for whoever looks for the reason of a violation.
@@ -333,7 +333,7 @@ fn batches_of(
             let Ok(batch) = batch else { break };
             let header = batch.header();
             if header.base_offset >= start && header.base_offset < end {
-                found.insert((header.base_offset, header.leader_epoch, header.crc));
+                found.insert((header.base_offset, header.leader_epoch, crc32c::crc32c(batch.bytes())));
             }
         }
     }

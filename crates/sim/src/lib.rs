@@ -23,6 +23,7 @@ pub mod peers;
 pub mod process;
 pub mod random;
 mod replacement;
+mod rot;
 mod workload;
 pub mod world;
 

@@ -11,7 +11,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeart
 use ottla_protocol::types::Uuid;
 
 use crate::client::Client;
-use crate::history::{Promise, Scene};
+use crate::history::{Place, Promise, Scene};
 use crate::kernel::{Kernel, SECOND};
 use crate::parts::{Clients, Part};
 
@@ -81,6 +81,11 @@ pub fn audit(scene: &Scene) {
 fn member_id(sim: &Kernel) -> String {
     let bits = sim.random(|random| (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64()));
     Uuid::from_u128(bits).to_string()
+}
+
+/// Reads from one node around an offset.
+pub fn probe(scene: &Scene, place: Place, node: usize, offset: i64) {
+    scene.sim.spawn("probe", witness::probe(scene.clone(), place, node, offset));
 }
 
 async fn create_topics(scene: &Scene) {

@@ -18,6 +18,7 @@ use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
+use crate::rot::Rot;
 use crate::workload;
 
 /// How long a phase may take before somebody is found to wait for ever.
@@ -58,6 +59,7 @@ pub struct World {
     /// The number of the fault with which a node begins to be replaced, if one does.
     pub(crate) replacing_fault: Option<u32>,
     pub(crate) replacement: Option<Replacement>,
+    pub(crate) rot: Option<Rot>,
     pub(crate) inspector: Inspector,
 }
 
@@ -141,7 +143,11 @@ impl World {
         }
         sim.say(|| format!("{design:?}"));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, design)).collect();
-        let disasters = Disaster::choose(sim);
+        let mut disasters = Disaster::choose(sim);
+        // Two operators would stop and start nodes behind each other's backs.
+        if sim.nodes() >= VOTERS_MAX && replacing_fault.is_none() && sim.chance(300) {
+            disasters.extend([Disaster::BitFlip; 2]);
+        }
         Self {
             sim: Rc::clone(sim),
             scene: scene.clone(),
@@ -151,6 +157,7 @@ impl World {
             disasters,
             replacing_fault,
             replacement: None,
+            rot: None,
             inspector: Inspector::default(),
         }
     }
@@ -208,7 +215,7 @@ impl World {
 
     /// What an operator has begun and not ended.
     fn unfinished_operation(&self) -> Option<String> {
-        self.unfinished_replacement()
+        self.unfinished_replacement().or_else(|| self.rot.as_ref().map(Rot::to_string))
     }
 
     /// The machines that belong to the cluster, with their indexes.
@@ -238,6 +245,7 @@ impl World {
             Event::HangUp(link) => self.hang_up(link),
             Event::Response { link, bytes } => {
                 sim.mix(u64::from(crc32c::crc32c(&bytes)));
+                self.check_undamaged(&bytes);
                 self.response(link, bytes);
             }
             Event::Reset(link) => self.reset(link),
@@ -261,6 +269,7 @@ impl World {
             Event::Fault(number) => self.fault(number),
             Event::Relief(relief) => self.relieve(relief),
             Event::Replace => self.replace(),
+            Event::Mend => self.mend(),
             Event::NextPhase => match sim.phase() {
                 Phase::Trouble => {
                     sim.enter(Phase::Healed);
@@ -471,6 +480,8 @@ impl World {
         if machine.process.is_some() || machine.duty != Duty::Serving {
             return;
         }
+        self.maybe_flip(index);
+        let machine = &mut self.machines[index];
         let started = machine.start(&sim);
         let was_cut = machine.cut.is_some_and(|cut| machine.disk.operations() >= cut.operation);
         match started {
