@@ -70,7 +70,8 @@ impl Inspector {
         }
         let image = process.image();
         let offset = image.provenance.last_contained_offset;
-        if self.had.insert(index, offset) == Some(offset) {
+        // Before the first record a node has what it was formatted with, and only the first voters have a snapshot.
+        if offset < Offset::ZERO || self.had.insert(index, offset) == Some(offset) {
             return None;
         }
         note_leaderships(index, image, sim.now(), history);
