@@ -7,6 +7,7 @@ use std::ops::Range;
 use std::path::PathBuf;
 
 use ottla_protocol::record::batches;
+use ottla_protocol::record::header::RECORD_BATCH_OVERHEAD;
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{SimulatedDisk, Survival};
@@ -98,8 +99,8 @@ impl World {
         if !rot.is_on(disk, &rot.sound) {
             return;
         }
-        // Often before the CRC, or in it.
-        let size = if sim.chance(400) { 21 } else { rot.sound.len() };
+        // Often in the header, which is believed by more than readers.
+        let size = if sim.chance(500) { RECORD_BATCH_OVERHEAD } else { rot.sound.len() };
         let byte = sim.index(size - LEADER_EPOCH.len());
         let byte = if byte < LEADER_EPOCH.start { byte } else { byte + LEADER_EPOCH.len() };
         let bit = sim.index(8);

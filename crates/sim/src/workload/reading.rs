@@ -113,6 +113,11 @@ pub async fn fetch_from(
         }
         error => return Err(error),
     }
+    // No topic that is read here is compacted.
+    if let Some(Ok(first)) = batches(partition.records.as_deref().unwrap_or_default()).next() {
+        let base_offset = first.header().base_offset;
+        assert!(base_offset.0 <= offset, "a reader of {place:?} at {offset} is given {base_offset}");
+    }
     let end = match isolation {
         Isolation::Committed => partition.last_stable_offset,
         Isolation::Uncommitted => partition.high_watermark,

@@ -29,14 +29,14 @@ pub async fn run(scene: Scene, topic: &'static str, partition: i32) {
     client.disconnect_all();
 }
 
-/// Asks one replica a few times for what it has at an offset, or a little before.
+/// Asks one replica a few times for what it has at an offset, or near it.
 pub async fn probe(scene: Scene, place: Place, node: usize, offset: i64) {
     let sim = scene.sim.clone();
     let mut client = Client::new(&scene, "probe");
     let from = Source { topic_id: client.topic(&place.0).await.id, node, leader_epoch: -1 };
     for _ in 0..6 {
         sim.sleep(sim.range(0, 4 * SECOND)).await;
-        let offset = (offset - [0, 0, 1, 20][sim.index(4)]).max(0);
+        let offset = (offset + [0, 1, -1, -20][sim.index(4)]).max(0);
         if let Ok(Some(fetched)) = fetch_from(&mut client, &place, from, offset, Isolation::Uncommitted).await
         {
             let mut history = scene.history();

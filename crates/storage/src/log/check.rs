@@ -173,6 +173,13 @@ impl BatchCheck {
 }
 
 impl Segment {
+    /// The headers from a position on are about to be read by somebody who waits: their records may come from the disk along with them.
+    pub(super) fn forget_from(&mut self, position: u32) {
+        if self.written_from < self.size || self.checked.is_some() {
+            self.forget_around(position, self.size);
+        }
+    }
+
     /// Bytes were let go of: they, and some around them, are no longer known to be good.
     fn forget_around(&mut self, from: u32, to: u32) {
         let (from, to) = (from.saturating_sub(BEFORE_A_GAP), to.saturating_add(BEHIND_A_GAP).min(self.size));

@@ -10,12 +10,16 @@ use super::recover::{BadBatch, Previous, Range, blame, check_batch};
 use crate::error::StorageError;
 use crate::index::lookup::{Key, neighbours};
 use crate::index::offset::OffsetEntry;
+use crate::io::DiskFile;
 use crate::layout::FileKind;
 use crate::recovery::Search;
-use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
+use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 
 /// What a lookup reads at once: the batches between two index entries are few kilobytes or one batch.
 const LOOKUP_CHUNK_SIZE: usize = 1024;
+
+/// So many gaps in the page cache a lookup that waits fills one by one: of the index, and around two of its entries.
+const GAPS_MAX: usize = 6;
 
 /// Where a batch lies in its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -62,7 +66,27 @@ impl Log {
         })
     }
 
+    /// Whoever waits takes note of what comes from the disk, too: the next reader finds it in the page cache, and must not trust it.
     fn find_by_index(
+        &mut self,
+        index: usize,
+        offset: Offset,
+        access: Access,
+    ) -> Result<Result<Option<BatchPlace>, BadIndex>, ReadFault> {
+        for _ in 0..GAPS_MAX {
+            match self.follow_index(index, offset, Access::Cached) {
+                Err(ReadFault::Cold(cold)) if access == Access::Wait => {
+                    self.forget_cold(&cold, self.segments[index].base_offset);
+                    cold.run()?;
+                }
+                found => return found,
+            }
+        }
+        self.segments[index].forget_from(0);
+        self.follow_index(index, offset, Access::Wait)
+    }
+
+    fn follow_index(
         &mut self,
         index: usize,
         offset: Offset,
@@ -98,6 +122,7 @@ impl Log {
             }
         }
         let (mut position, mut least) = (0, base_offset);
+        let mut passed = None;
         if let Some(floor) = found.floor {
             let Some(header) = entry_header(&mut reader, floor, base_offset, size)? else {
                 return Ok(Err(BadIndex));
@@ -105,6 +130,7 @@ impl Log {
             if header.last_offset() >= offset {
                 return Ok(Ok(Some(place(floor.position, &header, offset))));
             }
+            passed = Some((floor.position, header));
             (position, least) = (floor.position + header.size_bytes() as u32, header.next_offset());
         }
         while position < size {
@@ -125,12 +151,36 @@ impl Log {
             };
             if header.last_offset() >= offset {
                 let found = place(position, &header, offset);
+                if found.base_offset > offset {
+                    self.check_before_gap(&file, passed)?;
+                }
                 return Ok(Ok(Some(BatchPlace { expected: least, ..found })));
             }
+            passed = Some((position, header));
             least = header.next_offset();
             position += header.size_bytes() as u32;
         }
+        if offset < self.segment_end(index) {
+            self.check_before_gap(&file, passed)?;
+        }
         Ok(Ok(None))
+    }
+
+    /// No batch holds an offset. Without compaction that is rare, and the batch before, at this position, may have a damaged header
+    /// that says too little: its reader would skip records. Waits for the disk.
+    fn check_before_gap(
+        &self,
+        file: &Arc<dyn DiskFile>,
+        passed: Option<(u32, AnyHeader)>,
+    ) -> Result<(), StorageError> {
+        let Some((position, header)) = passed.filter(|_| !self.config.cleanup_policy.compact) else {
+            return Ok(());
+        };
+        let (mut buffer, end) = ([0; LOOKUP_CHUNK_SIZE], position + header.size_bytes() as u32);
+        let mut reader = HeaderReader::new(file, end, Access::Wait, &mut buffer);
+        check_crc(&mut reader, position, &header, &mut vec![0; CHUNK_SIZE])?.map_err(|fault| {
+            StorageError::invalid_data(file.path(), format!("damaged at position {position}: {fault}"))
+        })
     }
 
     /// The last offset of an indexed batch that begins at `position` or behind; `None` if there is none, or the index is not open.
@@ -195,6 +245,7 @@ impl Log {
         let file = Arc::clone(segment.file(&*disk, &dir)?);
         tracing::info!(path = %file.path().display(), "making the indexes of a segment anew");
         segment.reset_sparse_indexes();
+        segment.forget_from(0);
         let (base_offset, size) = (segment.base_offset, segment.size);
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);

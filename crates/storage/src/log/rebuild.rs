@@ -175,6 +175,7 @@ impl Log {
             if size == 0 {
                 continue;
             }
+            segment.forget_from(0);
             let file = Arc::clone(segment.file(&*disk, &dir)?);
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             let mut position = 0;

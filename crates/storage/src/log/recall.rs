@@ -41,6 +41,7 @@ impl Log {
             if size == 0 {
                 continue;
             }
+            segment.forget_from(position);
             let file = Arc::clone(segment.file(&*disk, &dir)?);
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             while position < size {

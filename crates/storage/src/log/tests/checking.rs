@@ -195,3 +195,28 @@ fn a_truncation_forgets_what_was_checked() {
     let whole = log.disk.contents(&log.path("00000000000000000000.log")).unwrap();
     assert_eq!(fetch(&mut log, 0, u32::MAX).unwrap(), whole);
 }
+
+/// Found by the simulation: opening the indexes of a segment reads a header, and the reader found the page in the cache.
+#[test]
+fn what_a_lookup_has_brought_from_the_disk_is_checked() {
+    let mut log = closed();
+    fetch(&mut log, 0, u32::MAX).unwrap();
+    log.log().release_files();
+    log.disk.flip_bit(&log.path("00000000000000000000.log"), 8 * 70);
+    log.disk.evict();
+    assert!(matches!(fetch(&mut log, 0, u32::MAX), Err(ReadError::Storage(error)) if error.is_damage()));
+}
+
+#[test]
+fn nobody_skips_the_end_of_a_batch_whose_last_offset_is_damaged() {
+    /// The lowest byte of the last offset delta.
+    const DELTA: u64 = 26;
+    let size = batch(0, &["some value", "b"]).len() as u64;
+    for index in 0..4 {
+        let mut log = closed();
+        log.disk.flip_bit(&log.path("00000000000000000000.log"), 8 * (index * size + DELTA));
+        log.disk.evict();
+        let fetched = fetch(&mut log, 2 * index as i64 + 1, u32::MAX);
+        assert!(matches!(fetched, Err(ReadError::Storage(error)) if error.is_damage()), "batch {index}");
+    }
+}
