@@ -191,6 +191,15 @@ fn a_write_that_was_overtaken_does_not_set_the_start_back() {
 }
 
 #[test]
+fn an_initialization_that_comes_again_forgets_nothing() {
+    let mut world = World::new(500);
+    world.initialize(1, -1);
+    assert_eq!(world.write((1, 0), 20, (20, 24, 2, 1)), ShareStateResponse::Done);
+    assert_eq!(world.initialize(1, -1), ShareStateResponse::Done);
+    assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1)]));
+}
+
+#[test]
 fn older_epochs_are_fenced() {
     let mut world = World::new(500);
     world.initialize(5, 0);
