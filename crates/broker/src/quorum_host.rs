@@ -62,6 +62,8 @@ pub use open::OpenQuorumError;
 pub(crate) use open::{LoadedBatch, QuorumOptions};
 pub(crate) use reading::read_image;
 pub(crate) use snapshots::BOOTSTRAP_SNAPSHOT;
+#[cfg(test)]
+pub(crate) use snapshots::SnapshotWritten;
 use snapshots::{SnapshotTask, Snapshots};
 
 /// How long to wait before something is written again for which there was no room.

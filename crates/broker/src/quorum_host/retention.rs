@@ -44,9 +44,8 @@ impl QuorumHost {
     /// `metadata.max.retention.ms` is passed; one snapshot stays. Source: Kafka `KafkaRaftLog.maybeClean`.
     pub(crate) fn clean(&mut self, now: Now) -> Result<(), MetadataReadError> {
         while let Some(keep_from) = self.first_to_keep_after_next(now.wall) {
-            if !self.log.advance_log_start_offset(keep_from) {
-                break;
-            }
+            // The log may start there already: a snapshot of our own was still being written when the leader's newer one came.
+            self.log.advance_log_start_offset(keep_from);
             let retained = self.log.delete_old_segments(self.high_watermark(), now.wall)?;
             if !retained.unlink.is_empty() {
                 let disk = Arc::clone(&self.disk);

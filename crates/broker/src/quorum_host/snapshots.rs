@@ -193,7 +193,7 @@ pub struct SnapshotWritten {
 }
 
 impl SnapshotWritten {
-    pub(super) fn new(name: SnapshotName, size: u64, last_contained_log_timestamp: Timestamp) -> Self {
+    pub(crate) fn new(name: SnapshotName, size: u64, last_contained_log_timestamp: Timestamp) -> Self {
         Self { name, size, last_contained_log_timestamp }
     }
 

@@ -3,6 +3,7 @@
 use ottla_storage::io::simulated::Survival;
 
 use super::*;
+use crate::quorum_host::{BOOTSTRAP_SNAPSHOT, QuorumJobDone, SnapshotWritten};
 
 fn checkpoints(disk: &SimulatedDisk) -> Vec<String> {
     let entries = disk.shared().list(Path::new("/a/__cluster_metadata-0")).unwrap();
@@ -103,6 +104,21 @@ fn a_snapshot_that_is_too_old_goes_when_its_time_comes() {
     harness.pass(Duration::from_secs(23 * 3600 + 1));
     assert_eq!(checkpoints(&disk).len(), 1, "the one that formatting made is a day old");
     assert_eq!(harness.node.poll_deadline(), Monotonic::NEVER);
+}
+
+/// Found by the simulation: on a slow disk a fetched snapshot overtook the node's own, and the node was woken without end.
+#[test]
+fn a_snapshot_that_is_ready_when_the_log_starts_behind_it_goes() {
+    let disk = SimulatedDisk::new(0);
+    let mut harness = Harness::start(&disk, &setup("metadata.max.retention.ms=1000\n"), 1);
+    harness.pass(Duration::from_secs(3602));
+    assert_eq!(checkpoints(&disk).len(), 1);
+    let now = harness.node.now;
+    let late = SnapshotWritten::new(BOOTSTRAP_SNAPSHOT, 100, start_time().wall);
+    let quorum = &mut harness.node.control().quorum;
+    quorum.handle(QuorumJobDone::Snapshot(Ok(late)), now).unwrap();
+    quorum.clean(now).unwrap();
+    assert_eq!(quorum.clean_at(), None);
 }
 
 #[test]
