@@ -338,6 +338,11 @@ impl Log {
                 report.damage = Some(damage);
             }
         }
+        // What is fetched again will lie below the checkpoint's recovery point without being synced, as after a truncation.
+        let is_fetched_again = below_recovery_point && context.on_damage == OnDamage::Cut;
+        if is_fetched_again {
+            self.truncation_marks.add(&*disk, &dir, bad.expected, context.recovery_point)?;
+        }
         let mut size = u64::from(self.segments[index].size - bad.position);
         while self.segments.len() > index + 1 {
             let later = self.segments.pop_back().expect("a later segment");
@@ -354,6 +359,10 @@ impl Log {
             let segment = &mut self.segments[index];
             segment.file(&*disk, &dir)?.set_len(u64::from(bad.position))?;
             segment.size = bad.position;
+            if is_fetched_again || report.damage.is_some() {
+                // No power cut shall bring the damage back.
+                segment.file(&*disk, &dir)?.sync_data()?;
+            }
         }
         self.sync.note_dir_change();
         report.torn_tail = Some(TornTail {

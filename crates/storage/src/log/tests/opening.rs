@@ -190,6 +190,21 @@ fn damage_is_cut_if_another_replica_has_what_lies_behind() {
     assert_eq!(log.records_from(0).len(), 3);
 }
 
+/// Found by the simulation. The checkpoint still has the recovery point from before the cut.
+#[test]
+fn damage_that_was_cut_does_not_come_back_with_a_power_cut() {
+    let mut log = three_segments_of(600);
+    log.restart_cleanly();
+    log.disk.corrupt(&log.path(LOG_12), |bytes| bytes[700] ^= 4);
+    (log.open.on_damage, log.open.had_clean_shutdown, log.open.recovery_point) =
+        (OnDamage::Cut, false, Offset(16));
+    assert_eq!(log.reopen().unwrap().damage.map(|damage| damage.offset), Some(Offset(14)));
+    assert!(log.names().contains(&crate::layout::mark_of_truncation(Offset(14))));
+    log.disk.crash(crate::io::simulated::Survival::Nothing);
+    assert_eq!(log.reopen().unwrap().damage, None);
+    assert_eq!(log.log().log_end_offset(), Offset(14));
+}
+
 #[test]
 fn every_flipped_bit_of_the_last_batch_is_found_or_harmless() {
     let size = three_segments().disk.contents(&three_segments().path(LOG_12)).unwrap().len() as u64;
