@@ -77,6 +77,8 @@ async fn live<H: Heartbeat>(scene: &Scene, client: &mut Client, member_id: &str)
     let mut consumer = Consumer::new(scene);
     let mut membership = Membership { group: H::GROUP, member_id: member_id.to_owned(), generation: 0 };
     let (mut says_all, mut next_heartbeat) = (true, sim.now());
+    // When the first heartbeat was sent whose answer may have asked for partitions back.
+    let mut asked_back_at = None;
     loop {
         if is_over(scene, H::GROUP) {
             let _ = consumer.commit(client, &membership).await;
@@ -91,6 +93,7 @@ async fn live<H: Heartbeat>(scene: &Scene, client: &mut Client, member_id: &str)
             let owned = consumer.places().map(|place| place.1).collect();
             let request = H::of(Beat { membership: &membership, topic_id, owned, says_all });
             let since = sim.now();
+            let rebalance_end = *asked_back_at.get_or_insert(since) + REBALANCE_MS as u64 * MS;
             let answer = client.ask_coordinator(Coordinated::Group, H::GROUP, &request, H::error_code).await;
             next_heartbeat = sim.now() + 1500 * MS;
             match answer {
@@ -98,7 +101,13 @@ async fn live<H: Heartbeat>(scene: &Scene, client: &mut Client, member_id: &str)
                     says_all = false;
                     let (epoch, indexes) = H::told(answer);
                     membership.generation = epoch;
-                    scene.history().renew(H::GROUP, member_id, since + SESSION);
+                    // Who must give partitions up is fenced at the rebalance timeout, even if it missed the answers that said so (KIP-848).
+                    let keeps_all = indexes
+                        .as_ref()
+                        .is_none_or(|kept| consumer.places().all(|place| kept.contains(&place.1)));
+                    let until = if keeps_all { since + SESSION } else { rebalance_end.min(since + SESSION) };
+                    asked_back_at = asked_back_at.filter(|_| !keeps_all);
+                    scene.history().renew(H::GROUP, member_id, until);
                     let Some(indexes) = indexes else { continue };
                     let target: BTreeSet<Place> =
                         indexes.into_iter().map(|index| (EVENTS.to_owned(), index)).collect();
