@@ -138,9 +138,15 @@ impl World {
             self.scene.history().count("damaged batches dropped by brokers", 1);
             return machine.release(&self.sim);
         }
-        machine.hold(&self.sim);
         let (id, image) = (broker_id(rot.machine), self.inspector.committed_image());
         let partition = image.as_ref().and_then(|image| image.topics.partition(rot.partition));
+        // If nobody else may lead, the others must catch up with it first.
+        let is_needed = partition.is_some_and(|it| it.isr.iter().chain(&it.elr).all(|other| *other == id));
+        if is_needed {
+            machine.release(&self.sim);
+        } else {
+            machine.hold(&self.sim);
+        }
         let is_spare =
             partition.is_some_and(|it| it.has_leader() && !it.isr.contains(&id) && !it.elr.contains(&id));
         if machine.process.is_none() && is_spare {
