@@ -13,15 +13,18 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use ottla_broker::connection::ConnectionState;
 use ottla_broker::effect::RequestId;
 use ottla_broker::response::{Answer, ResponseSink};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
 
-use super::budget::Claim;
+use super::budget::{Awaited, Claim, Line};
 use super::output::Output;
 use super::shard_thread::ShardHost;
 
@@ -53,8 +56,7 @@ pub(super) struct Mailbox {
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
     finishing: Cell<bool>,
-    /// Whether it is the client's turn, to send the rest of a request or to take a response.
-    held: Cell<bool>,
+    claim: RefCell<Claim>,
     active_at: Cell<Monotonic>,
 }
 
@@ -91,14 +93,14 @@ impl Slots {
 }
 
 impl Mailbox {
-    pub(super) fn new(listener: Arc<str>, now: Monotonic) -> Self {
+    pub(super) fn new(listener: Arc<str>, claim: Claim, now: Monotonic) -> Self {
         Self {
             listener,
             slots: RefCell::default(),
             waker: RefCell::default(),
             closed: Cell::new(false),
             finishing: Cell::new(false),
-            held: Cell::new(false),
+            claim: RefCell::new(claim),
             active_at: Cell::new(now),
         }
     }
@@ -139,9 +141,9 @@ impl Mailbox {
         self.wake();
     }
 
-    /// Whether memory is held until the client sends the rest of a request, or takes a response.
-    pub(super) fn holds_memory(&self) -> bool {
-        self.held.get()
+    /// See [`Claim::is_overdue`].
+    pub(super) fn is_overdue(&self, passed: Duration) -> bool {
+        self.claim.borrow_mut().is_overdue(passed)
     }
 
     /// When the last bytes came in or left.
@@ -171,7 +173,6 @@ pub(super) async fn serve(
     let mut connection = Connection {
         stream,
         limits: host.limits(),
-        claim: Claim::new(host.budget()),
         host,
         state,
         mailbox,
@@ -179,7 +180,6 @@ pub(super) async fn serve(
         output: Output::default(),
         sequence: 0,
         ending: None,
-        waits_for_memory: false,
     };
     // An error here is the peer's going away or its nonsense: it ends this connection and concerns nobody else.
     if let Err(reason) = poll_fn(|cx| connection.poll(cx)).await {
@@ -190,7 +190,6 @@ pub(super) async fn serve(
 struct Connection {
     stream: TcpStream,
     limits: Limits,
-    claim: Claim,
     host: Rc<ShardHost>,
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
@@ -200,8 +199,6 @@ struct Connection {
     sequence: u64,
     /// Why the connection ends once the responses that are due have left.
     ending: Option<io::Error>,
-    /// The rest of a request is not read before others have given memory back.
-    waits_for_memory: bool,
 }
 
 /// Bytes received of frames that have not been handed on. `buffer` is initialised in full; `filled` of it count.
@@ -211,13 +208,6 @@ struct Partial {
     filled: usize,
     /// Size of the last large frame with its size field, 0 after a small one: the next is probably alike.
     large: usize,
-}
-
-/// How far a run over buffered frames came.
-struct Progress {
-    consumed: usize,
-    /// The bytes that the frame after `consumed` needs in all, if its size is known.
-    wanted: Option<usize>,
 }
 
 impl Connection {
@@ -234,7 +224,7 @@ impl Connection {
             let sent_before = self.output.sent_in_all;
             let flushed = self.output.poll_flush(&self.stream, self.host.read_buffer(), cx)?;
             if self.output.sent_in_all != sent_before {
-                self.mailbox.active_at.set(self.host.monotonic());
+                self.moved(self.output.sent_in_all - sent_before);
             }
             if let Some(reason) = self.ending.take() {
                 // What was asked before the nonsense is still answered.
@@ -247,26 +237,20 @@ impl Connection {
             if flushed.is_pending() && self.output.sink.size() > self.limits.response_bytes {
                 return self.park(cx);
             }
-            self.count_held();
             if !self.may_take() {
                 return self.park(cx);
-            }
-            let may_grow = self.claim.may_grow(cx.waker());
-            if !may_grow && self.claim.held() > 0 {
-                // It keeps its place in the queue, and is woken from there. Its client is not to blame for the wait.
-                self.waits_for_memory = true;
-                self.mailbox.held.set(!self.output.sink.is_empty());
-                self.keep_waker(cx);
-                return Poll::Pending;
-            }
-            if std::mem::take(&mut self.waits_for_memory) {
-                self.count_held();
-                self.mailbox.active_at.set(self.host.monotonic());
             }
             if self.partial.filled > 0 && self.take_buffered() {
                 continue;
             }
-            match self.poll_requests(may_grow, cx)? {
+            self.count_held();
+            let read = if self.host.budget().is_short() {
+                self.poll_one_request(cx)
+            } else {
+                self.mailbox.claim.borrow_mut().leave();
+                self.poll_requests(cx)
+            };
+            match read? {
                 Poll::Ready(0) => return Poll::Ready(Ok(())),
                 Poll::Ready(_) => {
                     // First the others that have something to read. Then what all wrote shares a sync, and a client of many
@@ -282,10 +266,9 @@ impl Connection {
 
     /// Reads and hands on what is there; several large requests, if they come one behind the other, so that their responses leave
     /// together: a send that wakes the client costs as much as a request's CRC. Returns the number of bytes read, 0 at the end.
-    fn poll_requests(&mut self, may_grow: bool, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let mut read = ready!(self.poll_fill(may_grow, cx))?;
-        // Who may not grow holds the beginning of a request at most, and reads its rest in its turn.
-        let mut is_open = read > 0 && may_grow;
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let mut read = ready!(self.poll_fill(cx))?;
+        let mut is_open = read > 0;
         while is_open
             && read < READ_BEFORE_A_SEND
             && self.partial.large > 0
@@ -293,7 +276,7 @@ impl Connection {
             && self.output.sink.splices.is_empty()
             && self.may_take()
         {
-            match self.poll_fill(may_grow, cx)? {
+            match self.poll_fill(cx)? {
                 Poll::Ready(more) if more > 0 => read += more,
                 // Both are met again once the responses have left.
                 _ => is_open = false,
@@ -302,30 +285,52 @@ impl Connection {
         Poll::Ready(Ok(read))
     }
 
+    /// The same while memory is short: no further than to the end of a request, and only what the budget grants.
+    fn poll_one_request(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.partial.filled == 0 {
+            // Who holds more than a share is woken by the responses that end it, and keeps the turn so long.
+            if !self.mailbox.claim.borrow_mut().take_from_share(PARTIAL_MIN as u64) {
+                return Poll::Pending;
+            }
+            return self.poll_fill_shared(PARTIAL_MIN, cx);
+        }
+        let size = frame_end(self.partial.bytes()).unwrap_or(FRAME_LENGTH_SIZE);
+        let missing = size.saturating_sub(self.partial.filled).max(1);
+        if self.partial.is_full() {
+            let mut claim = self.mailbox.claim.borrow_mut();
+            if !claim.take_from_share(missing as u64)
+                && !claim.take_turn(self.partial.line(), size as u64, cx.waker())
+            {
+                return Poll::Pending;
+            }
+        }
+        self.poll_fill_own(missing, cx)
+    }
+
     /// Tells the shard's budget what the connection holds.
-    fn count_held(&mut self) {
+    fn count_held(&self) {
         let waiting = self.mailbox.slots.borrow().bytes;
         let bytes = self.partial.buffer.len() + self.output.sink.bytes.len() + waiting;
-        self.claim.set(bytes as u64);
-        self.mailbox.held.set(self.partial.filled > 0 || !self.output.sink.is_empty());
+        let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_take();
+        let awaited =
+            if would_read || !self.output.sink.is_empty() { Awaited::Client } else { Awaited::Broker };
+        self.mailbox.claim.borrow_mut().set(bytes as u64, awaited);
     }
 
-    /// Waits for the socket (which has our waker where it matters) or for a response.
-    fn park(&mut self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+    /// So many bytes have come in or left.
+    fn moved(&self, bytes: u64) {
+        self.mailbox.active_at.set(self.host.monotonic());
+        self.mailbox.claim.borrow_mut().moved(bytes);
+    }
+
+    /// Waits for the socket or the budget (which have our waker where it matters), or for a response.
+    fn park(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
         self.count_held();
-        // A large request that waits for the broker keeps the place: the next one begins when it is done.
-        if self.partial.filled == 0 && self.claim.held() <= PARTIAL_MIN as u64 {
-            self.claim.leave();
-        }
-        self.keep_waker(cx);
-        Poll::Pending
-    }
-
-    fn keep_waker(&self, cx: &Context<'_>) {
         let mut waker = self.mailbox.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             *waker = Some(cx.waker().clone());
         }
+        Poll::Pending
     }
 
     fn may_take(&self) -> bool {
@@ -348,26 +353,29 @@ impl Connection {
     /// Hands on whole frames that wait in the connection's own buffer. True if any was there.
     fn take_buffered(&mut self) -> bool {
         let mut buffer = std::mem::take(&mut self.partial.buffer);
-        let progress = self.take_frames(&mut buffer[..self.partial.filled]);
-        self.keep(buffer, &progress);
-        progress.consumed > 0
+        let consumed = self.take_frames(&mut buffer[..self.partial.filled]);
+        if consumed > 0 {
+            buffer.copy_within(consumed..self.partial.filled, 0);
+        }
+        self.partial.filled -= consumed;
+        self.partial.buffer = buffer;
+        self.partial.release_if_empty(&self.host);
+        consumed > 0
     }
 
-    /// Reads once, and hands on the frames that are whole. Returns the number of bytes read, 0 at the end. Whoever holds nothing
-    /// may read a little though the memory is used up: small requests go on.
-    fn poll_fill(&mut self, may_grow: bool, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if !may_grow {
-            return self.poll_fill_shared(PARTIAL_MIN, cx);
-        }
+    /// Reads once, and hands on the frames that are whole. Returns the number of bytes read, 0 at the end.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.partial.filled == 0 && self.partial.large == 0 {
-            return self.poll_fill_shared(usize::MAX, cx);
+            self.poll_fill_shared(usize::MAX, cx)
+        } else {
+            self.poll_fill_own(usize::MAX, cx)
         }
-        if self.partial.buffer.is_empty() {
-            self.partial.buffer = self.host.buffers().take(self.partial.large.max(PARTIAL_MIN));
-        }
-        let filled = self.partial.filled;
-        debug_assert!(filled < self.partial.buffer.len(), "take_frames makes room for the next byte");
-        let mut into = ReadBuf::new(&mut self.partial.buffer[filled..]);
+    }
+
+    fn poll_fill_own(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let room = self.partial.make_room(&self.host);
+        let size = room.len().min(bytes_max);
+        let mut into = ReadBuf::new(&mut room[..size]);
         let read = match Pin::new(&mut self.stream).poll_read(cx, &mut into) {
             Poll::Ready(result) => result.map(|()| into.filled().len())?,
             Poll::Pending => {
@@ -376,7 +384,7 @@ impl Connection {
             }
         };
         self.partial.filled += read;
-        self.mailbox.active_at.set(self.host.monotonic());
+        self.moved(read as u64);
         if read > 0 {
             self.take_buffered();
         }
@@ -390,39 +398,19 @@ impl Connection {
         let mut into = ReadBuf::new(&mut shared[..room]);
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut into))?;
         let read = into.filled().len();
-        self.mailbox.active_at.set(host.monotonic());
-        let progress = self.take_frames(&mut shared[..read]);
-        let rest = &shared[progress.consumed..read];
+        self.moved(read as u64);
+        let consumed = self.take_frames(&mut shared[..read]);
+        let rest = &shared[consumed..read];
         if !rest.is_empty() {
-            let mut own = host.buffers().take(progress.first_size(rest.len()));
-            own[..rest.len()].copy_from_slice(rest);
-            self.partial.buffer = own;
+            self.partial.buffer = with_room(rest, &host);
             self.partial.filled = rest.len();
         }
         Poll::Ready(Ok(read))
     }
 
-    /// Keeps what is left of `buffer` after `progress`, with room for more.
-    fn keep(&mut self, mut buffer: Vec<u8>, progress: &Progress) {
-        let rest = self.partial.filled - progress.consumed;
-        if rest > 0 && progress.consumed > 0 {
-            buffer.copy_within(progress.consumed..self.partial.filled, 0);
-        }
-        self.partial.filled = rest;
-        if rest == buffer.len() {
-            // A claimed size alone reserves nothing: the buffer at most doubles as bytes arrive.
-            let mut larger = self.host.buffers().take(progress.first_size(rest));
-            larger[..rest].copy_from_slice(&buffer);
-            self.host.buffers().give(std::mem::replace(&mut buffer, larger));
-        }
-        self.partial.buffer = buffer;
-        self.partial.release_if_empty(&self.host);
-    }
-
-    /// Hands on every whole frame of `bytes`, as far as the bounds allow.
-    fn take_frames(&mut self, bytes: &mut [u8]) -> Progress {
+    /// Hands on every whole frame of `bytes`, as far as the bounds allow. Returns the number of bytes that are done with.
+    fn take_frames(&mut self, bytes: &mut [u8]) -> usize {
         let mut consumed = 0;
-        let mut wanted = None;
         while let Some(size) = bytes.get(consumed..consumed + 4) {
             let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
             let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
@@ -433,7 +421,6 @@ impl Connection {
             };
             let end = consumed + 4 + size;
             if end > bytes.len() || !self.may_take() || self.output.sink.size() > self.limits.response_bytes {
-                wanted = Some(4 + size);
                 break;
             }
             self.partial.large = if size >= LARGE_FRAME { 4 + size } else { 0 };
@@ -444,7 +431,7 @@ impl Connection {
                 break;
             }
         }
-        Progress { consumed, wanted }
+        consumed
     }
 
     fn take_frame(&mut self, frame: &mut [u8]) -> io::Result<()> {
@@ -469,14 +456,46 @@ impl Connection {
     }
 }
 
-impl Progress {
-    /// Size of the buffer that takes the unfinished frame, of which `have` bytes are here.
-    fn first_size(&self, have: usize) -> usize {
-        self.wanted.unwrap_or(PARTIAL_MIN).min(have.saturating_mul(2)).max(PARTIAL_MIN).max(have + 1)
-    }
+/// Where the frame ends that `bytes` begin with, if its size has arrived.
+fn frame_end(bytes: &[u8]) -> Option<usize> {
+    usize::try_from(i32::from_be_bytes(*bytes.first_chunk()?)).ok().map(|size| FRAME_LENGTH_SIZE + size)
+}
+
+/// A buffer that has the beginning of a frame, and room for more. A claimed size alone reserves nothing: the room is for as much
+/// again as has arrived.
+fn with_room(begun: &[u8], host: &ShardHost) -> Vec<u8> {
+    let size = frame_end(begun).unwrap_or(0).min(begun.len() * 2).max(PARTIAL_MIN).max(begun.len() + 1);
+    let mut buffer = host.buffers().take(size);
+    buffer[..begun.len()].copy_from_slice(begun);
+    buffer
 }
 
 impl Partial {
+    fn bytes(&self) -> &[u8] {
+        &self.buffer[..self.filled]
+    }
+
+    fn is_full(&self) -> bool {
+        self.filled == self.buffer.len()
+    }
+
+    /// Where the request that has begun waits for memory.
+    fn line(&self) -> Line {
+        let header = self.bytes().get(FRAME_LENGTH_SIZE..).unwrap_or_default();
+        if header.starts_with(&(ApiKey::Produce as i16).to_be_bytes()) { Line::Produce } else { Line::Others }
+    }
+
+    /// Where the next bytes go: at least one.
+    fn make_room(&mut self, host: &ShardHost) -> &mut [u8] {
+        if self.buffer.is_empty() {
+            self.buffer = host.buffers().take(self.large.max(PARTIAL_MIN));
+        } else if self.is_full() {
+            let larger = with_room(&self.buffer, host);
+            host.buffers().give(std::mem::replace(&mut self.buffer, larger));
+        }
+        &mut self.buffer[self.filled..]
+    }
+
     fn release_if_empty(&mut self, host: &ShardHost) {
         if self.filled == 0 && !self.buffer.is_empty() {
             host.buffers().give(std::mem::take(&mut self.buffer));
@@ -487,6 +506,7 @@ impl Partial {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::serve::budget::Budget;
 
     fn response(size: usize) -> ResponseSink {
         ResponseSink { bytes: vec![0; size], ..ResponseSink::default() }
@@ -494,7 +514,7 @@ mod tests {
 
     #[test]
     fn responses_that_wait_for_their_turn_are_counted_until_they_leave() {
-        let mailbox = Mailbox::new("PLAINTEXT".into(), Monotonic(0));
+        let mailbox = Mailbox::new("PLAINTEXT".into(), Claim::new(&Budget::new(0)), Monotonic(0));
         for _ in 0..3 {
             mailbox.slots.borrow_mut().push(10, None);
         }

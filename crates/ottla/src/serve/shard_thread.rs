@@ -19,7 +19,7 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::{JoinSet, LocalSet};
 
 use super::admission::Admitted;
-use super::budget::Budget;
+use super::budget::{Budget, Claim};
 use super::buffers::Buffers;
 use super::clock::Clock;
 use super::connection::{self, Limits, Mailbox};
@@ -31,8 +31,8 @@ use super::sync_threads::SyncThreads;
 const READ_BUFFER: usize = 256 * 1024;
 /// How often idle connections are looked for.
 const IDLE_SWEEP: Duration = Duration::from_secs(10);
-/// When memory is short, a connection that holds some must move at least so often.
-const STALLED: Duration = Duration::from_secs(10);
+/// How often connections are looked for that sit on memory.
+const MEMORY_SWEEP: Duration = Duration::from_secs(1);
 /// How long connections may take to finish when the broker stops.
 const FINISH_TIME: Duration = Duration::from_secs(1);
 /// Threads per shard for cold reads, compaction and other slow disk work.
@@ -128,6 +128,9 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
     let mut messages = Vec::new();
     let mut connections = Connections::default();
     let mut sweep = tokio::time::interval(IDLE_SWEEP);
+    let mut memory_sweep = tokio::time::interval(MEMORY_SWEEP);
+    // No client is to blame for the time in which this thread did not run.
+    memory_sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     host.run_effects();
     while !host.stopped.get() {
         let deadline = host.clock.instant(host.armed.get());
@@ -150,6 +153,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
                 }
             }
             _ = sweep.tick() => host.close_idle(setup.idle_max),
+            _ = memory_sweep.tick() => host.close_overdue(),
         }
     }
     // What was asked before the stop is still answered, if the clients take it.
@@ -189,7 +193,8 @@ fn open(
     connections.opened += 1;
     let state = ConnectionState::new(id, peer, Arc::clone(&admitted.listener));
     host.close_excess(&admitted);
-    let mailbox = Rc::new(Mailbox::new(Arc::clone(&admitted.listener), host.monotonic()));
+    let mailbox =
+        Rc::new(Mailbox::new(Arc::clone(&admitted.listener), Claim::new(&host.budget), host.monotonic()));
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
@@ -237,7 +242,7 @@ impl ShardHost {
         self.limits
     }
 
-    pub(super) fn budget(&self) -> &Rc<Budget> {
+    pub(super) fn budget(&self) -> &Budget {
         &self.budget
     }
 
@@ -370,17 +375,30 @@ impl ShardHost {
         }
     }
 
-    /// Closes connections that have been idle for too long, and those whose clients neither send nor take anything while they
-    /// hold the memory that others wait for.
+    /// Closes connections that have been idle for too long.
     fn close_idle(&self, idle_max: Option<Duration>) {
+        let Some(idle_max) = idle_max else { return };
         let now = self.monotonic();
-        let is_short = self.budget.is_used_up();
         for mailbox in self.mailboxes.borrow().values() {
-            let rested = now.since(mailbox.active_at());
-            let is_idle = mailbox.is_idle() && idle_max.is_some_and(|idle_max| rested > idle_max);
-            if is_idle || (is_short && mailbox.holds_memory() && rested > STALLED) {
+            if mailbox.is_idle() && now.since(mailbox.active_at()) > idle_max {
                 mailbox.close();
             }
         }
+    }
+
+    /// Closes connections that sit on memory which others need.
+    fn close_overdue(&self) {
+        if !self.budget.is_short() {
+            return;
+        }
+        let mut closed = 0;
+        for mailbox in self.mailboxes.borrow().values().filter(|mailbox| mailbox.is_overdue(MEMORY_SWEEP)) {
+            mailbox.close();
+            closed += 1;
+        }
+        if closed > 0 {
+            tracing::warn!(closed, "memory is short (queued.max.request.bytes): slow connections are closed");
+        }
+        self.budget.wake_all();
     }
 }
