@@ -8,7 +8,7 @@
 //!   <topic>-<partition>/             partition.metadata  leader-epoch-checkpoint
 //!     <20-digit base offset>.log .index .timeindex .txnindex     <20-digit offset>.snapshot
 //!     any of these with .deleted (to be unlinked), .cleaned (compaction at work), .swap (compaction's result)
-//!     <20-digit offset>.truncated (Ottla's own, for seconds)
+//!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, for seconds)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      on its way out | not ours | on its way in
 //! ```
 //!
@@ -57,6 +57,9 @@ pub const DELETED_SUFFIX: &str = ".deleted";
 /// An empty file named for the offset at which a log was cut: what follows it may not be on the disk, whatever the recovery point
 /// checkpoint says. Apache Kafka takes no notice of it.
 pub const TRUNCATED_SUFFIX: &str = ".truncated";
+/// An empty file named for the segment from which on each one ends where the next begins. Apache Kafka, whose cleaner would make it
+/// untrue, removes it at its start because of how it ends.
+pub const GAPLESS_SUFFIX: &str = ".gapless.deleted";
 /// Compaction's output while it is being written.
 pub const CLEANED_SUFFIX: &str = ".cleaned";
 /// Compaction's output, whole, which takes the place of what it was made from.
@@ -75,7 +78,22 @@ pub fn mark_of_truncation(offset: Offset) -> String {
 /// The offset in such a name; `None` if it is another.
 #[must_use]
 pub fn truncation_of_mark(name: &str) -> Option<Offset> {
-    let digits = name.strip_suffix(TRUNCATED_SUFFIX)?;
+    offset_of(name.strip_suffix(TRUNCATED_SUFFIX)?)
+}
+
+/// Name of the mark that there are no gaps between the segments from `offset` on.
+#[must_use]
+pub fn mark_of_gapless(offset: Offset) -> String {
+    format!("{:020}{GAPLESS_SUFFIX}", offset.0)
+}
+
+/// The offset in such a name; `None` if it is another.
+#[must_use]
+pub fn gapless_of_mark(name: &str) -> Option<Offset> {
+    offset_of(name.strip_suffix(GAPLESS_SUFFIX)?)
+}
+
+fn offset_of(digits: &str) -> Option<Offset> {
     let is_number = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
     if is_number { digits.parse().ok().map(Offset) } else { None }
 }
@@ -170,10 +188,9 @@ impl FileName {
             FileState::ALL.iter().find_map(|state| Some((name.strip_suffix(state.suffix())?, *state)))?;
         let (digits, kind) =
             FileKind::ALL.iter().find_map(|kind| Some((rest.strip_suffix(kind.suffix())?, *kind)))?;
-        let is_number = digits.len() == 20 && digits.bytes().all(|byte| byte.is_ascii_digit());
         // No log gets there, and what lies behind a base offset must be an offset, too.
         const OFFSET_MAX: i64 = i64::MAX - (1 << 33);
-        let offset = Offset(if is_number { digits.parse().ok()? } else { return None });
+        let offset = offset_of(digits)?;
         if offset.0 > OFFSET_MAX {
             return None;
         }

@@ -19,6 +19,7 @@ mod copy;
 mod doubtful;
 mod examine;
 mod flush;
+mod gapless;
 mod lookup;
 mod marks;
 mod open;
@@ -79,6 +80,8 @@ pub struct Log {
     log_end_offset: Offset,
     /// End of the last batch, if a truncation in the middle of a batch has left a hole between it and the log's end.
     hole_from: Option<Offset>,
+    /// What the mark in the directory says: see [`gapless`].
+    gapless_from: Option<Offset>,
     /// Where it was cut since the recovery point checkpoint was written.
     truncation_marks: TruncationMarks,
     epochs: LeaderEpochs,

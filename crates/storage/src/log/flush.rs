@@ -347,6 +347,7 @@ impl Log {
         sync.epochs_written = sync.epochs_written.max(flushed.epochs_version);
         sync.is_new &= !flushed.includes_new;
         sync.is_cut = false;
+        self.maybe_unmark_gapless();
         let closed = self.segments.len() - 1;
         for index in (0..closed).rev() {
             if self.segments[index].is_synced {

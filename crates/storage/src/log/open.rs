@@ -17,7 +17,7 @@ use crate::checkpoint::{CheckpointError, read_epochs};
 use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
 use crate::io::{Disk, OpenMode};
-use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA};
+use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, gapless_of_mark};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
 use crate::producer_state::ProducerStates;
@@ -131,6 +131,7 @@ impl Log {
         let files = settle(&*disk, dir, &entries)?;
         report.files_removed = files.removed;
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
+        log.gapless_from = entries.iter().find_map(|entry| gapless_of_mark(&entry.name));
         log.load_topic_id(context.topic_id)?;
         log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
@@ -192,6 +193,7 @@ impl Log {
             log_start_offset: Offset::ZERO,
             log_end_offset: Offset::ZERO,
             hole_from: None,
+            gapless_from: None,
             truncation_marks: TruncationMarks::default(),
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),

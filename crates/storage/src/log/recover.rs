@@ -224,11 +224,11 @@ impl Log {
     }
 
     /// A segment that begins behind the end of the one before it: the end of that one was not synced, and is gone. In a compacted
-    /// log there may be such gaps.
+    /// log there may be such gaps, unless it is [marked](super::gapless).
     fn check_gap(&self, index: usize, first: usize, context: &OpenContext) -> Option<BadBatch> {
+        let may_have_gaps = self.config.cleanup_policy.compact || context.was_compacted;
         let is_gap = index > first
-            && !self.config.cleanup_policy.compact
-            && !context.was_compacted
+            && (!may_have_gaps || self.is_marked_gapless(self.segments[index - 1].base_offset))
             && self.segments[index].base_offset > self.log_end_offset
             && self.log_end_offset >= context.recovery_point;
         let (expected, got) = (self.log_end_offset, self.segments[index].base_offset);

@@ -46,6 +46,7 @@ impl Log {
             synced?;
             self.sync.set_cut(false);
         }
+        self.mark_roll(base_offset)?;
         let jitter_ms = self.draw_jitter_ms();
         let mut segment = Segment::new(base_offset, now, jitter_ms);
         let path = segment.path(&self.dir, FileKind::Log);

@@ -67,6 +67,7 @@ impl Log {
 
     fn replace(&mut self, first: usize, ready: ReadyGroup) -> Result<Unlink, StorageError> {
         let ReadyGroup { sources, mut segment } = ready;
+        self.mark_swap(self.segments[first + sources.len()].base_offset)?;
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let swap = |kind| FileName { state: FileState::Swap, ..cleaned(segment.base_offset, kind) };
         for kind in segment.file_kinds() {

@@ -171,3 +171,38 @@ fn rounds_over_transactions_survive_every_crash() {
     check("transactions, one group", 1 << 20, transactions, 2);
     check("transactions, several groups", 250, transactions, 2);
 }
+
+/// Three closed segments of two batches each, none of them synced.
+fn unsynced() -> Fixture {
+    let mut log = Fixture::new(compacted(200));
+    for key in ["a", "b", "c"] {
+        log.append(&keyed(&[(key, Some("stays"))]));
+        log.append(&keyed(&[("z", Some(key))]));
+        log.roll();
+    }
+    log
+}
+
+#[test]
+fn the_lost_end_of_a_segment_is_not_taken_for_the_cleaners_work() {
+    for (base_offset, was_killed_before) in [(0, false), (2, true), (4, false)] {
+        let mut log = unsynced();
+        if was_killed_before {
+            log.restart_uncleanly().unwrap();
+        }
+        let first_batch = keyed(&[("a", Some("stays"))]).len();
+        log.disk.corrupt(&log.path(&format!("{base_offset:020}.log")), |bytes| bytes.truncate(first_batch));
+        log.restart_uncleanly().unwrap();
+        assert_eq!(log.log().log_end_offset(), Offset(base_offset + 1));
+    }
+}
+
+#[test]
+fn the_cleaners_gaps_are_not_taken_for_losses_before_a_flush() {
+    let mut log = unsynced();
+    log.clean(0);
+    assert_eq!(log.survivors().iter().map(|record| record.0).collect::<Vec<_>>(), [0, 2, 4, 5]);
+    let before = content(&mut log);
+    log.restart_uncleanly().unwrap();
+    assert_eq!(content(&mut log), before);
+}
