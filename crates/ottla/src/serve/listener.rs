@@ -1,10 +1,12 @@
 //! Listening sockets: bound before anything else, opened to clients when the broker is ready.
 
-use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
+use std::io;
+use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
 use ottla_broker::config::Listener;
+use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// A bound listener, with the port that the system gave it.
 pub(super) struct BoundListener {
@@ -13,7 +15,8 @@ pub(super) struct BoundListener {
     pub sockets: Vec<TcpListener>,
 }
 
-/// Binds one listener, with so many connections waiting to be taken (`socket.listen.backlog.size`). A host with several addresses (such as `localhost`) is bound on all of them that work.
+/// Binds one listener, with so many connections waiting to be taken (`socket.listen.backlog.size`). A host with several addresses
+/// (such as `localhost`) is bound on all of them that work; no host is every interface, by IPv6 too.
 pub(super) fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
     let shown = format!("{host}:{}", listener.port);
@@ -38,7 +41,13 @@ pub(super) fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundLis
             Err(error) => failure = Some(error),
         }
     }
-    let is_taken = failure.as_ref().is_some_and(|error| error.kind() == std::io::ErrorKind::AddrInUse);
+    if listener.host.is_empty() && !sockets.is_empty() {
+        match listen_on_all_of_ipv6(port, backlog) {
+            Ok(socket) => sockets.push(socket),
+            Err(error) => failure = Some(error),
+        }
+    }
+    let is_taken = failure.as_ref().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
     let Some(first) = sockets.first().filter(|_| !is_taken) else {
         let hint = if is_taken {
             ": is another broker running there? (choose another with --listen HOST:PORT)"
@@ -51,21 +60,41 @@ pub(super) fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundLis
     Ok(BoundListener { name: listener.name.as_str().into(), address: first.local_addr()?, sockets })
 }
 
+/// For IPv6 alone, so that clients of IPv4 are known by their own addresses.
+fn listen_on_all_of_ipv6(port: u16, backlog: i32) -> io::Result<TcpListener> {
+    let socket =
+        rustix::net::socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
+    sockopt::set_ipv6_v6only(&socket, true)?;
+    sockopt::set_socket_reuseaddr(&socket, true)?;
+    rustix::net::bind(&socket, &SocketAddr::from((Ipv6Addr::UNSPECIFIED, port)))?;
+    rustix::net::listen(&socket, backlog)?;
+    Ok(socket.into())
+}
+
 /// Connections that never leave the machine need no pacing. Some systems send everything by BBR, which spreads packets over time so that no
 /// router has to hold them: on the way to oneself that is a quarter of what a fetch of 64 KiB costs. The listener has to choose: once a
 /// connection was paced, it stays so.
 #[cfg(target_os = "linux")]
 fn avoid_pacing(listener: &TcpListener) {
     // Reno is part of every Linux, and free to choose. If it is not, that costs time and nothing else.
-    let _ = rustix::net::sockopt::set_tcp_congestion(listener, "reno");
+    let _ = sockopt::set_tcp_congestion(listener, "reno");
 }
 
 #[cfg(all(test, target_os = "linux"))]
 mod tests {
     use ottla_broker::image::SecurityProtocol;
-    use rustix::net::sockopt;
 
     use super::*;
+
+    #[test]
+    fn a_listener_without_a_host_is_reached_by_both_versions_of_ip() {
+        let (name, security_protocol) = ("PLAINTEXT".into(), SecurityProtocol::PLAINTEXT);
+        let bound = bind(&Listener { name, security_protocol, host: "".into(), port: 0 }, 5).unwrap();
+        for host in ["127.0.0.1", "::1"] {
+            let is_reached = std::net::TcpStream::connect((host, bound.address.port())).is_ok();
+            assert_eq!(is_reached, TcpListener::bind((host, 0)).is_ok(), "{host}, if the machine has it");
+        }
+    }
 
     #[test]
     fn only_connections_within_the_machine_go_without_pacing() {
