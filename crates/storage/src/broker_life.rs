@@ -12,28 +12,42 @@
 use std::io::IoSlice;
 use std::path::Path;
 
+use ottla_protocol::types::Uuid;
 use serde_json::{Value, json};
 
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode, read_file};
-use crate::layout::BROKER_LIFE;
+use crate::layout::{BROKER_LIFE, TEMPORARY_SUFFIX};
 
 const FILE_SIZE_MAX: u64 = 64 << 10;
 
-/// Epoch of the broker that used the log directory last, if nothing that it wrote can have got lost since. Waits for the disk.
-pub fn intact_epoch(disk: &dyn Disk, log_dir: &Path) -> Option<i64> {
+/// The broker that used a log directory last.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct BrokerLife {
+    /// Its epoch.
+    pub broker_epoch: i64,
+    /// Incarnation id of a process that has started since. It may have registered, but has not opened a log.
+    pub successor: Option<Uuid>,
+}
+
+/// Who used the log directory last, if nothing that it wrote can have got lost since. Waits for the disk.
+pub fn intact(disk: &dyn Disk, log_dir: &Path) -> Option<BrokerLife> {
     let lifetime = disk.lifetime(log_dir)?;
     let bytes = read_file(disk, &log_dir.join(BROKER_LIFE), FILE_SIZE_MAX).ok()??;
     let life: Value = serde_json::from_slice(&bytes).ok()?;
-    (life.get("lifetime")?.as_str()? == lifetime).then_some(life.get("brokerEpoch")?.as_i64()?)
+    let broker_epoch = life.get("brokerEpoch")?.as_i64()?;
+    let successor = life.get("successor").and_then(|id| id.as_str()?.parse().ok());
+    (life.get("lifetime")?.as_str()? == lifetime).then_some(BrokerLife { broker_epoch, successor })
 }
 
-/// Says that this broker uses the log directory. Waits for the disk if it is busy.
-pub fn note(disk: &dyn Disk, log_dir: &Path, broker_epoch: i64) -> Result<(), StorageError> {
+/// Says that this broker uses the log directory. A kill leaves this or what was said before. Waits for the disk if it is busy.
+pub fn note(disk: &dyn Disk, log_dir: &Path, life: BrokerLife) -> Result<(), StorageError> {
     let Some(lifetime) = disk.lifetime(log_dir) else { return forget(disk, log_dir) };
-    let life = json!({ "version": 0, "brokerEpoch": broker_epoch, "lifetime": lifetime });
-    let file = disk.open(&log_dir.join(BROKER_LIFE), OpenMode::Truncate)?;
-    file.write_at(&[IoSlice::new(life.to_string().as_bytes())], 0)
+    let successor = life.successor.map(|id| id.to_string());
+    let life = json!({ "version": 0, "brokerEpoch": life.broker_epoch, "lifetime": lifetime, "successor": successor });
+    let temporary = log_dir.join(format!("{BROKER_LIFE}{TEMPORARY_SUFFIX}"));
+    disk.open(&temporary, OpenMode::Truncate)?.write_at(&[IoSlice::new(life.to_string().as_bytes())], 0)?;
+    disk.rename(&temporary, &log_dir.join(BROKER_LIFE))
 }
 
 /// Something may have got lost: the next life of the broker must not say otherwise.
@@ -49,37 +63,39 @@ mod tests {
 
     const DIR: &str = "/data";
 
-    fn noted(epoch: i64) -> SimulatedDisk {
+    const LIFE: BrokerLife = BrokerLife { broker_epoch: 42, successor: Some(Uuid([7; 16])) };
+
+    fn noted() -> SimulatedDisk {
         let disk = SimulatedDisk::new(0);
         disk.create_dir_all(Path::new(DIR)).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
-        note(&disk, Path::new(DIR), epoch).unwrap();
+        note(&disk, Path::new(DIR), LIFE).unwrap();
         disk
     }
 
     #[test]
     fn a_killed_broker_has_everything_and_a_lost_machine_has_not() {
-        let disk = noted(42);
+        let disk = noted();
         disk.crash(Survival::Everything);
-        assert_eq!(intact_epoch(&disk, Path::new(DIR)), Some(42));
+        assert_eq!(intact(&disk, Path::new(DIR)), Some(LIFE));
         // Even if the file has reached the disk.
         disk.sync_all(Path::new(DIR)).unwrap();
         for survival in [Survival::Prefix, Survival::Nothing] {
             disk.crash(survival);
             assert!(disk.exists(&Path::new(DIR).join(BROKER_LIFE)).unwrap());
-            assert_eq!(intact_epoch(&disk, Path::new(DIR)), None, "{survival:?}");
+            assert_eq!(intact(&disk, Path::new(DIR)), None, "{survival:?}");
         }
     }
 
     #[test]
     fn a_directory_that_failed_or_is_unreadable_vouches_for_nothing() {
-        let disk = noted(42);
+        let disk = noted();
         forget(&disk, Path::new(DIR)).unwrap();
-        assert_eq!(intact_epoch(&disk, Path::new(DIR)), None);
+        assert_eq!(intact(&disk, Path::new(DIR)), None);
         for content in ["", "{", "[]", r#"{"version":0,"brokerEpoch":42}"#, r#"{"lifetime":"0"}"#] {
-            let disk = noted(42);
+            let disk = noted();
             disk.corrupt(&Path::new(DIR).join(BROKER_LIFE), |bytes| *bytes = content.as_bytes().to_vec());
-            assert_eq!(intact_epoch(&disk, Path::new(DIR)), None, "{content}");
+            assert_eq!(intact(&disk, Path::new(DIR)), None, "{content}");
         }
     }
 
@@ -88,7 +104,7 @@ mod tests {
         let dir = ScratchDir::new("life").unwrap();
         let lifetime = PosixDisk.lifetime(dir.path());
         assert_eq!(lifetime, PosixDisk.lifetime(dir.path()));
-        note(&PosixDisk, dir.path(), 7).unwrap();
-        assert_eq!(intact_epoch(&PosixDisk, dir.path()), lifetime.map(|_| 7));
+        note(&PosixDisk, dir.path(), LIFE).unwrap();
+        assert_eq!(intact(&PosixDisk, dir.path()), lifetime.map(|_| LIFE));
     }
 }

@@ -9,6 +9,7 @@
 
 mod directories;
 mod error;
+mod former_life;
 mod identity;
 mod interrupted_moves;
 mod unknown;
@@ -24,7 +25,6 @@ use ottla_metadata::random::Random;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
-use ottla_storage::broker_life;
 use ottla_storage::io::Disk;
 
 use self::directories::open_directories;
@@ -32,6 +32,7 @@ pub(crate) use self::directories::why_stray;
 pub(super) use self::directories::{Directories, Inventory};
 pub(super) use self::directories::{inventory_or_offline, take_inventory};
 pub use self::error::BootError;
+use self::former_life::{FormerLife, common_epoch};
 pub(crate) use self::identity::mend_topic_id;
 pub use self::interrupted_moves::settle_interrupted_moves;
 use super::control_plane::ControlPlane;
@@ -172,11 +173,14 @@ impl Node {
         let markers = markers.filter(|(directory, _)| directory.holds_replicas);
         let stopped = common_epoch(markers.map(|(_, marker)| marker.as_ref().ok()?.as_ref()?.broker_epoch));
         let registered = || directories.online.iter().filter(|directory| directory.holds_replicas);
-        // Whoever was killed still has everything, as long as the machine has not started anew.
-        let killed =
-            || common_epoch(registered().map(|dir| broker_life::intact_epoch(&*disk, dir.dir.path())));
+        let paths: Vec<_> = registered().map(|directory| directory.dir.path()).collect();
         // Nobody knows what became of a directory that is offline.
-        let previous_epoch = stopped.or_else(killed).filter(|_| directories.offline.is_empty());
+        let former = if directories.offline.is_empty() {
+            FormerLife::read(&*disk, &paths, stopped)
+        } else {
+            FormerLife::default()
+        };
+        let previous_epoch = former.epoch;
         let log_dirs: Vec<_> = registered().map(|directory| directory.directory_id).collect();
 
         let roles = config.node.roles;
@@ -188,6 +192,10 @@ impl Node {
         let introduction = Introduction {
             lifecycle: lifecycle_config(&config),
             broker: roles.broker.then(|| {
+                let mut identity = identity.clone();
+                if !is_alone {
+                    identity.incarnation_id = former.succeed(&*disk, &paths, identity.incarnation_id);
+                }
                 registration::of_broker(setup, &config, &identity, log_dirs.clone(), previous_epoch)
             }),
             controller: roles.controller.then(|| registration::of_controller(setup, &identity)),
@@ -296,13 +304,6 @@ pub(super) fn check_each_once(log_dirs: &[BootedLogDir]) -> Result<(), BootError
         }
     }
     Ok(())
-}
-
-/// The broker epoch that all directories name; `None` if one has none or another.
-/// Source: Kafka `LogManager.readBrokerEpochFromCleanShutdownFiles`.
-fn common_epoch(mut epochs: impl Iterator<Item = Option<i64>>) -> Option<i64> {
-    let first = epochs.next()??;
-    epochs.all(|epoch| epoch == Some(first)).then_some(first)
 }
 
 /// A listener as it stands in the Voters record.

@@ -14,6 +14,7 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId, Uuid};
+use ottla_storage::broker_life::BrokerLife;
 use ottla_storage::{StorageError, broker_life};
 
 use super::control_plane::with_context;
@@ -62,10 +63,13 @@ impl Node {
         if self.log_dirs.iter().any(|handle| handle.has_failed) {
             return self.forget_life();
         }
-        for handle in &self.log_dirs {
-            if let Err(error) = broker_life::note(&*self.disk, &handle.path, self.broker_epoch) {
-                tracing::warn!(%error, "after a kill, the controller will not trust this broker's replicas");
-            }
+        let life = BrokerLife { broker_epoch: self.broker_epoch, successor: None };
+        if let Err(error) =
+            self.log_dirs.iter().try_for_each(|handle| broker_life::note(&*self.disk, &handle.path, life))
+        {
+            tracing::warn!(%error, "after a kill, the controller will not trust this broker's replicas");
+            // No later process must take this one for one that never opened its logs.
+            self.forget_life();
         }
     }
 

@@ -409,6 +409,28 @@ fn when_the_active_controller_is_killed_another_one_decides_within_a_second() {
     cluster.run_until("everybody knows", |cluster| cluster.knows_topics(&["before", "later"]));
 }
 
+/// Seeds 300718 and 301891 of three leisurely nodes: it named an epoch that was not its last, and was struck from those who may lead.
+#[test]
+fn a_broker_that_is_killed_while_it_registers_goes_on_with_that_registration() {
+    for (survival, goes_on) in [(Survival::Everything, true), (Survival::Nothing, false)] {
+        let mut cluster = three();
+        let leader = cluster.leader().unwrap();
+        let id = leader % 3 + 1;
+        let epoch = |cluster: &Cluster| {
+            cluster.members[&leader].node.image().cluster.broker(BrokerId(id)).unwrap().epoch
+        };
+        let served = epoch(&cluster);
+        cluster.kill(id, Some(Survival::Everything));
+        cluster.boot(id);
+        cluster.run_until("who has served gets a new epoch", |cluster| epoch(cluster) != served);
+        let unused = epoch(&cluster);
+        cluster.kill(id, Some(survival));
+        cluster.boot(id);
+        cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
+        assert_eq!(epoch(&cluster) == unused, goes_on, "{survival:?}");
+    }
+}
+
 /// Seed 61 of three nodes.
 #[test]
 fn a_new_active_controller_decides_what_it_has_asked_the_former_one_and_answers_nobody() {
