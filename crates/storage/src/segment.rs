@@ -156,8 +156,9 @@ impl Segment {
                     && first.timestamp <= last.timestamp
             })?;
         let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(false) };
-        // A segment of this size has had an entry, and every segment with a timestamp has one in the time index.
-        let lacks_entries = offsets.len() == 0 && self.size > 16 * config.index_interval_bytes.max(4096);
+        // Somebody else's segment of this size has had an entry as a rule, and every segment with a timestamp has one in the time index.
+        let lacks_entries =
+            offsets.len() == 0 && self.written_from > 16 * config.index_interval_bytes.max(4096);
         if lacks_entries || (times.len() == 0 && self.size > 0) {
             return Ok(false);
         }

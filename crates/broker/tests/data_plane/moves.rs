@@ -10,6 +10,7 @@ use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
@@ -98,7 +99,14 @@ fn write(client: &mut Harness, value: &str) -> Got<i64> {
 }
 
 fn assert_has(client: &mut Harness, offset: i64, value: &str, what: &str) {
-    let answer = client.send(12, &fetch(offset, 0, 1)).now();
+    let answer = match client.send(12, &fetch(offset, 0, 1)) {
+        // What a start may have brought from the disk is checked first.
+        Got::Waits(id) => {
+            client.run_jobs_once();
+            client.take_response::<FetchRequest>(id, 12).expect("answered once it is checked")
+        }
+        got => got.now(),
+    };
     let partition = fetched(&answer);
     assert_eq!(partition.error_code, 0, "{what}: {value} at {offset}");
     let bytes = partition.records.as_deref().unwrap_or_default();

@@ -33,7 +33,8 @@ impl Log {
 
     /// Segments below `end` are about to be replaced by what the cleaner has made of them.
     pub(super) fn mark_swap(&mut self, end: Offset) -> Result<(), StorageError> {
-        self.set_gapless_from(self.gapless_from.map(|from| from.max(end)))
+        let from = self.gapless_from.map(|from| from.max(end));
+        self.set_gapless_from(from.filter(|from| *from < self.active().base_offset))
     }
 
     /// Removes the mark once all closed segments are synced.

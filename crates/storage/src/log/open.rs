@@ -179,6 +179,7 @@ impl Log {
         if extent != Extent::Whole && report == RecoveryReport::default() {
             log.opened_clean_at = Some(log.log_end_offset);
         }
+        log.maybe_unmark_gapless();
         log.release_files();
         Ok((log, report))
     }
