@@ -59,9 +59,7 @@ impl QuorumHost {
 
     /// When [`Self::clean`] may have something to do because of age alone: `None` if never.
     pub(crate) fn clean_at(&mut self) -> Option<Timestamp> {
-        let mut names = self.snapshots.iter().map(|(name, _)| name);
-        let (Some(oldest), Some(_)) = (names.next(), names.next()) else { return None };
-        drop(names);
+        let (oldest, _) = self.snapshots.oldest_and_next()?;
         if self.config.retention_ms < 0 {
             return None;
         }
@@ -71,9 +69,7 @@ impl QuorumHost {
 
     /// If the oldest snapshot is to go: the end offset of the one after it.
     fn first_to_keep_after_next(&mut self, now: Timestamp) -> Option<Offset> {
-        let mut names = self.snapshots.iter().map(|(name, _)| name);
-        let (Some(oldest), Some(next)) = (names.next(), names.next()) else { return None };
-        drop(names);
+        let (oldest, next) = self.snapshots.oldest_and_next()?;
         let size = self.log.size() + self.snapshots.size();
         let is_too_large = u64::try_from(self.config.retention_bytes).is_ok_and(|max| size > max);
         let is_too_old = self.config.retention_ms >= 0

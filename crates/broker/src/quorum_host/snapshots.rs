@@ -147,6 +147,12 @@ impl Snapshots {
         self.files.insert(name, SnapshotFile { size, last_contained_log_timestamp });
     }
 
+    /// The oldest snapshot, and the first one that reaches further.
+    pub(super) fn oldest_and_next(&self) -> Option<(SnapshotName, SnapshotName)> {
+        let oldest = *self.files.keys().next()?;
+        Some((oldest, *self.files.keys().find(|name| name.offset > oldest.offset)?))
+    }
+
     /// Drops every snapshot that ends below `offset`.
     pub(crate) fn drop_before(&mut self, offset: Offset) -> Result<(), StorageError> {
         while let Some((name, _)) = self.files.first_key_value().filter(|(name, _)| name.offset < offset) {
