@@ -10,6 +10,9 @@ use ottla_storage::io::DiskFile;
 
 use crate::effect::RequestContext;
 
+/// Bytes that are enough for most responses to Produce and Fetch, without the records.
+const USUAL_SIZE: usize = 192;
+
 /// A stretch of a log file that leaves as part of a response, without passing through the broker's memory.
 #[derive(Clone)]
 pub struct Splice {
@@ -98,6 +101,7 @@ impl<'a> FrameWriter<'a> {
 
     /// Begins a frame in a version of its own.
     pub fn begin_in(sink: &'a mut ResponseSink, api: ApiKey, version: i16, correlation_id: i32) -> Self {
+        sink.bytes.reserve(USUAL_SIZE);
         let mut writer = Writer::from(std::mem::take(&mut sink.bytes));
         let start = frame::begin_response(&mut writer, api, version, correlation_id);
         Self { sink, start, spliced: 0, writer }

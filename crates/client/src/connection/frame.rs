@@ -6,6 +6,9 @@ use ottla_protocol::frame::{begin_request, decode_response_head, end_frame};
 use ottla_protocol::messages::{Message, Request};
 use ottla_protocol::wire::{DecodeError, Reader, Writer};
 
+/// Bytes that are enough for most requests without records.
+const USUAL_SIZE: usize = 256;
+
 /// The whole frame of a request, whose body `write` writes. Errors: its size, if it does not fit the length field.
 pub(super) fn encode(
     (api, version): (ApiKey, i16),
@@ -13,7 +16,7 @@ pub(super) fn encode(
     client_id: &str,
     write: impl FnOnce(&mut Writer),
 ) -> Result<Vec<u8>, usize> {
-    let mut writer = Writer::new();
+    let mut writer = Writer::from(Vec::with_capacity(USUAL_SIZE));
     let start = begin_request(&mut writer, api, version, correlation_id, Some(client_id));
     write(&mut writer);
     end_frame(&mut writer, start, 0).map_err(|too_long| too_long.0)?;

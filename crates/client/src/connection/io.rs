@@ -1,7 +1,9 @@
 //! The task that owns a connection's socket: it writes what is queued and hands responses to whoever waits for them.
 
 use std::collections::VecDeque;
+use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::task::Poll;
 
 use bytes::{Bytes, BytesMut};
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
@@ -16,7 +18,7 @@ const GATHER_SIZE: usize = 64 << 10;
 /// Room for the next read, in bytes.
 const READ_SIZE: usize = 64 << 10;
 /// The same at most, if the last frame was a large one: the next is probably alike.
-const READ_SIZE_MAX: usize = 256 << 10;
+const READ_SIZE_MAX: usize = 1 << 20;
 
 /// The requests that were written and not answered, oldest first.
 #[derive(Default)]
@@ -149,8 +151,8 @@ async fn read(mut reader: impl AsyncRead + Unpin, waiting: &Waiting, size_max: u
         let missing = loop {
             match next_frame(&mut buffer, size_max) {
                 Ok(Next::Frame(frame)) => {
-                    // As large as the last ones were: after a smaller one, a little less.
-                    let size = (FRAME_LENGTH_SIZE + frame.len()).max(read_size - read_size / 8);
+                    // Twice as large as the last ones were, for a frame that outgrows its room is copied; after a smaller one, a little less.
+                    let size = (2 * frame.len()).max(read_size - read_size / 8);
                     read_size = size.clamp(READ_SIZE, READ_SIZE_MAX);
                     if let Err(reason) = deliver(frame, waiting) {
                         return reason;
@@ -160,6 +162,22 @@ async fn read(mut reader: impl AsyncRead + Unpin, waiting: &Waiting, size_max: u
                 Err(reason) => return reason,
             }
         };
+        if buffer.is_empty() && waiting.is_empty() {
+            // Whoever asks next has mostly let go of the last response: its memory serves again, and is in the processor's cache.
+            // Until then only the end of the connection can come, or nonsense.
+            let mut unasked = [0];
+            // Needs no waker: it is the response that wakes this task.
+            let asked = poll_fn(|_| if waiting.is_empty() { Poll::Pending } else { Poll::Ready(()) });
+            tokio::select! {
+                biased;
+                () = asked => {}
+                read = reader.read(&mut unasked) => match read {
+                    Ok(0) => return CloseReason::Peer,
+                    Ok(_) => buffer.extend_from_slice(&unasked),
+                    Err(error) => return CloseReason::Socket(Arc::new(error)),
+                },
+            }
+        }
         // The buffer grows with the bytes that have come, never by what a length field claims.
         let room = if buffer.is_empty() { read_size } else { missing.clamp(1, buffer.len().max(read_size)) };
         buffer.reserve(room);

@@ -1,5 +1,5 @@
 //! The memory that the connections of a shard may hold together: frames that have not arrived whole, requests that wait, and
-//! responses that have not left (docs/decisions/0024).
+//! responses that have not left (docs/decisions/0025).
 //!
 //! Half of the budget is anybody's. When that is taken memory is short, and three rules keep the others going:
 //!

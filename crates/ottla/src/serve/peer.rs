@@ -7,6 +7,7 @@
 
 use std::collections::HashMap;
 use std::io::ErrorKind;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -16,7 +17,7 @@ use ottla_client::{
 };
 use tokio::sync::mpsc;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, sleep_until, timeout_at};
+use tokio::time::{Instant, sleep, sleep_until, timeout_at};
 
 use super::peer_transport::PeerTransport;
 
@@ -99,10 +100,14 @@ impl Channel {
 
     async fn run(mut self, mut requests: mpsc::Receiver<Waiting>) {
         let mut in_flight = JoinSet::new();
+        let mut idle = pin!(sleep(IDLE_MAX));
         loop {
             tokio::select! {
                 waiting = requests.recv() => {
                     let Some(Waiting { request, deadline }) = waiting else { return };
+                    // To put a timer off costs next to nothing, and those who have answered are not worth a wake-up.
+                    idle.as_mut().reset(deadline + IDLE_MAX);
+                    while in_flight.try_join_next().is_some() {}
                     match self.write(&request, deadline).await {
                         Ok((version, response)) => {
                             in_flight.spawn(answer(Arc::clone(&self.answers), request, version, response));
@@ -113,8 +118,7 @@ impl Channel {
                         }
                     }
                 }
-                Some(_) = in_flight.join_next() => {}
-                () = tokio::time::sleep(IDLE_MAX), if self.connection.is_some() => self.connection = None,
+                () = &mut idle, if self.connection.is_some() => self.connection = None,
             }
         }
     }

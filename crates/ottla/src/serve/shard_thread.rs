@@ -3,6 +3,7 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::pin::pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -127,13 +128,15 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
     let mut inbox = setup.inbox;
     let mut messages = Vec::new();
     let mut connections = Connections::default();
-    let mut sweep = tokio::time::interval(IDLE_SWEEP);
-    let mut memory_sweep = tokio::time::interval(MEMORY_SWEEP);
-    // No client is to blame for the time in which this thread did not run.
-    memory_sweep.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    let mut chores = JoinSet::new();
+    chores.spawn_local(sweep(Rc::clone(&host), setup.idle_max));
+    let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
     host.run_effects();
     while !host.stopped.get() {
-        let deadline = host.clock.instant(host.armed.get());
+        let deadline = host.clock.instant(host.armed.get()).into();
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
+        }
         tokio::select! {
             count = inbox.recv_many(&mut messages, MESSAGES_AT_ONCE) => match count {
                 0 => return,
@@ -142,7 +145,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
             Some(done) = poll_fn(|cx| host.synced.borrow_mut().poll_recv(cx)) => {
                 host.handle(ShardInput::JobDone(done));
             }
-            () = tokio::time::sleep_until(deadline.into()) => host.handle(ShardInput::Tick),
+            () = &mut timer => host.handle(ShardInput::Tick),
             () = host.timer.notified() => {}
             Some(ended) = connections.tasks.join_next() => {
                 if let Err(error) = ended
@@ -152,8 +155,6 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
                     std::panic::resume_unwind(error.into_panic());
                 }
             }
-            _ = sweep.tick() => host.close_idle(setup.idle_max),
-            _ = memory_sweep.tick() => host.close_overdue(),
         }
     }
     // What was asked before the stop is still answered, if the clients take it.
@@ -170,6 +171,19 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
     };
     // Whoever has not taken it by then does not get it.
     let _ = tokio::time::timeout(FINISH_TIME, finished).await;
+}
+
+/// Looks for connections to close, now and then.
+async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>) {
+    let [mut idle, mut memory] = [IDLE_SWEEP, MEMORY_SWEEP].map(tokio::time::interval);
+    // No client is to blame for the time in which this thread did not run.
+    memory.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            _ = idle.tick() => host.close_idle(idle_max),
+            _ = memory.tick() => host.close_overdue(),
+        }
+    }
 }
 
 /// The connections of a shard as tasks.
