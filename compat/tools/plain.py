@@ -13,7 +13,8 @@ MASKS = [
     (re.compile(r"^\s+\.\.\. \d+ more$", re.M), ""),
     (RANDOM_GROUP, r"<\1>"),
     (re.compile(r"\b(consumer|producer|adminclient)-[\w.-]*?\d+(-[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12})?"), r"<\1>"),
-    (re.compile(r"TopicId: [\w-]{22}"), "TopicId: <id>"),
+    # One id in thirty has no digit, and is known by its place alone.
+    (re.compile(r'(TopicId: |Cluster ID: |ClusterId: +|"directoryId": "|^\d+ +\t)[\w-]{22}(?![\w-])', re.M), r"\1<id>"),
     (re.compile(r"\bA{22}\b"), "<id>"),
     (re.compile(r"(?<![\w.$-])(?=[A-Za-z_-]*\d)[A-Za-z0-9_-]{22}(?![\w-])"), "<id>"),
     (re.compile(r"\b1[789]\d{11}\b"), "<time>"),
