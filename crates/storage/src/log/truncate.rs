@@ -53,11 +53,12 @@ impl Log {
         Ok(unlink)
     }
 
-    /// Where the batch begins that holds `offset`; `offset` if there is none.
+    /// Where the batch begins that holds `offset`; `offset` if there is none. A gap before the batch goes with it: no CRC covers
+    /// a base offset, and one that is damaged must not make the log claim what it has cut off.
     fn border_at(&mut self, offset: Offset) -> Result<Offset, StorageError> {
         let holder = self.segment_of(offset);
         let found = self.find_batch(holder, offset, Access::Wait).map_err(ReadFault::into_storage)?;
-        Ok(found.map_or(offset, |place| place.base_offset.min(offset)))
+        Ok(found.map_or(offset, |place| place.base_offset.min(place.expected).min(offset)))
     }
 
     /// Cuts the active segment before the batch that holds `offset` or what follows it. Answers the end of the last batch.

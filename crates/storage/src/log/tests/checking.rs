@@ -220,3 +220,17 @@ fn nobody_skips_the_end_of_a_batch_whose_last_offset_is_damaged() {
         assert!(matches!(fetched, Err(ReadError::Storage(error)) if error.is_damage()), "batch {index}");
     }
 }
+
+/// Seed 85 of three nodes: the follower took what it had cut off for a gap of compaction, and did not fetch it again.
+#[test]
+fn a_truncation_at_a_damaged_base_offset_leaves_no_hole() {
+    let size = batch(0, &["some value", "b"]).len() as u64;
+    for (index, byte, bit) in [(0, 5, 4), (1, 5, 4), (2, 5, 4), (0, 7, 2), (1, 7, 2)] {
+        let mut log = closed();
+        let path = log.path("00000000000000000000.log");
+        log.disk.flip_bit(&path, 8 * (index * size + byte) + bit);
+        drop(log.log().truncate_to(Offset(4), at(0).wall).unwrap());
+        let batches_left = log.disk.contents(&path).unwrap().len() as i64 / size as i64;
+        assert_eq!(log.log().log_end_offset(), Offset(2 * batches_left), "batch {index}, byte {byte}");
+    }
+}
