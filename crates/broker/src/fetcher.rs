@@ -22,7 +22,7 @@ use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
-/// The first wait after the leader could not be reached; each further one is twice as long, up to `replica.fetch.backoff.ms`.
+/// The first wait after the leader could not be reached, or has refused; each further one is twice as long, up to `replica.fetch.backoff.ms`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
 /// Where a partition is to be fetched from.
@@ -54,6 +54,8 @@ pub(crate) enum Next {
     Fetch,
     /// It is left alone for a while.
     Wait,
+    /// The leader has refused: perhaps it learns a moment later than we did that it leads. It is asked again soon, then less often.
+    Retry,
     /// The leader does not have what comes next: it must say where its log begins and ends.
     AskBounds,
     /// Its log is gone.
@@ -75,6 +77,8 @@ struct Followed {
     state: State,
     /// What the leader was last told, if the session has the partition.
     told: Option<Position>,
+    /// How often it has refused since it last did not.
+    refusals: u32,
 }
 
 /// The fetcher of one shard from one leader.
@@ -127,7 +131,7 @@ impl Fetcher {
     /// Begins to fetch a partition, or goes on in another epoch. What is under way for it counts no longer.
     pub fn follow(&mut self, id: PartitionId, leader_epoch: LeaderEpoch) {
         self.forget(id);
-        self.partitions.insert(id, Followed { leader_epoch, state: State::Ready, told: None });
+        self.partitions.insert(id, Followed { leader_epoch, state: State::Ready, told: None, refusals: 0 });
         self.changed.insert(id);
         // A new epoch means that the leader is there.
         self.not_before = Monotonic(0);
@@ -278,9 +282,8 @@ impl Fetcher {
         self.next_poll = Monotonic(0);
         let response = response.filter(|response| response.error_code == 0 || self.is_session_lost(response));
         let Some(response) = response else {
-            let wait = BACKOFF_MIN.saturating_mul(1 << self.failures.min(10)).min(backoff(config));
+            self.not_before = now + growing_backoff(self.failures, config);
             self.failures += 1;
-            self.not_before = now + wait;
             self.session_epoch = 0;
             self.session_id = 0;
             return Vec::new();
@@ -326,10 +329,13 @@ impl Fetcher {
     /// What was fetched of a partition has been taken, and this comes next.
     pub fn taken(&mut self, id: PartitionId, next: Next, config: &ReplicationConfig, now: Monotonic) {
         let Some(followed) = self.partitions.get_mut(&id) else { return };
+        let refusals = followed.refusals;
+        followed.refusals = if next == Next::Retry { refusals.saturating_add(1) } else { 0 };
         followed.state = match next {
             Next::Fetch => State::Ready,
-            Next::Wait => {
-                let until = now + backoff(config);
+            Next::Wait | Next::Retry => {
+                let until = now
+                    + if next == Next::Retry { growing_backoff(refusals, config) } else { backoff(config) };
                 self.next_wake = self.next_wake.min(until);
                 State::Waiting(until)
             }
@@ -363,6 +369,11 @@ fn partition(
         partition_max_bytes: config.fetch_bytes_max,
         ..FetchPartition::default()
     }
+}
+
+/// The wait after a failure that so many have gone before.
+fn growing_backoff(failures: u32, config: &ReplicationConfig) -> Duration {
+    BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(backoff(config))
 }
 
 fn backoff(config: &ReplicationConfig) -> Duration {

@@ -210,7 +210,7 @@ impl Shard {
             ErrorCode::OFFSET_OUT_OF_RANGE => return Next::AskBounds,
             error => {
                 tracing::debug!(partition = name(), %error, "the leader refuses a fetch");
-                return Next::Wait;
+                return Next::Retry;
             }
         }
         if data.diverging_epoch != EpochEndOffset::default() {

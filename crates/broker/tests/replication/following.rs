@@ -120,3 +120,20 @@ fn a_leader_sends_throttled_replicas_as_much_as_it_may_and_no_less() {
     // 500 KB take five seconds.
     copy_throttled("leader", "100000", 50, [4, 7]);
 }
+
+#[test]
+fn followers_that_know_of_a_partition_before_its_leader_ask_again_soon_and_then_less_often() {
+    let fetch = ottla_protocol::api::ApiKey::Fetch;
+    for (late, patience) in [(millis(10), millis(60)), (seconds(5), millis(1100))] {
+        let mut world = World::new(3, 1, &[]);
+        world.cut(0, 1);
+        create(&mut world, &[1, 2, 3], &[]);
+        world.after(late);
+        assert!((2..=20).contains(&world.delivered[&fetch]), "{} fetches", world.delivered[&fetch]);
+        world.mend();
+        world.publish();
+        let ticket = produce(&mut world, 1, -1, &["a"]);
+        world.after(patience);
+        assert_eq!(produced(&mut world, ticket), Some((0, 0)), "the leader is {late:?} late");
+    }
+}
