@@ -6,6 +6,7 @@
 mod frame;
 mod in_flight;
 mod io;
+mod pipeline;
 #[cfg(test)]
 mod tests;
 
@@ -22,13 +23,14 @@ use tokio::time::Instant;
 use crate::address::Address;
 use crate::error::{CloseReason, ConnectError, ConnectFailure, RequestError};
 use crate::task::Task;
-use crate::transport::Transport;
-use crate::versions::{ApiVersions, negotiate};
+use crate::transport::{BoxReader, BoxWriter, Transport};
+use crate::versions::{ApiVersions, Negotiation};
 use ottla_protocol::api::ApiKey;
-use ottla_protocol::messages::Request;
+use ottla_protocol::messages::{Message, Request};
 use ottla_protocol::wire::Writer;
 
 pub use in_flight::{InFlight, InFlightFrame, OneWay};
+pub use pipeline::Pipeline;
 
 /// How a connection behaves. The defaults are those of Kafka's own clients where they have one.
 #[derive(Clone, Debug)]
@@ -132,23 +134,7 @@ impl Connection {
     ///
     /// Errors: name resolution, refused or lost connection, a peer that does not speak Kafka's protocol.
     pub async fn connect(address: &Address, options: ConnectionOptions) -> Result<Self, ConnectError> {
-        let timeout = options.connect_timeout;
-        let error = |failure| ConnectError { address: address.clone(), failure };
-        let socket = |e| error(ConnectFailure::Socket(Arc::new(e)));
-        let connecting = async {
-            if let Some(transport) = options.transport.clone() {
-                let (reader, writer) = transport.open(address).await.map_err(socket)?;
-                return Self::over(reader, writer, options).await.map_err(error);
-            }
-            let stream = TcpStream::connect((address.host.as_str(), address.port)).await.map_err(socket)?;
-            // Requests are written whole; waiting for more bytes would only add latency.
-            stream.set_nodelay(true).map_err(socket)?;
-            let (reader, writer) = stream.into_split();
-            Self::over(reader, writer, options).await.map_err(error)
-        };
-        tokio::time::timeout(timeout, connecting)
-            .await
-            .unwrap_or_else(|_| Err(error(ConnectFailure::TimedOut(timeout))))
+        establish(address, &options, |reader, writer| Self::over(reader, writer, options.clone())).await
     }
 
     /// Negotiates versions over a byte stream that is already connected: TLS, a Unix socket, a test's pipe.
@@ -169,8 +155,23 @@ impl Connection {
         let task =
             Task::spawn(io::run(reader, writer, frames, Arc::clone(&shared), options.response_size_max));
         let mut connection = Self { outgoing, shared, options, versions: ApiVersions::default(), task };
-        connection.versions = negotiate(&connection).await?;
-        Ok(connection)
+        let mut negotiation = Negotiation::new();
+        loop {
+            let answer = connection.ask_versions(&negotiation).await;
+            if let Some(versions) = negotiation.answered(answer)? {
+                connection.versions = versions;
+                return Ok(connection);
+            }
+        }
+    }
+
+    async fn ask_versions(&self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
+        let (request, version) = negotiation.question();
+        let write = |writer: &mut Writer| request.encode(writer, version);
+        self.enqueue_body(ApiKey::ApiVersions, version, write, self.options.request_timeout)
+            .await?
+            .body()
+            .await
     }
 
     /// The versions and features that the broker told.
@@ -281,6 +282,33 @@ impl Connection {
         write: impl FnOnce(&mut Writer),
     ) -> Result<Vec<u8>, RequestError> {
         frame::encode((api, version), correlation_id, &self.options.client_id, write)
-            .map_err(|size| RequestError::TooLarge { api: api.name(), size })
     }
+}
+
+/// Opens a byte stream to `address` and has `greet` make a connection of it, both within `options.connect_timeout`.
+async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
+    address: &Address,
+    options: &ConnectionOptions,
+    greet: impl FnOnce(BoxReader, BoxWriter) -> F,
+) -> Result<T, ConnectError> {
+    let connecting = async {
+        let opened = match &options.transport {
+            Some(transport) => transport.open(address).await,
+            None => open_tcp(address).await,
+        };
+        let (reader, writer) = opened.map_err(|error| ConnectFailure::Socket(Arc::new(error)))?;
+        greet(reader, writer).await
+    };
+    tokio::time::timeout(options.connect_timeout, connecting)
+        .await
+        .unwrap_or(Err(ConnectFailure::TimedOut(options.connect_timeout)))
+        .map_err(|failure| ConnectError { address: address.clone(), failure })
+}
+
+async fn open_tcp(address: &Address) -> std::io::Result<(BoxReader, BoxWriter)> {
+    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
+    // Requests are written whole; waiting for more bytes would only add latency.
+    stream.set_nodelay(true)?;
+    let (reader, writer) = stream.into_split();
+    Ok((Box::new(reader), Box::new(writer)))
 }

@@ -67,7 +67,7 @@ pub use admin::{
 };
 pub use client::{AutoCreate, Client, ClientBuilder, ClientOptions};
 pub use cluster::{Broker, Cluster, Partition, Topic};
-pub use connection::{Connection, ConnectionOptions, InFlight, InFlightFrame, OneWay};
+pub use connection::{Connection, ConnectionOptions, InFlight, InFlightFrame, OneWay, Pipeline};
 pub use consumer::{
     BatchFault, ConsumeError, Consumer, ConsumerBuilder, ConsumerOptions, GroupOptions, OffsetReset,
     StartOffset,

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
 
+use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -10,7 +11,6 @@ use ottla_protocol::messages::api_versions_response::ApiVersionsResponse;
 use ottla_protocol::messages::{Message, Request};
 use ottla_protocol::wire::Reader;
 
-use crate::connection::Connection;
 use crate::error::{ConnectFailure, RequestError};
 
 /// Name and version that the broker sees of this software (KIP-511). The broker allows letters, digits, `-` and `.`.
@@ -91,36 +91,51 @@ impl From<&ApiVersionsResponse> for ApiVersions {
 
 /// Asks the broker for its versions. A broker that does not know the newest version of the question itself answers in
 /// version 0 and names the versions that it knows; it is asked once more then. Source: KIP-35, KIP-511.
-pub(crate) async fn negotiate(connection: &Connection) -> Result<ApiVersions, ConnectFailure> {
-    let newest = *ApiVersionsRequest::VERSIONS.end();
-    let mut response = ask(connection, newest).await?;
-    if ErrorCode(response.error_code) == ErrorCode::UNSUPPORTED_VERSION {
-        let version = ApiVersions::from(&response).pick::<ApiVersionsRequest>().unwrap_or(0);
-        response = ask(connection, version.min(newest)).await?;
+pub(crate) struct Negotiation {
+    /// The version that the broker wants to be asked in, once it has said so.
+    wanted: Option<i16>,
+}
+
+impl Negotiation {
+    pub(crate) fn new() -> Self {
+        Self { wanted: None }
     }
-    match ErrorCode(response.error_code) {
-        ErrorCode::NONE => Ok(ApiVersions::from(&response)),
-        code => Err(ConnectFailure::Refused(code)),
+
+    /// What to ask next, and in which version.
+    pub(crate) fn question(&self) -> (ApiVersionsRequest, i16) {
+        let request = ApiVersionsRequest {
+            client_software_name: SOFTWARE_NAME.to_owned(),
+            client_software_version: SOFTWARE_VERSION.to_owned(),
+            ..Default::default()
+        };
+        (request, self.version())
+    }
+
+    /// Takes the body of the response. `None` if the broker must be asked again.
+    pub(crate) fn answered(
+        &mut self,
+        body: Result<Bytes, RequestError>,
+    ) -> Result<Option<ApiVersions>, ConnectFailure> {
+        let response = body.and_then(|body| decode(&body, self.version()));
+        let response = response.map_err(|error| ConnectFailure::Handshake(Box::new(error)))?;
+        let versions = ApiVersions::from(&response);
+        match ErrorCode(response.error_code) {
+            ErrorCode::NONE => Ok(Some(versions)),
+            ErrorCode::UNSUPPORTED_VERSION if self.wanted.is_none() => {
+                self.wanted = Some(versions.pick::<ApiVersionsRequest>().unwrap_or(0));
+                Ok(None)
+            }
+            code => Err(ConnectFailure::Refused(code)),
+        }
+    }
+
+    fn version(&self) -> i16 {
+        self.wanted.unwrap_or(*ApiVersionsRequest::VERSIONS.end())
     }
 }
 
-async fn ask(connection: &Connection, version: i16) -> Result<ApiVersionsResponse, ConnectFailure> {
-    let handshake = |error| ConnectFailure::Handshake(Box::new(error));
-    let request = ApiVersionsRequest {
-        client_software_name: SOFTWARE_NAME.to_owned(),
-        client_software_version: SOFTWARE_VERSION.to_owned(),
-        ..Default::default()
-    };
-    let timeout = connection.options().request_timeout;
-    let in_flight = connection.enqueue(&request, version, timeout).await.map_err(handshake)?;
-    let frame = in_flight.frame().await.map_err(handshake)?;
-    decode(&frame, version).map_err(handshake)
-}
-
-/// The response's header is always version 0, which is the correlation id alone; the body starts with the error code in
-/// every version, and is of version 0 if that code is UNSUPPORTED_VERSION.
-fn decode(frame: &[u8], version: i16) -> Result<ApiVersionsResponse, RequestError> {
-    let body = frame.get(4..).unwrap_or_default();
+/// The body starts with the error code in every version, and is of version 0 if that code is UNSUPPORTED_VERSION.
+fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse, RequestError> {
     let code = body.first_chunk().map(|bytes| ErrorCode(i16::from_be_bytes(*bytes)));
     let version = if code == Some(ErrorCode::UNSUPPORTED_VERSION) { 0 } else { version };
     ApiVersionsResponse::decode(&mut Reader::new(body), version).map_err(|error| RequestError::Decode {

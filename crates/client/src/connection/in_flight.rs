@@ -7,7 +7,6 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::Request;
-use ottla_protocol::wire::DecodeError;
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 
@@ -87,9 +86,7 @@ impl InFlightFrame {
     /// Waits for the response and returns its body, which shares the frame's memory.
     pub async fn body(self) -> Result<Bytes, RequestError> {
         let (api, version) = (self.api, self.version);
-        let frame = self.frame().await?;
-        let decode = |error: DecodeError| RequestError::Decode { api: api.name(), version, error };
-        frame::response_body(&frame, api, version).map_err(decode)
+        frame::response_body(self.frame().await?, api, version)
     }
 
     pub(super) fn overdue(&self) -> RequestError {

@@ -3,22 +3,17 @@
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::sync::{Arc, Mutex, PoisonError};
-use std::task::Poll;
 
-use bytes::{Bytes, BytesMut};
-use ottla_protocol::frame::FRAME_LENGTH_SIZE;
-use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
+use bytes::Bytes;
+use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
+use super::frame::{self, Responses};
 use super::{Expects, Outgoing, Shared};
 use crate::error::CloseReason;
 
 /// Frames up to this size are gathered so that many leave in one system call.
 const GATHER_SIZE: usize = 64 << 10;
-/// Room for the next read, in bytes.
-const READ_SIZE: usize = 64 << 10;
-/// The same at most, if the last frame was a large one: the next is probably alike.
-const READ_SIZE_MAX: usize = 1 << 20;
 
 /// The requests that were written and not answered, oldest first.
 #[derive(Default)]
@@ -145,86 +140,17 @@ impl Gathered {
 
 /// Reads until the socket ends or the peer breaks the protocol.
 async fn read(mut reader: impl AsyncRead + Unpin, waiting: &Waiting, size_max: usize) -> CloseReason {
-    let mut buffer = BytesMut::with_capacity(READ_SIZE);
-    let mut read_size = READ_SIZE;
+    let mut responses = Responses::new(size_max);
     loop {
-        let missing = loop {
-            match next_frame(&mut buffer, size_max) {
-                Ok(Next::Frame(frame)) => {
-                    // Twice as large as the last ones were, for a frame that outgrows its room is copied; after a smaller one, a little less.
-                    let size = (2 * frame.len()).max(read_size - read_size / 8);
-                    read_size = size.clamp(READ_SIZE, READ_SIZE_MAX);
-                    if let Err(reason) = deliver(frame, waiting) {
-                        return reason;
-                    }
-                }
-                Ok(Next::Missing(missing)) => break missing,
-                Err(reason) => return reason,
-            }
-        };
-        if buffer.is_empty() && waiting.is_empty() {
-            // Whoever asks next has mostly let go of the last response: its memory serves again, and is in the processor's cache.
-            // Until then only the end of the connection can come, or nonsense.
-            let mut unasked = [0];
-            // Needs no waker: it is the response that wakes this task.
-            let asked = poll_fn(|_| if waiting.is_empty() { Poll::Pending } else { Poll::Ready(()) });
-            tokio::select! {
-                biased;
-                () = asked => {}
-                read = reader.read(&mut unasked) => match read {
-                    Ok(0) => return CloseReason::Peer,
-                    Ok(_) => buffer.extend_from_slice(&unasked),
-                    Err(error) => return CloseReason::Socket(Arc::new(error)),
-                },
-            }
-        }
-        // The buffer grows with the bytes that have come, never by what a length field claims.
-        let room = if buffer.is_empty() { read_size } else { missing.clamp(1, buffer.len().max(read_size)) };
-        buffer.reserve(room);
-        match reader.read_buf(&mut buffer).await {
-            Ok(0) => return CloseReason::Peer,
-            Ok(_) => {}
-            Err(error) => return CloseReason::Socket(Arc::new(error)),
+        let frame = poll_fn(|cx| responses.poll_next(&mut reader, cx)).await;
+        if let Err(reason) = frame.and_then(|frame| deliver(frame, waiting)) {
+            return reason;
         }
     }
-}
-
-enum Next {
-    /// A response, from its correlation id on.
-    Frame(Bytes),
-    /// So many bytes are missing, or more.
-    Missing(usize),
-}
-
-fn next_frame(buffer: &mut BytesMut, size_max: usize) -> Result<Next, CloseReason> {
-    let Some((length, _)) = buffer.split_first_chunk::<FRAME_LENGTH_SIZE>() else {
-        return Ok(Next::Missing(READ_SIZE));
-    };
-    let length = i32::from_be_bytes(*length);
-    let size =
-        usize::try_from(length).ok().filter(|&size| (4..=size_max).contains(&size)).ok_or_else(|| {
-            CloseReason::BadResponse(format!(
-                "a frame of {length} bytes (at least 4 and at most {size_max} are expected)"
-            ))
-        })?;
-    if buffer.len() < FRAME_LENGTH_SIZE + size {
-        return Ok(Next::Missing(FRAME_LENGTH_SIZE + size - buffer.len()));
-    }
-    let mut frame = buffer.split_to(FRAME_LENGTH_SIZE + size).freeze();
-    let _length = frame.split_to(FRAME_LENGTH_SIZE);
-    Ok(Next::Frame(frame))
 }
 
 fn deliver(frame: Bytes, waiting: &Waiting) -> Result<(), CloseReason> {
-    let correlation_id = frame.first_chunk().map(|bytes| i32::from_be_bytes(*bytes));
-    let waiter =
-        waiting.pop().ok_or_else(|| CloseReason::BadResponse("a response to no request".to_owned()))?;
-    if correlation_id != Some(waiter.correlation_id) {
-        return Err(CloseReason::BadResponse(format!(
-            "a response with correlation id {correlation_id:?} where {} is expected",
-            waiter.correlation_id
-        )));
-    }
+    let waiter = frame::answered(&frame, waiting.pop(), |waiter| waiter.correlation_id)?;
     // Nobody waits if the caller was cancelled.
     let _ = waiter.reply.send(frame);
     Ok(())
