@@ -13,6 +13,7 @@ mod admission;
 mod budget;
 mod buffers;
 mod clock;
+mod coalescing;
 mod connection;
 mod join;
 mod listener;
@@ -27,6 +28,7 @@ mod sync_threads;
 mod threads;
 
 use std::io::Write;
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -80,7 +82,8 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     let (threads, inboxes) = Threads::start(booted, disk, static_config, config, clock, shard_count)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // After a failure nobody can be waited for: the process ends, and the next start recovers the logs.
-    let threads = runtime.block_on(supervise(threads, inboxes, listeners, clock))?;
+    let threads =
+        tokio::task::LocalSet::new().block_on(&runtime, supervise(threads, inboxes, listeners, clock))?;
     threads.join()
 }
 
@@ -189,8 +192,8 @@ async fn supervise(
     let mut clients = Some(clients);
     let to_node = threads.to_node.clone();
     // If the control plane is gone its event has said so.
-    let answers: Answers = Arc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
-    let mut peers = Peers::new(threads.client_id.clone(), answers);
+    let answers: Answers = Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
+    let mut peers = Peers::new(threads.client_id.clone(), Rc::clone(&answers));
     if threads.serves_nodes_apart() {
         // Other nodes must be heard before this one knows the cluster's state.
         for listener in &mut controllers {
@@ -215,7 +218,7 @@ async fn supervise(
                 Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
                 None => bail!("the control plane is gone"),
             },
-            Some(request) = inboxes.to_peers.recv() => peers.send(request),
+            Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*answers),
             _ = terminate.recv() => stop(&threads, &mut acceptors),
             _ = interrupt.recv() => stop(&threads, &mut acceptors),
         }

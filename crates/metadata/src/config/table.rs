@@ -16,12 +16,13 @@ use super::definition::Validator::{
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
 const AUTHORIZATION: &str = "authorization is not served yet";
-const CLUSTER: &str = "clusters of several nodes are not served yet";
-const GROUPS: &str = "the complete group coordinator is not served yet";
+const DIRECTORY: &str = "a broker goes on telling the controller, however long it takes";
 const LIMITS: &str = "this limit is not enforced yet";
+const PEERS: &str = "these times between nodes are fixed";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const QUOTAS: &str = "quotas are not enforced yet";
 const SASL: &str = "SASL is not served yet";
+const SHUTDOWN: &str = "a broker always hands over what it leads before it stops";
 const SOCKETS: &str = "sockets have the sizes that the system gives them";
 const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
@@ -32,6 +33,8 @@ const UNSTABLE: &str = "unstable versions are never advertised yet";
 const JVM: &str = "it tunes a part of the Java broker that does not exist here";
 const LOAD_BUFFER: &str = "logs are loaded slice by slice, however large they are";
 const METRICS: &str = "metrics are served over HTTP, not through Java reporters";
+const NO_OP: &str = "an idle controller writes nothing";
+const ONE_BATCH: &str = "a batch of metadata is written as soon as the one before it is committed";
 const PLUGIN: &str = "Java classes cannot be loaded";
 const PRODUCERS: &str = "idle producers are looked for whenever old segments are";
 const PURGATORY: &str = "finished requests leave the purgatory at once";
@@ -88,11 +91,11 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("connection.failed.authentication.delay.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "wait before closing after failed auth", NotYet(SASL)),
     key("connections.max.idle.ms", Long, Text("600000"), Any, ReadOnly, "close idle connections", Implemented),
     key("connections.max.reauth.ms", Long, Text("0"), Any, ReadOnly, "SASL session lifetime cap; 0 off", NotYet(SASL)),
-    key("controlled.shutdown.enable", Boolean, Text("true"), Any, ReadOnly, "move leaders away before stop", NotYet(CLUSTER)),
+    key("controlled.shutdown.enable", Boolean, Text("true"), Any, ReadOnly, "move leaders away before stop", NotYet(SHUTDOWN)),
     key("controller.listener.names", List, Required, ListOf(NotEmpty, &[]), ReadOnly, "names of the controller listeners; first is used by brokers", Implemented),
     internal("controller.performance.always.log.threshold.ms", Long, Text("2000"), AtLeast(0.0), ReadOnly, "slow event log limit", NotApplicable(JVM)),
     internal("controller.performance.sample.period.ms", Long, Text("60000"), AtLeast(100.0), ReadOnly, "perf log period", NotApplicable(JVM)),
-    key("controller.quorum.append.linger.ms", Int, Text("25"), AtLeast(0.0), ReadOnly, "leader batch wait", NotYet(CLUSTER)),
+    key("controller.quorum.append.linger.ms", Int, Text("25"), AtLeast(0.0), ReadOnly, "leader batch wait", NotApplicable(ONE_BATCH)),
     key("controller.quorum.auto.join.enable", Boolean, Text("false"), Any, ReadOnly, "observer controllers add themselves as voters", Implemented),
     key("controller.quorum.bootstrap.servers", List, Text(""), Any, ReadOnly, "controller addresses to find the leader", Implemented),
     key("controller.quorum.election.backoff.max.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "largest binary backoff", Implemented),
@@ -105,7 +108,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("controller.quorum.voters", List, Text(""), QuorumVoters, ReadOnly, "static voters id@host:port (kraft.version 0)", Implemented),
     key("controller.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "mutation quota windows", NotYet(QUOTAS)),
     key("controller.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "mutation quota window length", NotYet(QUOTAS)),
-    key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", NotYet(CLUSTER)),
+    key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", NotYet(PEERS)),
     key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "dirs that get no new replicas; * = all (KIP-1066)", Implemented),
     key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", NotApplicable(PLUGIN)),
     key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "RF of auto-created or -1 topics", Implemented),
@@ -132,9 +135,9 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("group.consumer.min.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "lower bound for group config", Implemented),
     internal("group.consumer.regex.refresh.interval.ms", Int, Text("600000"), AtLeast(10000.0), ReadOnly, "regex re-resolution period", Implemented),
     key("group.consumer.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "KIP-848 session timeout", Implemented),
-    key("group.coordinator.append.linger.ms", Int, Text("-1"), AtLeast(-1.0), ReadOnly, "batch wait of coordinator writes; -1 = adaptive", NotYet(GROUPS)),
+    key("group.coordinator.append.linger.ms", Int, Text("-1"), AtLeast(-1.0), ReadOnly, "batch wait of coordinator writes; -1 = adaptive", NotApplicable(ROUNDS)),
     key("group.coordinator.background.threads", Int, Text("2"), AtLeast(1.0), ReadOnly, "threads for background work such as regex resolution", NotApplicable(SHARDS)),
-    key("group.coordinator.cached.buffer.max.bytes", Int, Text("1048588"), AtLeast(524288.0), ClusterWide, "largest cached write buffer kept", NotYet(GROUPS)),
+    key("group.coordinator.cached.buffer.max.bytes", Int, Text("1048588"), AtLeast(524288.0), ClusterWide, "largest cached write buffer kept", NotApplicable(JVM)),
     key("group.coordinator.rebalance.protocols", List, Text("classic,consumer,streams"), ListOf(NotEmpty, &["consumer", "classic", "share", "streams"]), ReadOnly, "protocols served; share is governed by share.version", Implemented),
     key("group.coordinator.threads", Int, Text("4"), AtLeast(1.0), ReadOnly, "coordinator event threads", NotApplicable(SHARDS)),
     key("group.initial.rebalance.delay.ms", Int, Text("3000"), Any, ReadOnly, "wait for more members on first classic rebalance", Implemented),
@@ -178,7 +181,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("group.streams.num.standby.replicas", Int, Text("0"), AtLeast(0.0), ReadOnly, "standby tasks", Implemented),
     key("group.streams.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "streams member session timeout", Implemented),
     key("initial.broker.registration.timeout.ms", Int, Text("60000"), Any, ReadOnly, "start fails if not registered by then", Implemented),
-    key("inter.broker.listener.name", String, Null, Any, ReadOnly, "listener between brokers; excludes security.inter.broker.protocol", NotYet(CLUSTER)),
+    key("inter.broker.listener.name", String, Null, Any, ReadOnly, "listener between brokers; excludes security.inter.broker.protocol", Implemented),
     internal("internal.metadata.delete.delay.millis", Long, Text("60000"), Any, ReadOnly, "wait before deleting old metadata files", NotApplicable(JVM)),
     internal("internal.metadata.log.segment.bytes", Int, Null, Any, ReadOnly, "test override of segment size", NotApplicable(JVM)),
     internal("internal.metadata.max.batch.size.in.bytes", Int, Text("8388608"), Any, ReadOnly, "largest raft batch", NotApplicable(JVM)),
@@ -200,7 +203,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("log.cleaner.threads", Int, Text("1"), AtLeast(0.0), ClusterWide, "compaction threads", Implemented),
     key("log.cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), ClusterWide, "default cleanup.policy", Implemented),
     key("log.dir", List, Text("/tmp/kafka-logs"), ListOf(NotEmpty, &[]), ReadOnly, "data dirs when log.dirs unset", Implemented),
-    key("log.dir.failure.timeout.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "broker stops if it cannot tell the controller of a failed dir in time", NotYet(CLUSTER)),
+    key("log.dir.failure.timeout.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "broker stops if it cannot tell the controller of a failed dir in time", NotYet(DIRECTORY)),
     key("log.dirs", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "data dirs", Implemented),
     key("log.flush.interval.messages", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "default flush.messages", Implemented),
     key("log.flush.interval.ms", Long, Null, Any, ClusterWide, "default flush.ms; falls back to log.flush.scheduler.interval.ms", Implemented),
@@ -239,7 +242,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("metadata.log.max.snapshot.interval.ms", Long, Text("3600000"), AtLeast(0.0), ReadOnly, "make a snapshot after this time; 0 = off", Implemented),
     key("metadata.log.segment.bytes", Int, Text("1073741824"), AtLeast(8388608.0), ReadOnly, "metadata segment size", Implemented),
     key("metadata.log.segment.ms", Long, Text("604800000"), Any, ReadOnly, "metadata segment time", Implemented),
-    key("metadata.max.idle.interval.ms", Int, Text("500"), AtLeast(0.0), ReadOnly, "NoOpRecord period; 0 off", NotYet(CLUSTER)),
+    key("metadata.max.idle.interval.ms", Int, Text("500"), AtLeast(0.0), ReadOnly, "NoOpRecord period; 0 off", NotApplicable(NO_OP)),
     key("metadata.max.retention.bytes", Long, Text("104857600"), Any, ReadOnly, "metadata log+snapshots size limit; -1 off", Implemented),
     key("metadata.max.retention.ms", Long, Text("604800000"), Any, ReadOnly, "metadata log age limit; -1 off", Implemented),
     key("metric.reporters", List, Text("org.apache.kafka.common.metrics.JmxReporter"), ListOf(AllowEmpty, &[]), ClusterWide, "reporter classes", NotApplicable(METRICS)),
@@ -256,7 +259,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("num.replica.fetchers", Int, Text("1"), AtLeast(1.0), ClusterWide, "fetcher threads per source broker", NotApplicable(SHARDS)),
     key("offset.metadata.max.bytes", Int, Text("4096"), Any, ReadOnly, "largest commit metadata string", Implemented),
     key("offsets.commit.timeout.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "coordinator write timeout", Implemented),
-    key("offsets.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read size when loading", NotYet(GROUPS)),
+    key("offsets.load.buffer.size", Int, Text("5242880"), AtLeast(1.0), ReadOnly, "read size when loading", NotApplicable(LOAD_BUFFER)),
     key("offsets.retention.check.interval.ms", Long, Text("600000"), AtLeast(1.0), ReadOnly, "expiry scan period", Implemented),
     key("offsets.retention.minutes", Int, Text("10080"), AtLeast(1.0), ReadOnly, "committed offset lifetime after group empties", Implemented),
     key("offsets.topic.compression.codec", Int, Text("0"), Any, ReadOnly, "codec id of coordinator batches (0-4)", Implemented),
@@ -309,11 +312,11 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("replica.high.watermark.checkpoint.interval.ms", Long, Text("5000"), Any, ReadOnly, "HW checkpoint period", Implemented),
     key("replica.lag.time.max.ms", Long, Text("30000"), Any, ReadOnly, "follower leaves ISR after this lag time", Implemented),
     key("replica.selector.class", String, Null, Any, ReadOnly, "follower-fetch selector; RackAwareReplicaSelector", Implemented),
-    key("replica.socket.receive.buffer.bytes", Int, Text("65536"), Any, ReadOnly, "fetcher SO_RCVBUF", NotYet(CLUSTER)),
+    key("replica.socket.receive.buffer.bytes", Int, Text("65536"), Any, ReadOnly, "fetcher SO_RCVBUF", NotYet(SOCKETS)),
     key("replica.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "fetcher socket timeout", Implemented),
     key("replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "replication quota windows", NotYet(QUOTAS)),
     key("replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "replication quota window length", NotYet(QUOTAS)),
-    key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of the server's own client requests", NotYet(CLUSTER)),
+    key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of the server's own client requests", NotYet(PEERS)),
     key("sasl.client.callback.handler.class", Class, Null, Any, ReadOnly, "client callback class", NotApplicable(PLUGIN)),
     key("sasl.enabled.mechanisms", List, Text("GSSAPI"), ListOf(AllowEmpty, &[]), PerBroker, "mechanisms offered", NotYet(SASL)),
     key("sasl.jaas.config", Password, Null, Any, PerBroker, "JAAS of one listener+mechanism", NotYet(SASL)),
@@ -363,7 +366,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("sasl.oauthbearer.token.endpoint.url", String, Null, Any, ReadOnly, "OAuth: token endpoint url", NotYet(SASL)),
     key("sasl.server.callback.handler.class", Class, Null, Any, ReadOnly, "server callback class", NotApplicable(PLUGIN)),
     key("sasl.server.max.receive.size", Int, Text("524288"), Any, ReadOnly, "largest pre-auth SASL frame", NotYet(SASL)),
-    key("security.inter.broker.protocol", String, Text("PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly, "protocol between brokers", NotYet(CLUSTER)),
+    key("security.inter.broker.protocol", String, Text("PLAINTEXT"), OneOf(&["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"]), ReadOnly, "protocol between brokers", Implemented),
     key("security.providers", String, Null, Any, ReadOnly, "JCA providers", NotApplicable(PLUGIN)),
     internal("server.max.startup.time.ms", Long, Text("9223372036854775807"), AtLeast(0.0), ReadOnly, "start-up time limit", NotApplicable(JVM)),
     key("share.coordinator.append.linger.ms", Int, Text("-1"), AtLeast(-1.0), ReadOnly, "batch wait; -1 adaptive", NotApplicable(ROUNDS)),
@@ -380,8 +383,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("share.coordinator.threads", Int, Text("1"), AtLeast(1.0), ReadOnly, "event threads", NotApplicable(SHARDS)),
     key("share.coordinator.write.timeout.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "write timeout", Implemented),
     key("share.fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "purge threshold", NotApplicable(PURGATORY)),
-    key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "longest connect wait", NotYet(CLUSTER)),
-    key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "first connect wait of inter-node clients", NotYet(CLUSTER)),
+    key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "longest connect wait", NotYet(PEERS)),
+    key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "first connect wait of inter-node clients", NotYet(PEERS)),
     key("socket.listen.backlog.size", Int, Text("50"), AtLeast(1.0), ReadOnly, "accept backlog", Implemented),
     key("socket.receive.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_RCVBUF; -1 OS", NotYet(SOCKETS)),
     key("socket.request.max.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "largest request frame", Implemented),
@@ -506,10 +509,11 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 
 /// Broker keys of Ottla's own.
 #[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 5] = [
+pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 6] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "what an acknowledged acks=all record has survived: synced = an fdatasync on the leader too, replicated = the in-sync replicas only, auto = synced while min.insync.replicas is 1, else replicated", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "room on a log directory's file system that clients' records leave alone, so that the broker itself can go on; at most a twentieth of the file system", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "bytes that connections may hold for their clients; 0 = a quarter of the memory", Implemented),
+    key("ottla.produce.coalesce.max.ms", Int, Text("10"), Between(0.0, 100.0), ReadOnly, "while processors are short, how long large requests of a producer that does not wait for each answer may wait to be handled together; 0 = never", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "topics of brokers' own, and topics without a replication factor, get as many replicas as there are brokers, up to so many; 0 = Kafka's keys say how many", Implemented),
     key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "data-plane shards; 0 = one for each core but one", Implemented),
 ];

@@ -11,6 +11,8 @@ use ottla_protocol::time::Monotonic;
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Whoever waits for this part of the time is pressed.
 const PART: u32 = 20;
+/// It counts as pressed for so long afterwards: what is saved by doing work together is no reason to stop it.
+const AFTERWARDS: Duration = Duration::from_secs(1);
 
 /// The time that one thread has waited for a processor, as the system counts it.
 pub(super) struct Pressure {
@@ -18,13 +20,19 @@ pub(super) struct Pressure {
     schedstat: Option<File>,
     waited: Cell<Duration>,
     looked_at: Cell<Monotonic>,
+    pressed_until: Cell<Monotonic>,
 }
 
 impl Pressure {
     /// Looks at the thread that calls this.
     pub(super) fn of_this_thread() -> Self {
         let schedstat = File::open("/proc/thread-self/schedstat").ok();
-        Self { schedstat, waited: Cell::default(), looked_at: Cell::default() }
+        Self {
+            schedstat,
+            waited: Cell::default(),
+            looked_at: Cell::default(),
+            pressed_until: Cell::default(),
+        }
     }
 
     /// Whether the thread was pressed since the last time, if it is time to look.
@@ -38,7 +46,16 @@ impl Pressure {
         let size = self.schedstat.as_ref()?.read_at(&mut text, 0).ok()?;
         let waited = waited(&text[..size])?;
         let before = self.waited.replace(waited);
-        Some(waited.saturating_sub(before) * PART > passed)
+        let is_pressed = waited.saturating_sub(before) * PART > passed;
+        if is_pressed {
+            self.pressed_until.set(now + AFTERWARDS);
+        }
+        Some(is_pressed)
+    }
+
+    /// Whether the thread was pressed a moment ago.
+    pub(super) fn is_recent(&self, now: Monotonic) -> bool {
+        now < self.pressed_until.get()
     }
 }
 

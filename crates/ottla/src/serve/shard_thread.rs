@@ -3,8 +3,9 @@
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::pin;
-use std::rc::Rc;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -99,12 +100,8 @@ pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
 }
 
 async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) {
-    let to_self = setup.to_shards[usize::from(id.0)].clone();
-    let answers: Answers = Arc::new(move |response| {
-        let _ = to_self.send(ShardMessage::Input(ShardInput::PeerResponse(response)));
-    });
     let (to_synced, synced) = mpsc::unbounded_channel();
-    let host = Rc::new(ShardHost {
+    let host = Rc::new_cyclic(|host| ShardHost {
         id,
         shard: RefCell::new(shard),
         syncs,
@@ -116,7 +113,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
         buffers: Buffers::default(),
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
-        peers: RefCell::new(Peers::new(setup.client_id, answers)),
+        peers: RefCell::new(Peers::new(setup.client_id, answers_to(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
         pressure: Pressure::of_this_thread(),
@@ -145,7 +142,10 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
             Some(done) = poll_fn(|cx| host.synced.borrow_mut().poll_recv(cx)) => {
                 host.handle(ShardInput::JobDone(done));
             }
-            () = &mut timer => host.handle(ShardInput::Tick),
+            () = &mut timer => {
+                host.handle(ShardInput::Tick);
+                host.armed.set(host.shard.borrow().poll_deadline());
+            }
             () = host.timer.notified() => {}
             Some(ended) = connections.tasks.join_next() => {
                 if let Err(error) = ended
@@ -171,6 +171,16 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
     };
     // Whoever has not taken it by then does not get it.
     let _ = tokio::time::timeout(FINISH_TIME, finished).await;
+}
+
+/// Hands what peers answer to the shard, from the task that has read it.
+fn answers_to(host: Weak<ShardHost>) -> Answers {
+    Rc::new(move |response| {
+        let Some(host) = host.upgrade() else { return };
+        let take = AssertUnwindSafe(|| host.handle(ShardInput::PeerResponse(response)));
+        // Where panics unwind, the task would end alone, and the shard go on with a state that cannot be trusted.
+        catch_unwind(take).unwrap_or_else(|_| std::process::abort());
+    })
 }
 
 /// Looks for connections to close, now and then.
@@ -238,7 +248,7 @@ pub(super) struct ShardHost {
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
     pressure: Pressure,
-    /// Told when `armed` moves forward.
+    /// Told when `armed` moves forward, and when the shard has stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
     armed: Cell<Monotonic>,
@@ -250,6 +260,14 @@ pub(super) struct ShardHost {
 impl ShardHost {
     pub(super) fn monotonic(&self) -> Monotonic {
         self.clock.monotonic()
+    }
+
+    pub(super) fn clock(&self) -> Clock {
+        self.clock
+    }
+
+    pub(super) fn pressure(&self) -> &Pressure {
+        &self.pressure
     }
 
     pub(super) fn limits(&self) -> Limits {
@@ -278,6 +296,11 @@ impl ShardHost {
     ) -> Answer {
         self.is_round_open.set(true);
         self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
+    }
+
+    /// Whether requests have been handed on since the last round.
+    pub(super) fn is_round_open(&self) -> bool {
+        self.is_round_open.get()
     }
 
     /// Performs what came of the requests since the last round. Whoever hands on requests calls this soon, when others have
@@ -332,7 +355,9 @@ impl ShardHost {
             }
         }
         let deadline = self.shard.borrow().poll_deadline();
-        if deadline < self.armed.replace(deadline) {
+        // Most deadlines are met before they come: the timer is not put off for each.
+        if deadline < self.armed.get() {
+            self.armed.set(deadline);
             self.timer.notify_one();
         }
     }
@@ -356,8 +381,16 @@ impl ShardHost {
                 let _ = self.to_shard(shard).send(ShardMessage::Input(ShardInput::FromShard(message)));
             }
             ShardEffect::Run(job) => self.run_job(job),
-            ShardEffect::SendToPeer(request) => self.peers.borrow_mut().send(request),
-            ShardEffect::Stopped => self.stopped.set(true),
+            ShardEffect::SendToPeer(request) => {
+                if let Err(refusal) = self.peers.borrow_mut().send(request) {
+                    let _ =
+                        self.to_shard(self.id).send(ShardMessage::Input(ShardInput::PeerResponse(refusal)));
+                }
+            }
+            ShardEffect::Stopped => {
+                self.stopped.set(true);
+                self.timer.notify_one();
+            }
         }
     }
 

@@ -2,7 +2,6 @@ use std::io::{Read, Write};
 use std::net::{Ipv4Addr, TcpListener, TcpStream};
 use std::thread::JoinHandle;
 
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::{begin_response, decode_request_head, end_frame};
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
@@ -10,6 +9,8 @@ use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use ottla_protocol::messages::vote_request::VoteRequest;
 use ottla_protocol::wire::{Reader, Writer};
+use tokio::sync::mpsc;
+use tokio::task::LocalSet;
 
 use ottla_broker::peer::PeerBody;
 
@@ -75,7 +76,13 @@ fn request(port: u16, id: u64, body: PeerBody) -> PeerRequest {
 
 fn peers() -> (Peers, mpsc::UnboundedReceiver<PeerResponse>) {
     let (to_test, responses) = mpsc::unbounded_channel();
-    (Peers::new("ottla-1".into(), Arc::new(move |response| drop(to_test.send(response)))), responses)
+    (Peers::new("ottla-1".into(), Rc::new(move |response| drop(to_test.send(response)))), responses)
+}
+
+fn on_one_thread(test: impl Future<Output = ()>) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let in_time = async { tokio::time::timeout(Duration::from_secs(60), test).await };
+    LocalSet::new().block_on(&runtime, in_time).unwrap();
 }
 
 /// The next response: its id, and what came of it.
@@ -85,46 +92,110 @@ async fn next(responses: &mut mpsc::UnboundedReceiver<PeerResponse>) -> (u64, Re
     (response.id, response.result.map(heartbeat))
 }
 
-#[tokio::test]
-async fn a_channel_keeps_its_order_and_finds_its_peer_again_when_the_connection_breaks() {
-    let (port, node) = node(&[3, 1]);
-    let (mut peers, mut responses) = peers();
-    for id in 1..=4 {
-        peers.send(heartbeat(port, id));
-    }
-    for id in 1..=3 {
-        assert_eq!(next(&mut responses).await, (id as u64, Ok(id)));
-    }
-    assert_eq!(next(&mut responses).await, (4, Err(PeerError::Disconnected)));
-    peers.send(heartbeat(port, 5));
-    assert_eq!(next(&mut responses).await, (5, Ok(5)));
-    drop(peers);
-    // Connections close when the runtime gets to it.
-    tokio::task::spawn_blocking(|| node.join().unwrap()).await.unwrap();
+#[test]
+fn a_channel_keeps_its_order_and_finds_its_peer_again_when_the_connection_breaks() {
+    on_one_thread(async {
+        let (port, node) = node(&[3, 1]);
+        let (mut peers, mut responses) = peers();
+        for id in 1..=4 {
+            peers.send(heartbeat(port, id)).unwrap();
+        }
+        for id in 1..=3 {
+            assert_eq!(next(&mut responses).await, (id as u64, Ok(id)));
+        }
+        assert_eq!(next(&mut responses).await, (4, Err(PeerError::Disconnected)));
+        peers.send(heartbeat(port, 5)).unwrap();
+        assert_eq!(next(&mut responses).await, (5, Ok(5)));
+        drop(peers);
+        // Connections close when the runtime gets to it.
+        tokio::task::spawn_blocking(|| node.join().unwrap()).await.unwrap();
+    });
 }
 
-#[tokio::test]
-async fn what_the_peer_does_not_speak_is_not_sent() {
-    let (port, node) = node(&[1]);
-    let (mut peers, mut responses) = peers();
-    peers.send(request(port, 1, PeerBody::new(VoteRequest::default())));
-    assert_eq!(next(&mut responses).await, (1, Err(PeerError::UnsupportedVersion)));
-    peers.send(heartbeat(port, 2));
-    assert_eq!(next(&mut responses).await, (2, Ok(2)));
-    drop(peers);
-    // Connections close when the runtime gets to it.
-    tokio::task::spawn_blocking(|| node.join().unwrap()).await.unwrap();
+#[test]
+fn what_the_peer_does_not_speak_is_not_sent() {
+    on_one_thread(async {
+        let (port, node) = node(&[1]);
+        let (mut peers, mut responses) = peers();
+        peers.send(request(port, 1, PeerBody::new(VoteRequest::default()))).unwrap();
+        assert_eq!(next(&mut responses).await, (1, Err(PeerError::UnsupportedVersion)));
+        peers.send(heartbeat(port, 2)).unwrap();
+        assert_eq!(next(&mut responses).await, (2, Ok(2)));
+        drop(peers);
+        // Connections close when the runtime gets to it.
+        tokio::task::spawn_blocking(|| node.join().unwrap()).await.unwrap();
+    });
 }
 
-#[tokio::test]
-async fn everybody_who_waits_for_a_peer_that_is_down_is_told() {
-    // A port that was free a moment ago.
-    let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
-    let (mut peers, mut responses) = peers();
-    for id in 1..=3 {
-        peers.send(heartbeat(port, id));
-    }
-    for id in 1..=3 {
-        assert_eq!(next(&mut responses).await, (id, Err(PeerError::Refused)));
-    }
+#[test]
+fn everybody_who_waits_for_a_peer_that_is_down_is_told() {
+    on_one_thread(async {
+        // A port that was free a moment ago.
+        let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
+        let (mut peers, mut responses) = peers();
+        for id in 1..=3 {
+            peers.send(heartbeat(port, id)).unwrap();
+        }
+        for id in 1..=3 {
+            assert_eq!(next(&mut responses).await, (id, Err(PeerError::Refused)));
+        }
+    });
+}
+
+#[test]
+fn the_first_deadline_ends_a_connection_wherever_it_stands_in_line() {
+    on_one_thread(async {
+        let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
+        let port = listener.local_addr().unwrap().port();
+        let falls_silent = std::thread::spawn(move || {
+            let (mut stream, _) = listener.accept().unwrap();
+            (0..2).for_each(|_| answer_one(&mut stream));
+            while read_frame(&mut stream).is_some() {}
+        });
+        let (mut peers, mut responses) = peers();
+        peers.send(heartbeat(port, 1)).unwrap();
+        assert_eq!(next(&mut responses).await, (1, Ok(1)));
+        let began = Instant::now();
+        peers.send(heartbeat(port, 2)).unwrap();
+        peers.send(PeerRequest { timeout: Duration::from_millis(10), ..heartbeat(port, 3) }).unwrap();
+        assert_eq!(next(&mut responses).await, (2, Err(PeerError::Disconnected)));
+        assert_eq!(next(&mut responses).await, (3, Err(PeerError::TimedOut)));
+        assert!(began.elapsed() < Duration::from_secs(10));
+        falls_silent.join().unwrap();
+    });
+}
+
+#[test]
+fn a_full_queue_refuses_and_is_worked_off_in_order() {
+    on_one_thread(async {
+        let (port, _) = node(&[QUEUE_MAX]);
+        let (mut peers, mut responses) = peers();
+        (0..QUEUE_MAX as u64).for_each(|id| peers.send(heartbeat(port, id)).unwrap());
+        assert_eq!(peers.send(heartbeat(port, 0)).unwrap_err().result, Err(PeerError::Overloaded));
+        for id in 0..QUEUE_MAX as u64 {
+            assert_eq!(next(&mut responses).await, (id, Ok(id as i32)));
+        }
+    });
+}
+
+#[test]
+fn whoever_is_answered_or_refused_may_ask_again_at_once() {
+    on_one_thread(async {
+        let (port, _) = node(&[3]);
+        let (to_test, mut responses) = mpsc::unbounded_channel();
+        let peers = Rc::<RefCell<Peers>>::new_cyclic(|peers| {
+            let peers = std::rc::Weak::clone(peers);
+            let ask_next = move |response: PeerResponse| {
+                let ask = |request| peers.upgrade().unwrap().borrow_mut().send(request).unwrap();
+                match response.id + 1 {
+                    id @ (2 | 4) => ask(heartbeat(port, id)),
+                    3 => ask(request(port, 3, PeerBody::new(VoteRequest::default()))),
+                    _ => to_test.send(response).unwrap(),
+                }
+            };
+            RefCell::new(Peers::new("ottla-1".into(), Rc::new(ask_next)))
+        });
+        peers.borrow_mut().send(heartbeat(port, 1)).unwrap();
+        assert_eq!(next(&mut responses).await, (4, Ok(4)));
+    });
 }
