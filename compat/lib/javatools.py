@@ -6,19 +6,19 @@ import clients
 import places
 
 
-def jvm(heap="-Xmx512m"):
-    """The command line of a JVM for tools, up to the main class."""
+def jvm(heap="-Xmx512m", fully_compiled=False):
+    """The command line of a JVM for tools, up to the main class. Only for long work does the optimising compiler pay."""
     return [
-        places.java(), heap, "-XX:TieredStopAtLevel=1", "-XX:+UseSerialGC", "-Dfile.encoding=UTF-8",
+        places.java(), heap, f"-XX:TieredStopAtLevel={4 if fully_compiled else 1}", "-XX:+UseSerialGC", "-Dfile.encoding=UTF-8",
         "-Duser.timezone=UTC", "-Duser.language=en",
         f"-Dlog4j2.configurationFile={places.COMPAT}/kafka/log4j2-tools.properties",
         "-cp", f"{clients.java_classes()}:{places.kafka_libs()}/*",
     ]
 
 
-def alone(main, *arguments, timeout=60):
+def alone(main, *arguments, timeout=60, fully_compiled=False):
     """Runs a tool in a JVM of its own, for those that end the JVM by themselves; its outcome as from `Tools.run`."""
-    line = [*jvm(), main, *map(str, arguments)]
+    line = [*jvm(fully_compiled=fully_compiled), main, *map(str, arguments)]
     try:
         done = subprocess.run(line, capture_output=True, text=True, encoding="utf-8", timeout=timeout, stdin=subprocess.DEVNULL)
     except subprocess.TimeoutExpired as late:
