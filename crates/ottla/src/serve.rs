@@ -22,6 +22,7 @@ mod options;
 mod output;
 mod peer;
 mod peer_transport;
+mod preemption;
 mod pressure;
 mod shard_thread;
 mod sync_threads;

@@ -103,9 +103,9 @@ impl Coalescing {
         None
     }
 
-    /// What has waited is handled.
-    pub(super) fn release(&mut self) {
-        self.held = None;
+    /// What has waited is handled. Returns whether it is more than one request.
+    pub(super) fn release(&mut self) -> bool {
+        self.held.take().is_some_and(|held| held.count > 1)
     }
 
     /// Leaves the producer alone for a while. Its pace is learnt anew afterwards.
@@ -153,6 +153,16 @@ mod tests {
         assert_eq!(coalescing.hold(2, at(4)), Some(at(10)));
         assert_eq!(coalescing.hold(3, at(9)), Some(at(10)));
         assert_eq!(coalescing.hold(3, at(10)), None);
+    }
+
+    #[test]
+    fn a_request_that_has_waited_alone_was_not_coalesced() {
+        let mut coalescing = of_depth(5);
+        for (count, is_coalesced) in [(1, false), (2, true), (4, true)] {
+            coalescing.hold(count, at(0));
+            assert_eq!(coalescing.release(), is_coalesced, "{count} requests");
+            assert!(!coalescing.release(), "they count once");
+        }
     }
 
     #[test]

@@ -403,7 +403,9 @@ impl Connection {
     /// Hands on whole frames that wait in the connection's own buffer. True if any was there.
     fn take_buffered(&mut self) -> bool {
         (self.held_until, self.timer) = (None, None);
-        self.coalescing.release();
+        if self.coalescing.release() {
+            self.host.pressure().note_coalesced();
+        }
         let mut buffer = std::mem::take(&mut self.partial.buffer);
         let consumed = self.take_frames(&mut buffer[..self.partial.filled]);
         if consumed > 0 {

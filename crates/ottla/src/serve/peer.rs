@@ -56,7 +56,7 @@ impl Peers {
         Self { client_id, answers, queues: BTreeMap::new(), tasks: JoinSet::new() }
     }
 
-    /// Sends a request behind those of its channel. Never waits. Must be called within a `LocalSet`.
+    /// Sends a request behind those of its channel. Never waits. Must be called where local tasks can be spawned.
     ///
     /// Errors: too many wait already; this is the response.
     pub(super) fn send(&mut self, request: PeerRequest) -> Result<(), PeerResponse> {

@@ -17,8 +17,9 @@ use ottla_broker::response::{Answer, ResponseSink};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_protocol::time::Monotonic;
 use tokio::net::TcpStream;
+use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc};
-use tokio::task::{JoinSet, LocalSet};
+use tokio::task::JoinSet;
 
 use super::admission::Admitted;
 use super::budget::{Budget, Claim};
@@ -26,7 +27,8 @@ use super::buffers::Buffers;
 use super::clock::Clock;
 use super::connection::{self, Limits, Mailbox};
 use super::peer::{Answers, Peers};
-use super::pressure::Pressure;
+use super::preemption::Preemption;
+use super::pressure::{Load, Pressure};
 use super::sync_threads::SyncThreads;
 
 /// Size of the buffer through which a shard reads small frames.
@@ -84,14 +86,13 @@ pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
         .enable_all()
         .max_blocking_threads(JOB_THREADS)
         .thread_keep_alive(Duration::from_secs(60))
-        .build()?;
+        .build_local(LocalOptions::default())?;
     let syncs = SyncThreads::start(SYNC_THREADS)?;
     let id = setup.shard.id;
     let shard = Shard::new(setup.shard, setup.host.clock.now())?;
-    let tasks = LocalSet::new();
     // A task like the connections: what the runtime waits for itself is looked at whenever any task wakes.
-    let serving = tasks.spawn_local(serve(setup.host, shard, id, syncs));
-    if let Err(error) = tasks.block_on(&runtime, serving)
+    let serving = runtime.spawn_local(serve(setup.host, shard, id, syncs));
+    if let Err(error) = runtime.block_on(serving)
         && error.is_panic()
     {
         std::panic::resume_unwind(error.into_panic());
@@ -117,6 +118,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
         to_shards: setup.to_shards,
         to_node: setup.to_node,
         pressure: Pressure::of_this_thread(),
+        preemption: Preemption::default(),
         timer: Notify::new(),
         armed: Cell::new(Monotonic::NEVER),
         is_round_open: Cell::new(false),
@@ -248,6 +250,7 @@ pub(super) struct ShardHost {
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
     pressure: Pressure,
+    preemption: Preemption,
     /// Told when `armed` moves forward, and when the shard has stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
@@ -343,8 +346,10 @@ impl ShardHost {
     fn run_effects(&self) {
         self.is_round_open.set(false);
         let now = self.clock.now();
-        if let Some(is_pressed) = self.pressure.look(now.mono) {
-            self.shard.borrow_mut().set_pressed(is_pressed);
+        if let Some(load) = self.pressure.look(now.mono) {
+            // Records that have waited in their connection do not gather once more for followers.
+            self.shard.borrow_mut().set_pressed(load == Load::Pressed);
+            self.preemption.forgo(load == Load::Streaming);
         }
         self.shard.borrow_mut().end_round(now);
         loop {
