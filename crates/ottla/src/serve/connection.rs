@@ -189,6 +189,7 @@ pub(super) async fn serve(
         partial: Partial::default(),
         output: Output::default(),
         sequence: 0,
+        in_line: None,
         ending: None,
     };
     // An error here is the peer's going away or its nonsense: it ends this connection and concerns nobody else.
@@ -211,6 +212,8 @@ struct Connection {
     output: Output,
     /// Sequence number of the next request.
     sequence: u64,
+    /// Sequence number of the last request that had to stand in line for memory.
+    in_line: Option<u64>,
     /// Why the connection ends once the responses that are due have left.
     ending: Option<io::Error>,
 }
@@ -263,7 +266,10 @@ impl Connection {
             let read = if self.host.budget().is_short() {
                 self.poll_one_request(cx)
             } else {
-                self.mailbox.claim.borrow_mut().leave();
+                // A request keeps its place until it is whole: the room is gone as soon as all who waited have read a little.
+                if self.in_line != Some(self.sequence) {
+                    self.mailbox.claim.borrow_mut().leave();
+                }
                 self.poll_requests(cx)
             };
             // What was sent before the end counts, also if nobody waits for the answer.
@@ -348,10 +354,11 @@ impl Connection {
         let missing = size.saturating_sub(self.partial.filled).max(1);
         if self.partial.is_full() {
             let mut claim = self.mailbox.claim.borrow_mut();
-            if !claim.take_from_share(missing as u64)
-                && !claim.take_turn(self.partial.line(), size as u64, cx.waker())
-            {
-                return Poll::Pending;
+            if !claim.take_from_share(missing as u64) {
+                self.in_line = Some(self.sequence);
+                if !claim.take_turn(self.partial.line(), size as u64, cx.waker()) {
+                    return Poll::Pending;
+                }
             }
         }
         self.poll_fill_own(missing, cx)
