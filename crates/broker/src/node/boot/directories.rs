@@ -20,7 +20,7 @@ use ottla_storage::log_dir::{Checkpoints, CleanShutdown, LogDir, LogDirError, Me
 use ottla_storage::meta_properties::check_agreement;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
-use super::identity::{forget, forget_deleted, lower_recovery_points, mend_topic_id};
+use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, mend_topic_id};
 use super::unknown::refuse_unknown;
 use super::{AutoFormat, BootError, BootedLogDir, NodeSetup, ReplicaFolder};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
@@ -266,6 +266,7 @@ pub(in crate::node) fn take_inventory(
     if clean_shutdown.is_none() {
         forget_deleted(dir, &folders, &mut checkpoints)?;
     }
+    forget_absent(dir, &folders, &mut checkpoints)?;
     lower_recovery_points(dir, &mut checkpoints)?;
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is not readable: logs are recovered whole");

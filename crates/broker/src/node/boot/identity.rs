@@ -1,5 +1,6 @@
 //! Whose a folder and a checkpoint entry are, where a crash or a damaged file leaves it open.
 
+use std::collections::BTreeSet;
 use std::path::Path;
 
 use ottla_metadata::image::{MetadataImage, PartitionRegistration};
@@ -35,6 +36,20 @@ pub(super) fn forget_deleted(
         })
     };
     forget(dir, checkpoints, is_deleted)
+}
+
+/// Forgets what the checkpoint files say of partitions without a folder, such as a damaged one that the operator has removed. After a
+/// power cut the log that is fetched anew would be taken for synced as far as the old one was, and a hole in it for no loss.
+pub(super) fn forget_absent(
+    dir: &LogDir,
+    folders: &[(ReplicaDirName, std::path::PathBuf)],
+    checkpoints: &mut Checkpoints,
+) -> Result<(), StorageError> {
+    let is_live =
+        |name: &&ReplicaDirName| matches!(name.kind, ReplicaDirKind::Current | ReplicaDirKind::Future);
+    let present: BTreeSet<_> =
+        folders.iter().map(|(name, _)| name).filter(is_live).map(|name| &name.topic_partition).collect();
+    unless_passing(forget(dir, checkpoints, |partition| !present.contains(partition)))
 }
 
 /// Forgets what the checkpoint files say of some partitions. Durable.
@@ -75,13 +90,20 @@ pub(super) fn lower_recovery_points(dir: &LogDir, checkpoints: &mut Checkpoints)
     }
     if is_changed {
         let entries = recovery_points.iter().map(|(partition, offset)| (partition, *offset));
-        match dir.write_checkpoint(CheckpointKind::RecoveryPoint, entries) {
-            // A broker starts on a full disk, too.
-            Err(error) if error.is_passing() => tracing::warn!(%error, "recovery points stay as they are"),
-            written => written?,
-        }
+        unless_passing(dir.write_checkpoint(CheckpointKind::RecoveryPoint, entries))?;
     }
     Ok(())
+}
+
+/// A broker starts on a full disk, too.
+fn unless_passing(written: Result<(), StorageError>) -> Result<(), StorageError> {
+    match written {
+        Err(error) if error.is_passing() => {
+            tracing::warn!(%error, "checkpoint files stay as they are");
+            Ok(())
+        }
+        written => written,
+    }
 }
 
 /// Writes the topic's id into a replica's folder anew if the file there is damaged; whether it did. `was_synced` says that the file had

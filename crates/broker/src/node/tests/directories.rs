@@ -269,8 +269,10 @@ fn make_folder(disk: &SimulatedDisk, image: &MetadataImage, topic: &str) {
 fn what_checkpoints_say_of_a_stray_replica_goes_with_it() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.create_topic("orders", 1);
-    make_folder(&disk, harness.node.image(), "orders");
+    for topic in ["orders", "other"] {
+        harness.create_topic(topic, 1);
+        make_folder(&disk, harness.node.image(), topic);
+    }
     drop(harness);
     let folder = Path::new("/a/orders-0/partition.metadata");
     let other = ottla_storage::partition_metadata::format(TopicId(Uuid::from_u128(7)));
@@ -278,16 +280,37 @@ fn what_checkpoints_say_of_a_stray_replica_goes_with_it() {
     let path = Path::new("/a/log-start-offset-checkpoint");
     ottla_storage::io::replace_file(&disk, path, b"0\n2\norders 0 500\nother 0 7\n").unwrap();
     let harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
-    assert!(harness.booted.log_dirs[0].replicas.is_empty(), "it is set aside");
+    let names: Vec<_> = harness.booted.log_dirs[0].replicas.iter().map(|replica| &replica.name).collect();
+    assert_eq!(names, ["other-0"], "it is set aside");
     assert_eq!(disk.contents(path).unwrap(), b"0\n1\nother 0 7\n");
+}
+
+/// Seed 2000339 of three nodes: a power cut left a hole in the replica that was fetched anew, below the old one's recovery point.
+#[test]
+fn what_checkpoints_say_of_a_folder_that_was_removed_is_forgotten_before_another_is_made() {
+    let disk = SimulatedDisk::new(0);
+    let mut harness = Harness::start(&disk, &setup(""), 1);
+    harness.create_topic("orders", 1);
+    harness.create_topic("other", 1);
+    make_folder(&disk, harness.node.image(), "other");
+    drop(harness);
+    let paths = ["/a/recovery-point-offset-checkpoint", "/a/replication-offset-checkpoint"].map(Path::new);
+    for path in paths {
+        ottla_storage::io::replace_file(&disk, path, b"0\n2\norders 0 500\nother 0 7\n").unwrap();
+    }
+    drop(Harness::boot_with(&disk, &setup(""), 2).unwrap());
+    disk.crash(Survival::Nothing);
+    assert_eq!(paths.map(|path| disk.contents(path).unwrap()), [b"0\n1\nother 0 7\n"; 2]);
 }
 
 #[test]
 fn what_checkpoints_say_of_a_deleted_partition_is_not_taken_for_a_new_one_of_its_name() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.create_topic("orders", 1);
-    make_folder(&disk, harness.node.image(), "orders");
+    for topic in ["orders", "other"] {
+        harness.create_topic(topic, 1);
+        make_folder(&disk, harness.node.image(), topic);
+    }
     drop(harness);
     let deleted = "/a/orders-0.0123456789abcdef0123456789abcdef-delete";
     disk.create_dir_all(Path::new(deleted)).unwrap();
@@ -299,8 +322,8 @@ fn what_checkpoints_say_of_a_deleted_partition_is_not_taken_for_a_new_one_of_its
     for round in 0..2 {
         disk.crash(Survival::Nothing);
         let mut harness = Harness::boot_with(&disk, &setup(""), 2 + round).unwrap();
-        let replica = &harness.booted.log_dirs[0].replicas[0];
-        assert_eq!((&*replica.name, replica.log_start_offset), ("orders-0", Offset(0)), "round {round}");
+        let replica = harness.booted.log_dirs[0].replicas.iter().find(|it| it.name == "orders-0").unwrap();
+        assert_eq!(replica.log_start_offset, Offset(0), "round {round}");
         assert_eq!(replica.recovery_point, Offset(0));
         harness.shards_ready();
         harness.run();
