@@ -289,9 +289,8 @@ ADMIN = {
     "all-groups": "list | --list",
     "transactions": "list | list\nfind hanging | find-hanging --broker-id 1\ndescribe unknown | describe --transactional-id nobody",
     "client-metrics": "list | --list\ndescribe | --describe",
+    "acls": "list | --list",
 }
-
-LATER = {"acls": "list | --list"}
 
 
 class Case:
@@ -349,5 +348,3 @@ def everything():
     for case in table("kept", "consume", KEPT, view="kept"):
         case.arguments += shlex.split("--offset earliest --timeout-ms 1500")
         yield case
-    for tool, text in LATER.items():
-        yield from table("later", tool, text, view="sorted")

@@ -89,6 +89,8 @@ enum Suite {
     Cluster,
     /// Controller quorums of Ottla's and the real Kafka's nodes, whose voters are lost, added and removed.
     Quorum,
+    /// ACLs are kept, found and deleted as by the real Kafka, also by nodes of both kinds together.
+    Acls,
     /// Brokers of both kinds under controllers of either.
     Mixed,
 }
@@ -110,6 +112,7 @@ const ALL: &[Suite] = &[
     Suite::Share,
     Suite::Connect,
     Suite::Limits,
+    Suite::Acls,
     Suite::Mixed,
     Suite::Cluster,
 ];
@@ -133,6 +136,8 @@ impl Suite {
             (Self::Share, true) => &[&["compat/share/run"], &["compat/share/kill9", "--kills", "5"]],
             (Self::Share, false) => &[&["compat/share/run"], &["compat/share/kill9"]],
             (Self::Limits, _) => &[&["compat/limits"]],
+            (Self::Acls, true) => &[&["compat/cluster/acls", "--quick"]],
+            (Self::Acls, false) => &[&["compat/cluster/acls"]],
             (Self::BadInput, true) => &[&["compat/bad-input/suite"]],
             (Self::BadInput, false) => &[&["compat/bad-input/suite", "--heavy"]],
             (Self::Faults, _) => &[&["compat/faults"]],

@@ -49,22 +49,22 @@ fn compat() -> String {
          | what compaction leaves | `compat/storage/compaction` |\n\
          | data directories of Apache Kafka, carried on in place and taken back | `compat/directories/run`, `compat/metadata/run` |\n\
          | clusters and quorums of Ottla's and the real Kafka's nodes | `compat/cluster/mixed`, `compat/quorum/run` |\n\
+         | ACLs, which are kept but not enforced yet | `compat/cluster/acls` |\n\
          | all of them, and more (compat/README.md) | `cargo xtask compat` |\n\n\
          ## APIs\n\n\
-         Every API of Kafka 4.4 with its versions, and whether this broker serves it on a client's listener. What is not served is not \
+         Every API of Kafka 4.4 with its versions, and whether Ottla serves it on its listeners (or on which of them). What is not served is not \
          advertised in ApiVersions, and a request for it closes the connection, as Kafka does.\n\n\
          | key | API | versions | listeners | served |\n|---|---|---|---|---|\n",
     );
     for api in ApiKey::ALL {
-        let listeners: Vec<&str> = api
-            .listeners()
-            .iter()
-            .map(|listener| match listener {
-                Listener::Broker => "broker",
-                Listener::Controller => "controller",
-            })
-            .collect();
-        let served = if is_served(*api, Listener::Broker) { "yes" } else { "" };
+        let name_of = |listener: &Listener| match listener {
+            Listener::Broker => "broker",
+            Listener::Controller => "controller",
+        };
+        let listeners: Vec<&str> = api.listeners().iter().map(name_of).collect();
+        let serving: Vec<&str> =
+            api.listeners().iter().filter(|it| is_served(*api, **it)).map(name_of).collect();
+        let served = if serving == listeners { "yes".to_owned() } else { serving.join(", ") };
         let versions = format!("{}-{}", api.min_version(), api.max_version());
         let (key, name) = (i16::from(*api), api.name());
         let _ = writeln!(page, "| {key} | {name} | {versions} | {} | {served} |", listeners.join(", "));

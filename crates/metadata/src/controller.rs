@@ -6,6 +6,7 @@
 //! its office is dropped; the next one begins with [`Controller::new`] on the committed image.
 
 mod access;
+mod acls;
 mod alter_partition;
 mod assignment;
 mod brokers;
@@ -28,6 +29,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
+pub use acls::{describe_acls, refuse_create_acls, refuse_delete_acls};
 pub use features::KRaftFeature;
 use heartbeats::Heartbeats;
 use ottla_protocol::error::ErrorCode;
@@ -63,7 +65,7 @@ pub struct Outcome<R> {
 }
 
 /// Refuses a request of a user that would make too many records for one batch.
-fn check_record_count(records: &[MetadataRecord]) -> Result<(), ApiError> {
+fn check_record_count<T>(records: &[T]) -> Result<(), ApiError> {
     if records.len() <= RECORDS_PER_REQUEST_MAX {
         return Ok(());
     }

@@ -1,5 +1,6 @@
 //! Requests of clients that the control plane answers: decoded, decided, and answered when their records are committed.
 
+mod acls;
 mod cluster;
 mod configs;
 mod features;
@@ -136,7 +137,7 @@ pub(super) fn forwarded(request: &NodeRequest, result: Result<Vec<u8>, ErrorCode
 
 /// What every node answers from the committed state.
 fn is_answered_anywhere(api: ApiKey) -> bool {
-    matches!(api, ApiKey::DescribeClientQuotas | ApiKey::DescribeCluster)
+    matches!(api, ApiKey::DescribeAcls | ApiKey::DescribeClientQuotas | ApiKey::DescribeCluster)
 }
 
 /// A whole response frame; `None` if it is too large for one.
@@ -166,6 +167,9 @@ impl Node {
                 | ApiKey::AlterConfigs
                 | ApiKey::IncrementalAlterConfigs
                 | ApiKey::ElectLeaders
+                | ApiKey::DescribeAcls
+                | ApiKey::CreateAcls
+                | ApiKey::DeleteAcls
                 | ApiKey::DescribeClientQuotas
                 | ApiKey::AlterClientQuotas
                 | ApiKey::AlterUserScramCredentials
@@ -206,6 +210,10 @@ impl Node {
         }
         if self.member.is_none() && self.phase != Phase::Running {
             // The broker is about to close its connections.
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        }
+        if acls::is_malformed(&request) {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         }
@@ -267,6 +275,14 @@ impl Node {
             ApiKey::AlterUserScramCredentials => self.decide(request, |controller, request, _| {
                 controller.alter_user_scram_credentials(request, scram::credential_of_upsertion)
             }),
+            ApiKey::CreateAcls => self.decide(request, Controller::create_acls),
+            ApiKey::DeleteAcls => {
+                self.decide(request, |controller, request, _| controller.delete_acls(request))
+            }
+            ApiKey::DescribeAcls => {
+                self.describe_acls(&request);
+                Ok(())
+            }
             ApiKey::UnregisterBroker => {
                 self.decide(request, |controller, request, _| controller.unregister_broker(request))
             }
@@ -331,6 +347,14 @@ impl Node {
         let quotas = self.published.client_quotas.clone();
         self.read(request, |body: &DescribeClientQuotasRequest| {
             ottla_metadata::controller::describe_client_quotas(&quotas, body)
+        });
+    }
+
+    fn describe_acls(&mut self, request: &NodeRequest) {
+        let image = Arc::clone(&self.published);
+        let layers = self.control().layers(&image);
+        self.read(request, |body| {
+            ottla_metadata::controller::describe_acls(layers.static_config(), &image.acls, body)
         });
     }
 

@@ -15,7 +15,7 @@ use super::definition::Validator::{
 };
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
-const AUTHORIZATION: &str = "authorization is not served yet";
+const AUTHORIZATION: &str = "ACLs are kept but not enforced: everybody may do everything";
 const DIRECTORY: &str = "a broker goes on telling the controller, however long it takes";
 const LIMITS: &str = "this limit is not enforced yet";
 const PEERS: &str = "these times between nodes are fixed";

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use imbl::OrdMap;
+use ottla_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use ottla_protocol::types::Uuid;
 
 /// One access control entry. The small numbers are those of the records (Kafka `ResourceType`, `PatternType`,
@@ -24,6 +25,23 @@ pub struct StandardAcl {
     pub operation: i8,
     /// 2 denies, 3 allows.
     pub permission_type: i8,
+}
+
+impl StandardAcl {
+    /// The record that makes this entry, under an id.
+    #[must_use]
+    pub fn record(&self, id: Uuid) -> AccessControlEntryRecord {
+        AccessControlEntryRecord {
+            id,
+            resource_type: self.resource_type,
+            resource_name: self.resource_name.clone(),
+            pattern_type: self.pattern_type,
+            principal: self.principal.clone(),
+            host: self.host.clone(),
+            operation: self.operation,
+            permission_type: self.permission_type,
+        }
+    }
 }
 
 /// All access control entries by id.

@@ -1,6 +1,5 @@
 //! The records that make an image. Source: Kafka `MetadataImage.write` and the `write` of its parts.
 
-use ottla_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use ottla_protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::delegation_token_record::DelegationTokenRecord;
@@ -180,19 +179,7 @@ fn quotas(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
 }
 
 fn security(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
-    for (id, acl) in &image.acls.by_id {
-        let record = AccessControlEntryRecord {
-            id: *id,
-            resource_type: acl.resource_type,
-            resource_name: acl.resource_name.clone(),
-            pattern_type: acl.pattern_type,
-            principal: acl.principal.clone(),
-            host: acl.host.clone(),
-            operation: acl.operation,
-            permission_type: acl.permission_type,
-        };
-        records.push(record.into());
-    }
+    records.extend(image.acls.by_id.iter().map(|(id, acl)| acl.record(*id).into()));
     for ((mechanism, name), credential) in &image.scram.credentials {
         let record = UserScramCredentialRecord {
             name: name.to_string(),

@@ -4,6 +4,7 @@
 
 use std::collections::BTreeSet;
 
+use ottla_metadata::controller::{refuse_create_acls, refuse_delete_acls};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
@@ -64,6 +65,8 @@ pub(super) fn frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
         ApiKey::ElectLeaders => refuse(request, code, elect_leaders),
         ApiKey::AlterClientQuotas => refuse(request, code, alter_client_quotas),
         ApiKey::AlterUserScramCredentials => refuse(request, code, alter_user_scram_credentials),
+        ApiKey::CreateAcls => refuse(request, code, |body, code| refuse_create_acls(&body, &code.into())),
+        ApiKey::DeleteAcls => refuse(request, code, |body, code| refuse_delete_acls(&body, &code.into())),
         ApiKey::UpdateFeatures => {
             let (error_code, error_message) = (code.into(), message(code));
             let response = UpdateFeaturesResponse { error_code, error_message, ..Default::default() };

@@ -1,0 +1,232 @@
+//! CreateAcls, DeleteAcls and DescribeAcls: access control entries are kept and found. Nothing here enforces them.
+//!
+//! Source: KIP-140, KIP-290, KIP-801; Kafka `AclApis`, `AclControlManager`.
+
+mod filter;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use filter::{ANY, Filter, LITERAL, MATCH, OPERATIONS, PERMISSIONS, PREFIXED, RESOURCE_TYPES};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use ottla_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
+use ottla_protocol::messages::delete_acls_request::DeleteAclsRequest;
+use ottla_protocol::messages::delete_acls_response::{
+    DeleteAclsFilterResult, DeleteAclsMatchingAcl, DeleteAclsResponse,
+};
+use ottla_protocol::messages::describe_acls_request::DescribeAclsRequest;
+use ottla_protocol::messages::describe_acls_response::{
+    AclDescription, DescribeAclsResource, DescribeAclsResponse,
+};
+use ottla_protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use ottla_protocol::types::Uuid;
+
+use super::{Controller, Outcome, RECORDS_PER_REQUEST_MAX, RequestContext, check_record_count};
+use crate::api_error::ApiError;
+use crate::config::StaticConfig;
+use crate::image::{AclsImage, StandardAcl};
+use crate::random::Random;
+
+/// The type of the resource that is the cluster, and its only name.
+const CLUSTER: (i8, &str) = (4, "kafka-cluster");
+
+impl Controller {
+    /// Decides a CreateAcls request. Each entry is kept or refused alone; one that is there already is no error.
+    ///
+    /// Errors of the whole: `SECURITY_DISABLED` without `authorizer.class.name`; `UNKNOWN_SERVER_ERROR` if an entry has a value that
+    /// only filters may have; `POLICY_VIOLATION` for more than [`RECORDS_PER_REQUEST_MAX`] new entries.
+    #[must_use]
+    pub fn create_acls(
+        &self,
+        request: &CreateAclsRequest,
+        context: &mut RequestContext<'_>,
+    ) -> Outcome<CreateAclsResponse> {
+        self.try_create_acls(request, context.seed)
+            .unwrap_or_else(|error| Outcome::unchanged(refuse_create_acls(request, &error)))
+    }
+
+    /// Decides a DeleteAcls request. Each filter is told all that it matches, whether or not another one does, too.
+    ///
+    /// Errors of the whole: `SECURITY_DISABLED` without `authorizer.class.name`; `POLICY_VIOLATION` for more filters than
+    /// [`RECORDS_PER_REQUEST_MAX`]. A filter that takes the number of matches beyond that is refused with `INVALID_REQUEST`.
+    #[must_use]
+    pub fn delete_acls(&self, request: &DeleteAclsRequest) -> Outcome<DeleteAclsResponse> {
+        if let Err(error) =
+            check_authorizer(&self.config.static_config).and_then(|()| check_record_count(&request.filters))
+        {
+            return Outcome::unchanged(refuse_delete_acls(request, &error));
+        }
+        let (mut removed, mut room) = (BTreeSet::new(), RECORDS_PER_REQUEST_MAX);
+        let mut filter_results = Vec::new();
+        for filter in &request.filters {
+            filter_results.push(match self.acls_to_delete(&Filter::from(filter), room) {
+                Ok(found) => {
+                    room -= found.len();
+                    removed.extend(found.iter().map(|(id, _)| *id));
+                    let matching_acls = found.into_iter().map(|(_, acl)| deleted(acl)).collect();
+                    DeleteAclsFilterResult { error_code: 0, error_message: None, matching_acls }
+                }
+                Err(error) => refused_filter(&error),
+            });
+        }
+        let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
+        Outcome::atomic(records, DeleteAclsResponse { throttle_time_ms: 0, filter_results })
+    }
+
+    fn try_create_acls(
+        &self,
+        request: &CreateAclsRequest,
+        seed: u64,
+    ) -> Result<Outcome<CreateAclsResponse>, ApiError> {
+        check_authorizer(&self.config.static_config)?;
+        if request.creations.iter().any(is_a_filter) {
+            return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
+        }
+        let (mut missing, mut results) = (BTreeSet::new(), Vec::new());
+        for creation in &request.creations {
+            results.push(match checked(creation) {
+                Ok(acl) => {
+                    missing.insert(acl);
+                    AclCreationResult::default()
+                }
+                Err(error) => refused_creation(&error),
+            });
+        }
+        for acl in self.latest.acls.by_id.values() {
+            missing.remove(&**acl);
+        }
+        let mut random = Random::new(seed);
+        let records: Vec<_> = missing.iter().map(|acl| acl.record(random.uuid()).into()).collect();
+        check_record_count(&records)?;
+        Ok(Outcome::atomic(records, CreateAclsResponse { throttle_time_ms: 0, results }))
+    }
+
+    fn acls_to_delete(
+        &self,
+        filter: &Filter<'_>,
+        room: usize,
+    ) -> Result<Vec<(Uuid, &StandardAcl)>, ApiError> {
+        filter.check()?;
+        let found: Vec<_> = filter.find(&self.latest.acls).take(room + 1).collect();
+        if found.len() > room {
+            return Err(ApiError::invalid_request(format!(
+                "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
+            )));
+        }
+        Ok(found)
+    }
+}
+
+/// Answers DescribeAcls from the committed entries; any node does. Errors: `SECURITY_DISABLED` without `authorizer.class.name`.
+#[must_use]
+pub fn describe_acls(
+    config: &StaticConfig,
+    acls: &AclsImage,
+    request: &DescribeAclsRequest,
+) -> DescribeAclsResponse {
+    if let Err(error) = check_authorizer(config) {
+        let error_message = Some("No Authorizer is configured on the broker".to_owned());
+        return DescribeAclsResponse { error_code: error.code.into(), error_message, ..Default::default() };
+    }
+    let mut resources = BTreeMap::<_, Vec<_>>::new();
+    for (_, acl) in Filter::from(request).find(acls) {
+        let resource = (acl.resource_type, &acl.resource_name, acl.pattern_type);
+        resources.entry(resource).or_default().push(AclDescription {
+            principal: acl.principal.clone(),
+            host: acl.host.clone(),
+            operation: acl.operation,
+            permission_type: acl.permission_type,
+        });
+    }
+    let resources = resources.into_iter().map(|((resource_type, name, pattern_type), acls)| {
+        DescribeAclsResource { resource_type, resource_name: name.clone(), pattern_type, acls }
+    });
+    DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
+}
+
+/// The response that refuses every entry of a request.
+#[must_use]
+pub fn refuse_create_acls(request: &CreateAclsRequest, error: &ApiError) -> CreateAclsResponse {
+    CreateAclsResponse {
+        throttle_time_ms: 0,
+        results: vec![refused_creation(error); request.creations.len()],
+    }
+}
+
+/// The response that refuses every filter of a request.
+#[must_use]
+pub fn refuse_delete_acls(request: &DeleteAclsRequest, error: &ApiError) -> DeleteAclsResponse {
+    let filter_results = vec![refused_filter(error); request.filters.len()];
+    DeleteAclsResponse { throttle_time_ms: 0, filter_results }
+}
+
+fn check_authorizer(config: &StaticConfig) -> Result<(), ApiError> {
+    match config.get("authorizer.class.name") {
+        Some(name) if !name.is_empty() => Ok(()),
+        _ => Err(ApiError::new(ErrorCode::SECURITY_DISABLED, "No Authorizer is configured.")),
+    }
+}
+
+fn is_a_filter(creation: &AclCreation) -> bool {
+    let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
+    [resource_type, resource_pattern_type, operation, permission_type].contains(&ANY)
+        || resource_pattern_type == MATCH
+}
+
+fn checked(creation: &AclCreation) -> Result<StandardAcl, ApiError> {
+    let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
+    let AclCreation { resource_name, principal, host, .. } = creation.clone();
+    let complaint = if resource_type == CLUSTER.0 && resource_name != CLUSTER.1 {
+        "The only valid name for the CLUSTER resource is kafka-cluster"
+    } else if resource_name.is_empty() {
+        "Invalid empty resource name"
+    } else if !RESOURCE_TYPES.contains(&resource_type) {
+        "Invalid resourceType UNKNOWN"
+    } else if ![LITERAL, PREFIXED].contains(&resource_pattern_type) {
+        "Invalid patternType UNKNOWN"
+    } else if !OPERATIONS.contains(&operation) {
+        "Invalid operation UNKNOWN"
+    } else if !PERMISSIONS.contains(&permission_type) {
+        "Invalid permissionType UNKNOWN"
+    } else if !principal.contains(':') {
+        &format!(
+            "Could not parse principal from `{principal}` (no colon is present separating the principal type from the \
+             principal name)"
+        )
+    } else {
+        let pattern_type = resource_pattern_type;
+        return Ok(StandardAcl {
+            resource_type,
+            resource_name,
+            pattern_type,
+            principal,
+            host,
+            operation,
+            permission_type,
+        });
+    };
+    Err(ApiError::invalid_request(complaint))
+}
+
+fn deleted(acl: &StandardAcl) -> DeleteAclsMatchingAcl {
+    DeleteAclsMatchingAcl {
+        error_code: 0,
+        error_message: None,
+        resource_type: acl.resource_type,
+        resource_name: acl.resource_name.clone(),
+        pattern_type: acl.pattern_type,
+        principal: acl.principal.clone(),
+        host: acl.host.clone(),
+        operation: acl.operation,
+        permission_type: acl.permission_type,
+    }
+}
+
+fn refused_creation(error: &ApiError) -> AclCreationResult {
+    AclCreationResult { error_code: error.code.into(), error_message: error.message.clone() }
+}
+
+fn refused_filter(error: &ApiError) -> DeleteAclsFilterResult {
+    let (error_code, error_message) = (error.code.into(), error.message.clone());
+    DeleteAclsFilterResult { error_code, error_message, matching_acls: Vec::new() }
+}

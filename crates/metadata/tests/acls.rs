@@ -1,0 +1,130 @@
+//! CreateAcls, DeleteAcls, DescribeAcls: which entries are kept, found and removed. `compat/cluster/acls` compares every refusal with Kafka's.
+
+mod scenario;
+
+use ottla_metadata::config::StaticConfig;
+use ottla_metadata::controller::{RECORDS_PER_REQUEST_MAX, describe_acls};
+use ottla_metadata::features::MetadataVersion;
+use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
+use ottla_protocol::messages::delete_acls_request::{DeleteAclsFilter, DeleteAclsRequest};
+use ottla_protocol::messages::describe_acls_request::DescribeAclsRequest;
+use scenario::Scenario;
+
+const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+const ANY: i8 = 1;
+const MATCH: i8 = 2;
+const LITERAL: i8 = 3;
+const PREFIXED: i8 = 4;
+
+/// Lets alice read topics: by name and type of pattern. The answer: the error of each.
+fn create(scenario: &mut Scenario, patterns: &[(&str, i8)]) -> Vec<i16> {
+    let creation = |&(name, resource_pattern_type): &(&str, i8)| AclCreation {
+        resource_type: 2,
+        resource_name: name.into(),
+        resource_pattern_type,
+        principal: "User:alice".into(),
+        host: "*".into(),
+        operation: 3,
+        permission_type: 3,
+    };
+    let request = CreateAclsRequest { creations: patterns.iter().map(creation).collect() };
+    let response = scenario.run(|controller, context| controller.create_acls(&request, context));
+    response.results.iter().map(|result| result.error_code).collect()
+}
+
+/// The answer: the error of each filter, and how many it has matched.
+fn delete(scenario: &mut Scenario, patterns: &[(Option<&str>, i8)]) -> Vec<(i16, usize)> {
+    let filter = |&(name, pattern_type_filter): &(Option<&str>, i8)| DeleteAclsFilter {
+        resource_type_filter: ANY,
+        resource_name_filter: name.map(Into::into),
+        pattern_type_filter,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let request = DeleteAclsRequest { filters: patterns.iter().map(filter).collect() };
+    let response = scenario.run(|controller, _| controller.delete_acls(&request));
+    response.filter_results.iter().map(|result| (result.error_code, result.matching_acls.len())).collect()
+}
+
+fn describe(scenario: &Scenario, name: Option<&str>, pattern_type_filter: i8) -> Vec<String> {
+    let request = DescribeAclsRequest {
+        resource_type_filter: ANY,
+        resource_name_filter: name.map(Into::into),
+        pattern_type_filter,
+        principal_filter: None,
+        host_filter: None,
+        operation: ANY,
+        permission_type: ANY,
+    };
+    let config = StaticConfig::from_properties(AUTHORIZER).unwrap();
+    let resources = describe_acls(&config, &scenario.image().acls, &request).resources.into_iter();
+    resources
+        .map(|found| found.resource_name + if found.pattern_type == PREFIXED { "…" } else { "" })
+        .collect()
+}
+
+fn with_authorizer() -> Scenario {
+    Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, AUTHORIZER)
+}
+
+#[test]
+fn without_an_authorizer_nothing_is_kept() {
+    let mut scenario = Scenario::new(&[1]);
+    assert_eq!(create(&mut scenario, &[("orders", LITERAL)]), [54]);
+    assert_eq!(delete(&mut scenario, &[(None, ANY)]), [(54, 0)]);
+    assert!(scenario.image().acls.by_id.is_empty());
+}
+
+#[test]
+fn an_entry_is_kept_once_and_refused_alone() {
+    let mut scenario = with_authorizer();
+    assert_eq!(
+        create(&mut scenario, &[("a", LITERAL), ("", LITERAL), ("a", LITERAL), ("b", 9)]),
+        [0, 42, 0, 42]
+    );
+    assert_eq!(create(&mut scenario, &[("a", LITERAL), ("a", PREFIXED)]), [0, 0]);
+    assert_eq!(scenario.image().acls.by_id.len(), 2);
+}
+
+#[test]
+fn a_filter_finds_patterns_by_their_name_or_by_what_they_cover() {
+    let mut scenario = with_authorizer();
+    create(
+        &mut scenario,
+        &[("orders", LITERAL), ("*", LITERAL), ("ord", PREFIXED), ("*", PREFIXED), ("ord", LITERAL)],
+    );
+    for (name, pattern_type, found) in [
+        (Some("orders"), MATCH, &["*", "ord…", "orders"][..]),
+        (Some("orders"), ANY, &["orders"]),
+        (Some("orders"), PREFIXED, &[]),
+        (Some("ord"), ANY, &["ord", "ord…"]),
+        (Some("or"), MATCH, &["*"]),
+        (None, PREFIXED, &["*…", "ord…"]),
+    ] {
+        assert_eq!(describe(&scenario, name, pattern_type), found, "{name:?} as {pattern_type}");
+    }
+}
+
+#[test]
+fn what_two_filters_match_is_told_to_both_and_removed_once() {
+    let mut scenario = with_authorizer();
+    create(&mut scenario, &[("a", LITERAL), ("a", PREFIXED), ("b", LITERAL)]);
+    assert_eq!(
+        delete(&mut scenario, &[(Some("a"), ANY), (None, PREFIXED), (None, 9)]),
+        [(0, 2), (0, 1), (42, 0)]
+    );
+    assert_eq!(describe(&scenario, None, ANY), ["b"]);
+}
+
+#[test]
+fn no_request_makes_more_work_or_a_longer_answer_than_a_batch_of_records() {
+    let mut scenario = with_authorizer();
+    let names: Vec<String> = (0..=RECORDS_PER_REQUEST_MAX).map(|number| number.to_string()).collect();
+    let patterns: Vec<_> = names.iter().map(|name| (name.as_str(), LITERAL)).collect();
+    assert_eq!(create(&mut scenario, &patterns), vec![44; names.len()]);
+    assert_eq!(create(&mut scenario, &patterns[1..]), vec![0; RECORDS_PER_REQUEST_MAX]);
+    assert_eq!(delete(&mut scenario, &vec![(None, ANY); names.len()]), vec![(44, 0); names.len()]);
+    assert_eq!(delete(&mut scenario, &[(None, ANY); 2]), [(0, RECORDS_PER_REQUEST_MAX), (42, 0)]);
+}
