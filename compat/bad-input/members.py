@@ -128,6 +128,10 @@ refused("a leader of an epoch that is over", BEGIN, 1, begin(epoch=-1), of_quoru
 refused("a leader that is nobody", BEGIN, 1, begin(leader=-1), of_quorum)
 # The real Kafka's process ends.
 refused("a second leader in the epoch", BEGIN, 1, begin(), of_quorum, rule=("error 0, partition error 42",))
+# The real Kafka takes over a stranger's epoch, whichever it is.
+for what, key, version, body in (("a vote for", VOTE, 2, vote), ("the lead of", BEGIN, 1, begin), ("the resignation of", END, 1, end)):
+    refused(f"{what} a stranger in the next epoch", key, version, body(epoch=1), of_quorum, rule=("error 0, partition error 94",))
+refused("a vote in one of the last epochs", VOTE, 2, vote(candidate=MEMBER, epoch=2**30), of_quorum, rule=("error 0, partition error 42",))
 refused("the end of an epoch in another cluster", END, 1, end(OTHER_CLUSTER), of_quorum)
 refused("the end of an epoch that is over", END, 1, end(epoch=-1), of_quorum)
 refused("the end of nobody's epoch", END, 1, end(leader=-1), of_quorum)

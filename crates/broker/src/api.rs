@@ -20,6 +20,7 @@ use crate::shard::{RequestOrigin, Shard};
 
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
+mod cluster_action;
 pub(crate) mod delete_records;
 pub(crate) mod describe_cluster;
 mod describe_configs;
@@ -208,6 +209,13 @@ fn dispatch_owned(
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Answer, Refused> {
+    if origin.context.api_key == ApiKey::WriteTxnMarkers
+        && let Err(error) = cluster_action::authorize(shard, &origin.context)
+    {
+        let request = decode(body, origin.context.api_version)?;
+        response::encode(sink, &origin.context, &cluster_action::refuse_markers(request, error));
+        return Ok(Answer::Ready);
+    }
     if scatter::begin(shard, &origin, body, now)? {
         return Ok(Answer::Later);
     }

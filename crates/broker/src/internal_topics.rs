@@ -98,6 +98,9 @@ pub fn create_request(topic: CreatableTopic) -> (RequestContext, Vec<u8>) {
     (context, body)
 }
 
+/// The listener of what a broker asks of itself: none has this name.
+pub const OWN_LISTENER: &str = "";
+
 /// Who asks if the broker does, in the newest version.
 #[must_use]
 pub fn own_context(api_key: ApiKey) -> RequestContext {
@@ -107,6 +110,6 @@ pub fn own_context(api_key: ApiKey) -> RequestContext {
         correlation_id: 0,
         client_id: None,
         client_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        listener: "".into(),
+        listener: OWN_LISTENER.into(),
     }
 }

@@ -530,6 +530,11 @@ impl QuorumHost {
         &self.quorum
     }
 
+    /// See [`Quorum::know_controllers`].
+    pub(crate) fn know_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
+        self.quorum.know_controllers(ids);
+    }
+
     /// Stops appending, and closes the log. The ticket syncs what is left.
     pub(crate) fn close(self) -> Result<FlushTicket, StorageError> {
         self.log.close()

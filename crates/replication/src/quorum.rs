@@ -58,6 +58,8 @@ mod voter_change;
 mod voter_update;
 mod voters;
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
@@ -83,8 +85,12 @@ pub use rpc::{
 pub use upgrade::UpgradeError;
 pub use voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet, endpoint};
 
-/// The last epoch that a peer may name: whoever has a connection could use up those that are left, and no leader could follow.
+/// The last epoch that a peer may name: when epochs are used up, no leader can follow.
 const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX - (1 << 20));
+
+/// The last epoch that a request may leap to; beyond it only to the next one. A replica that is further behind learns the epoch from
+/// those whom it asks itself.
+const EPOCH_LEAP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 
 /// One replica's view of the quorum.
 #[derive(Debug)]
@@ -97,6 +103,10 @@ pub struct Quorum {
     state: State,
     /// Everything below is committed, as far as this replica knows. Never goes back.
     high_watermark: Option<Offset>,
+    /// The nodes that have ever registered as controllers, as far as the host has told.
+    controllers: BTreeSet<BrokerId>,
+    /// See [`Self::last_heard`].
+    last_heard: Option<(BrokerId, Monotonic)>,
     connections: Connections,
     random: Random,
     outbox: Outbox,
@@ -128,6 +138,8 @@ impl Quorum {
             election: durable.unwrap_or(ElectionState::FIRST),
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
+            controllers: BTreeSet::new(),
+            last_heard: None,
             random: Random::new(seed),
             outbox: Outbox::default(),
             is_started: false,
@@ -145,6 +157,12 @@ impl Quorum {
     pub fn load_control(&mut self, offset: Offset, record: &ControlRecord) {
         assert!(!self.is_started, "a replica that takes part learns of records by what it appends");
         self.membership.add(offset, record);
+    }
+
+    /// Takes note of nodes that have registered as controllers. They may vote, or have voted, without this replica's log saying so: no
+    /// others get it to give up a leader that is alive.
+    pub fn know_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
+        self.controllers.extend(ids);
     }
 
     /// Tells the quorum a fact.
@@ -223,6 +241,12 @@ impl Quorum {
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         self.election.leader
+    }
+
+    /// The last leader that has answered a fetch, and when it last did; `None` if this replica has led a whole term since.
+    #[must_use]
+    pub fn last_heard(&self) -> Option<(BrokerId, Monotonic)> {
+        self.last_heard
     }
 
     /// Where the leader of the epoch listens; empty if that is not known.
@@ -442,20 +466,23 @@ impl Quorum {
         cluster_id.is_none_or(|id| id == self.config.cluster_id)
     }
 
-    /// Refuses a request that tells who leads or wants to, if it is of a past epoch or of nobody. Source: Kafka
-    /// `validateVoterOnlyRequest`.
+    /// Refuses a request that tells who leads or wants to, if it is of a past epoch or of nobody (Kafka `validateVoterOnlyRequest`),
+    /// or if a stranger would end the epoch of a leader that is alive (Ongaro, 4.2.3).
     fn check_epoch_claim(&self, sender: i32, epoch: i32) -> Result<(BrokerId, LeaderEpoch), ErrorCode> {
         let epoch = LeaderEpoch(epoch);
-        if epoch > EPOCH_MAX {
+        let furthest = LeaderEpoch(self.election.epoch.0.saturating_add(1)).clamp(EPOCH_LEAP_MAX, EPOCH_MAX);
+        if epoch > furthest {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         if epoch < self.election.epoch {
             return Err(ErrorCode::FENCED_LEADER_EPOCH);
         }
-        match rpc::node(sender) {
-            Some(sender) => Ok((sender, epoch)),
-            None => Err(ErrorCode::INVALID_REQUEST),
+        let sender = rpc::node(sender).ok_or(ErrorCode::INVALID_REQUEST)?;
+        let is_known = self.membership.voters().voter(sender).is_some() || self.controllers.contains(&sender);
+        if epoch > self.election.epoch && !is_known && self.has_living_leader() {
+            return Err(ErrorCode::INCONSISTENT_VOTER_SET);
         }
+        Ok((sender, epoch))
     }
 
     /// Refuses a request that is for the leader of `epoch`, if that is not this replica. Source: Kafka

@@ -13,13 +13,13 @@ use ottla_protocol::wire::DecodeError;
 use ottla_storage::log::ColdRead;
 
 use super::fetch_request::{self, FetchParams};
-use super::fetch_response;
+use super::{cluster_action, decode, fetch_response};
 use crate::effect::{ConnectionId, ShardId};
 use crate::fetch_session::{FetchContext, FetchTarget};
 use crate::job::Job;
 use crate::partition::ReaderKind;
 use crate::purgatory::ParkedId;
-use crate::response::{Answer, ResponseSink};
+use crate::response::{self, Answer, ResponseSink};
 use crate::shard::{Peer, RequestOrigin, Shard, ShardEffect, Waiting};
 
 mod gathering;
@@ -85,6 +85,11 @@ pub(crate) fn handle(
     let (mut params, session) =
         fetch_request::read(frame, body_start, origin.context.api_version, connection)?;
     if params.reader() == ReaderKind::Follower {
+        if cluster_action::authorize(shard, &origin.context).is_err() {
+            let request = decode(&frame[body_start..], params.version)?;
+            response::encode(sink, &origin.context, &cluster_action::refuse_fetch(request));
+            return Ok(Answer::Ready);
+        }
         shard.note_follower(connection);
     }
     params.bytes_max = params.bytes_max.min(shard.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);

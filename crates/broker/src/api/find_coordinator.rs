@@ -7,6 +7,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
+use super::cluster_action;
 use crate::effect::RequestContext;
 use crate::internal_topics;
 use crate::shard::Shard;
@@ -51,9 +52,8 @@ fn find(shard: &mut Shard, context: &RequestContext, key_type: i8, key: String) 
     let result = match key_type {
         GROUP => leader_of(shard, context, internal_topics::CONSUMER_OFFSETS, &key),
         TRANSACTION => leader_of(shard, context, internal_topics::TRANSACTION_STATE, &key),
-        SHARE if context.api_version >= SHARE_FROM => {
-            leader_of(shard, context, internal_topics::SHARE_GROUP_STATE, &key)
-        }
+        SHARE if context.api_version >= SHARE_FROM => cluster_action::authorize(shard, context)
+            .and_then(|()| leader_of(shard, context, internal_topics::SHARE_GROUP_STATE, &key)),
         _ => Err(ErrorCode::INVALID_REQUEST),
     };
     match result {

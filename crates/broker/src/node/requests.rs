@@ -206,6 +206,7 @@ impl Node {
             return Ok(());
         };
         if is_of_node && QuorumHost::answers(api) {
+            control.quorum.know_controllers(self.published.cluster.controllers.keys().copied());
             return Ok(control.quorum.request(request, self.now)?);
         }
         if self.member.is_none() && self.phase != Phase::Running {

@@ -206,11 +206,16 @@ impl Harness {
 
     /// Opens a connection, which sends what is sent from here on. Connections go around the shards.
     pub fn connect(&mut self) -> ConnectionId {
+        self.connect_by("PLAINTEXT")
+    }
+
+    /// The same through a listener of this name.
+    pub fn connect_by(&mut self, listener: &str) -> ConnectionId {
         let number = self.opened;
         self.opened += 1;
         let id = ConnectionId::new(ShardId((number % u64::from(shard_count())) as u16), number);
         let peer: SocketAddr = "127.0.0.1:50000".parse().unwrap();
-        self.connections.insert(id, (ConnectionState::new(id, peer, "PLAINTEXT".into()), 0));
+        self.connections.insert(id, (ConnectionState::new(id, peer, listener.into()), 0));
         self.current = id;
         id
     }

@@ -9,6 +9,7 @@ mod disks;
 mod fetching;
 pub(crate) mod groups;
 pub(crate) mod harness;
+mod listeners;
 mod live;
 mod moves;
 mod offsets;

@@ -68,8 +68,8 @@ pub struct NodeConfig {
     pub advertised_controller_listeners: Vec<Listener>,
     /// `controller.listener.names`, in upper case.
     pub controller_listener_names: Vec<String>,
-    /// Name of the listener between brokers: `inter.broker.listener.name`, or the first listener with the protocol
-    /// `security.inter.broker.protocol`.
+    /// Name of the listener between brokers: `inter.broker.listener.name`, or the listener that is named for
+    /// `security.inter.broker.protocol`, or the first that speaks it.
     pub inter_broker_listener: String,
     /// `log.dirs`, or `log.dir`.
     pub log_dirs: Vec<String>,

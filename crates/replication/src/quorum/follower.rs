@@ -247,6 +247,7 @@ impl Quorum {
         }
         let fetch_timeout = self.config.limits.fetch_timeout;
         if let State::Follower(follower) = &mut self.state {
+            self.last_heard = self.election.leader.map(|leader| (leader, now.mono));
             follower.heard_from_leader(now, fetch_timeout);
         }
         true

@@ -251,6 +251,7 @@ impl Quorum {
         let left = std::mem::replace(&mut self.state, state);
         self.announce_role();
         if let State::Leader(left) = left {
+            self.last_heard = None;
             self.dismiss_waiting(*left);
         }
     }

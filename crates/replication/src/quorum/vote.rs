@@ -58,7 +58,7 @@ impl Quorum {
         let candidate = ReplicaKey::from_wire(asked.replica_id, asked.replica_directory_id);
         let is_up_to_date = last >= self.log.end() || self.has_bug(Bug::VoteForShorterLog);
         if asked.pre_vote {
-            return Ok(is_up_to_date && self.may_pre_vote());
+            return Ok(is_up_to_date && !self.has_living_leader());
         }
         let is_granted = self.may_vote(candidate, is_up_to_date);
         if is_granted && self.election.voted.is_none_or(|voted| !voted.names(candidate)) {
@@ -80,12 +80,12 @@ impl Quorum {
         }
     }
 
-    /// Whether no leader is known to be alive. A follower that has not heard from its leader yet does not know.
-    fn may_pre_vote(&self) -> bool {
+    /// Whether a leader is known to be alive. A follower that has not heard from its leader yet does not know.
+    pub(super) fn has_living_leader(&self) -> bool {
         match &self.state {
-            State::Follower(follower) => !follower.has_fetched,
-            State::Leader(_) => false,
-            State::Unattached(_) | State::Prospective(_) | State::Candidate(_) | State::Resigned(_) => true,
+            State::Follower(follower) => follower.has_fetched,
+            State::Leader(_) => true,
+            State::Unattached(_) | State::Prospective(_) | State::Candidate(_) | State::Resigned(_) => false,
         }
     }
 

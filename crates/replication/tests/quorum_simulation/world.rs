@@ -351,6 +351,8 @@ impl World {
         });
         let is_static = self.options.voter_kind == VoterKind::Static;
         let bootstrap_servers = if is_static { Vec::new() } else { servers.collect() };
+        let controllers = self.nodes.iter().filter(|node| node.is_controller);
+        let controllers: Vec<_> = controllers.map(|node| node.voter().key.id).collect();
         let node = &mut self.nodes[index];
         let config = QuorumConfig {
             cluster_id: "cluster".into(),
@@ -369,6 +371,7 @@ impl World {
         // A lost disk is replaced after the upgrade only, and then nobody gives its node the old configuration.
         let static_voters = if node.has_lost_disk { VoterSet::default() } else { self.static_voters.clone() };
         let mut machine = Quorum::new(config, static_voters, node.disk.election.clone(), log, seed);
+        machine.know_controllers(controllers);
         for (offset, record) in node.disk.control_records() {
             machine.load_control(offset, &record);
         }

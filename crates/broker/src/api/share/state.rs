@@ -21,7 +21,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 use ottla_protocol::wire::DecodeError;
 
-use crate::api::decode;
+use crate::api::{cluster_action, decode};
 use crate::internal_topics::SHARE_GROUP_STATE;
 use crate::shard::{RequestOrigin, Shard};
 use crate::share::persister::Gathered;
@@ -45,7 +45,8 @@ pub(super) fn handle(
     let Questions { group, topics } = read(origin.context.api_key, body, origin.context.api_version)?;
     // Without a group there is nobody to ask for: Kafka answers with nothing.
     let topics = if group.is_empty() { Vec::new() } else { topics };
-    if shard.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
+    let authorized = cluster_action::authorize(shard, &origin.context);
+    if authorized.is_ok() && shard.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         shard.create_missing_topic(SHARE_GROUP_STATE);
     }
     let group: Arc<str> = group.into();
@@ -54,7 +55,8 @@ pub(super) fn handle(
         asked.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
         for (partition, operation) in partitions {
             let key = SharePartitionKey { group: Arc::clone(&group), topic_id: TopicId(topic_id), partition };
-            requests.push((shard.share_state_partition(&key), ShareStateRequest { key, operation }));
+            let coordinator = authorized.and_then(|()| shard.share_state_partition(&key));
+            requests.push((coordinator, ShareStateRequest { key, operation }));
         }
     }
     shard.ask_parts::<ShareStateCoordinator>(origin, Gathered::Rpc(Asked(asked)), requests, now);

@@ -17,6 +17,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::Gathered;
+use crate::api::cluster_action;
 use crate::shard::{RequestOrigin, Shard};
 
 /// First version of brokers: it has many transactions, and adds for the clients of transaction version 2.
@@ -41,6 +42,10 @@ pub(super) fn add_partitions(
     now: Now,
 ) {
     let is_batched = origin.context.api_version >= BATCHED_FROM;
+    if is_batched && let Err(error) = cluster_action::authorize(shard, &origin.context) {
+        let response = AddPartitionsToTxnResponse { error_code: error.into(), ..Default::default() };
+        return shard.respond_with(&origin, &response);
+    }
     let transactions = if is_batched {
         request.transactions
     } else {

@@ -192,7 +192,9 @@ impl Keys<'_> {
             return Ok(name.to_uppercase());
         }
         let protocol = self.text("security.inter.broker.protocol").unwrap_or_default();
-        let found = advertised.iter().find(|listener| listener.security_protocol.name() == protocol);
+        let named = advertised.iter().find(|listener| listener.name == protocol);
+        let found = named
+            .or_else(|| advertised.iter().find(|listener| listener.security_protocol.name() == protocol));
         Ok(found.map_or(protocol, |listener| listener.name.clone()))
     }
 
@@ -608,6 +610,13 @@ mod tests {
         }
         let error = BrokerConfig::resolve(&ConfigLayers::default()).unwrap_err().to_string();
         assert_eq!(error, "Missing required configuration \"node.id\" which has no default value.");
+    }
+
+    #[test]
+    fn brokers_meet_at_the_listener_that_is_named_for_their_protocol_wherever_it_stands() {
+        let listeners = "listeners=OUTSIDE://:1,PLAINTEXT://:2,CONTROLLER://:9093\n\
+                         listener.security.protocol.map=OUTSIDE:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT";
+        assert_eq!(resolve(listeners).unwrap().node.inter_broker_listener, "PLAINTEXT");
     }
 
     #[test]

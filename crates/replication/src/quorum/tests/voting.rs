@@ -70,6 +70,33 @@ fn questions_that_cannot_be_are_refused() {
 }
 
 #[test]
+fn a_stranger_ends_no_epoch_whose_leader_is_alive() {
+    let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
+    let vote = || vote_request(77, 9, place(99, 8), false);
+    assert_eq!(vote_of(leader.ask(vote())), (ErrorCode::INCONSISTENT_VOTER_SET, false));
+    leader.ask(begin_request(77, 9));
+    assert_eq!((leader.quorum.is_leader(), leader.quorum.epoch()), (true, LeaderEpoch(5)));
+    leader.quorum.know_controllers([BrokerId(77)]);
+    assert_eq!(vote_of(leader.ask(vote())), (ErrorCode::NONE, true), "it may have been a voter");
+
+    let mut follower = Replica::dynamic(2, &[1, 2, 3], Some(state(5, Some(3), None)), log(&[(4, 10)]));
+    follower.answer(CorrelationId(1), fetch_response(3, 5, fetched::PartitionData::default()));
+    assert_eq!(vote_of(follower.ask(vote())), (ErrorCode::INCONSISTENT_VOTER_SET, false));
+    follower.after(2000);
+    assert_eq!(vote_of(follower.ask(vote())), (ErrorCode::NONE, true), "our log may lack a new voter");
+}
+
+#[test]
+fn no_request_uses_up_the_epochs() {
+    let mut replica = Replica::dynamic(2, &[1, 2, 3], Some(state(5, None, None)), log(&[(4, 10)]));
+    let half = 1 << 30;
+    for (epoch, is_taken) in [(half + 1, false), (half, true), (half + 2, false), (half + 1, true)] {
+        replica.ask(vote_request(1, epoch, place(10, 4), false));
+        assert_eq!(replica.quorum.epoch() == LeaderEpoch(epoch), is_taken, "epoch {epoch}");
+    }
+}
+
+#[test]
 fn a_pre_vote_changes_nothing_and_is_refused_while_a_leader_is_alive() {
     let mut replica = Replica::dynamic(2, &[1, 2, 3], Some(state(5, Some(3), None)), log(&[(4, 10)]));
     let ask = |replica: &mut Replica| vote_of(replica.ask(vote_request(1, 5, place(10, 4), true))).1;
