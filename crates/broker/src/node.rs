@@ -554,6 +554,7 @@ impl Node {
             self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&image), changes });
         }
         self.published = image;
+        self.maybe_serve();
         self.meet_others();
         self.greet_brokers();
         self.hear_of_leavers();

@@ -214,6 +214,9 @@ impl ControlPlane {
             controller.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
         }
         controller.begin_sessions(now.mono);
+        if let Some((predecessor, heard_at)) = self.quorum.quorum().last_heard() {
+            controller.count_silence(predecessor, heard_at, now.mono);
+        }
         Ok(controller)
     }
 

@@ -68,6 +68,8 @@ pub(super) struct Member {
     pub(super) active_since: Monotonic,
     /// The directories, until the broker opens its logs.
     pub(super) idle: Option<IdleDirectories>,
+    /// The controller has said that the broker is unfenced, and the metadata log has not yet.
+    is_about_to_serve: bool,
 }
 
 /// What this life of the node says of itself.
@@ -93,6 +95,7 @@ impl Introduction {
             }),
             forwarder: Forwarder::new(),
             active: None,
+            is_about_to_serve: false,
             active_epoch: LeaderEpoch(0),
             active_since: now,
             idle,
@@ -288,7 +291,8 @@ impl Node {
             LifecycleEvent::Unfenced => {
                 if self.phase == Phase::Starting {
                     self.phase = Phase::Running;
-                    self.effects.push_back(NodeEffect::Ready);
+                    self.member.iter_mut().for_each(|member| member.is_about_to_serve = true);
+                    self.maybe_serve();
                     // One may have failed since the logs were opened.
                     self.tell_of_directories();
                 }
@@ -303,6 +307,16 @@ impl Node {
                 Ok(())
             }
             LifecycleEvent::RegistrationTimedOut(code) => Err(NodeFailure::NotRegistered(code)),
+        }
+    }
+
+    /// Lets clients in once the broker is among those that it names to them: one that is told of no brokers may forget all.
+    pub(super) fn maybe_serve(&mut self) {
+        let Some(member) = self.member.as_mut().filter(|member| member.is_about_to_serve) else { return };
+        let own = self.published.cluster.broker(self.identity.node_id);
+        if self.phase == Phase::Running && own.is_some_and(|broker| !broker.fenced) {
+            member.is_about_to_serve = false;
+            self.effects.push_back(NodeEffect::Ready);
         }
     }
 

@@ -447,6 +447,15 @@ impl Controller {
         Outcome::atomic(vec![record.into()], ControllerRegistrationResponse::default())
     }
 
+    /// Has the session of a broker that led the quorum begin when it was last heard of: the election has taken a part of it. Half is
+    /// left to it in any case, for it may be this node that heard nothing.
+    pub fn count_silence(&mut self, id: BrokerId, heard_at: Monotonic, now: Monotonic) {
+        if let Some(broker) = self.latest.cluster.broker(id).filter(|broker| !broker.fenced) {
+            let excess = now.since(heard_at).saturating_sub(self.session_timeout() / 2);
+            self.heartbeats.register(id, broker.epoch, heard_at + excess);
+        }
+    }
+
     fn session_timeout(&self) -> Duration {
         let value = broker_def("broker.session.timeout.ms").and_then(|def| self.layers().value(def));
         match value {

@@ -59,6 +59,8 @@ struct Cluster {
     responses: BTreeMap<u64, Option<Vec<u8>>>,
     /// Time that a node needs to open its logs.
     opening: Duration,
+    /// A node that is down without anybody being told: what is sent to it gets no answer.
+    silent: Option<i32>,
 }
 
 const STATIC_VOTERS: &str = "controller.quorum.voters=1@localhost:2001,2@localhost:2002,3@localhost:2003\n";
@@ -101,6 +103,7 @@ impl Cluster {
             next: 0,
             responses: BTreeMap::new(),
             opening: HOP,
+            silent: None,
         };
         for id in ids {
             cluster.boot(*id);
@@ -163,7 +166,15 @@ impl Cluster {
                 NodeEffect::StartShards(_) => {
                     self.at(self.opening, Event::Tell(id, NodeInput::ShardReady { shard: ShardId(0) }));
                 }
-                NodeEffect::Ready => self.members.get_mut(&id).unwrap().is_ready = true,
+                NodeEffect::Ready => {
+                    let member = self.members.get_mut(&id).unwrap();
+                    let own = member.node.image().cluster.broker(BrokerId(id));
+                    assert!(
+                        own.is_none_or(|broker| !broker.fenced),
+                        "node {id} would not name itself to clients"
+                    );
+                    member.is_ready = true;
+                }
                 NodeEffect::Fatal(failure) => panic!("node {id} at {:?}: {failure}", self.now.mono),
                 _ => {}
             }
@@ -188,6 +199,9 @@ impl Cluster {
     }
 
     fn ask(&mut self, from: i32, to: i32, request: &PeerRequest) {
+        if self.silent == Some(to) {
+            return;
+        }
         let api_key = request.body.api_key();
         let version = *request.body.versions().end();
         if api_key == ApiKey::ApiVersions && self.members.contains_key(&to) {
@@ -407,6 +421,17 @@ fn when_the_active_controller_is_killed_another_one_decides_within_a_second() {
     cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
     cluster.create_topic(killed, "later");
     cluster.run_until("everybody knows", |cluster| cluster.knows_topics(&["before", "later"]));
+}
+
+#[test]
+fn an_active_controller_that_falls_silent_is_fenced_within_its_session_like_any_broker() {
+    let mut cluster = three();
+    let silent = cluster.leader().unwrap();
+    cluster.members.remove(&silent);
+    cluster.silent = Some(silent);
+    let took = cluster.run_until("it is fenced", Cluster::is_every_broker_unfenced);
+    // A moment for the fence to be committed.
+    assert!((8000..9050).contains(&took.as_millis()), "{took:?}");
 }
 
 /// Seeds 300718 and 301891 of three leisurely nodes: it named an epoch that was not its last, and was struck from those who may lead.
