@@ -124,8 +124,6 @@ const STEPS: &[Step] = &[
             "1000..2100",
             "--twice",
             "50",
-            "--seconds",
-            "240",
         ]),
     },
     Step {
