@@ -17,14 +17,21 @@ import numbered
 import places
 import wire
 
-SOURCE = os.path.join(places.COMPAT, "cluster", "java", "SteadyProducer.java")
+SOURCES = [os.path.join(places.COMPAT, "cluster", "java", name) for name in ("SteadyProducer.java", "HistoryClient.java")]
 
 
 def classes():
-    """The compiled Java producer."""
+    """The compiled Java clients."""
     libs = places.kafka_libs()
-    compile = lambda folder: clients.run(places.need("javac"), "-cp", f"{libs}/*", "-d", folder, SOURCE)
-    return clients.once("steady-producer", [SOURCE], compile)
+    compile = lambda folder: clients.run(places.need("javac"), "-cp", f"{libs}/*", "-d", folder, *SOURCES)
+    return clients.once("cluster-clients", SOURCES, compile)
+
+
+def java(main):
+    """The command line of one of them, up to its arguments."""
+    return [places.java(), "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
+            f"-Dlog4j2.configurationFile={places.COMPAT}/kafka/log4j2-tools.properties",
+            "-cp", f"{classes()}:{places.kafka_libs()}/*", main]
 
 
 class Answer:
@@ -45,10 +52,7 @@ class JavaProducer:
     def __init__(self, addresses, topic, partitions, rate, folder, name="java", settings=()):
         self.name, self.partitions, self.path = name, partitions, os.path.join(folder, f"answers-{name}")
         open(self.path, "w").close()
-        line = [places.java(), "-Xmx256m", "-XX:+UseSerialGC", "-XX:TieredStopAtLevel=1",
-                f"-Dlog4j2.configurationFile={places.COMPAT}/kafka/log4j2-tools.properties",
-                "-cp", f"{classes()}:{places.kafka_libs()}/*", "SteadyProducer",
-                addresses, topic, str(partitions), name, str(rate), self.path, *settings]
+        line = [*java("SteadyProducer"), addresses, topic, str(partitions), name, str(rate), self.path, *settings]
         self.errors = open(os.path.join(folder, f"{name}.log"), "ab")
         self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stderr=self.errors)
 

@@ -319,16 +319,16 @@ fn passed_and_failed(line: &str) -> Option<(u64, u64)> {
     Some((passed.parse().ok()?, failed.strip_suffix(" failed")?.parse().ok()?))
 }
 
-/// The checker of `kill9` must find violations that are planted for it.
+/// The checkers of `kill9` and `cluster/faults` must find violations that are planted for them.
 fn self_test() -> anyhow::Result<()> {
     let output = Command::new("python3")
-        .arg("compat/lib/test_numbered.py")
-        .current_dir(crate::root())
+        .args(["-m", "unittest", "test_numbered", "test_anomalies"])
+        .current_dir(crate::root().join("compat/lib"))
         .output()
         .context("python3 is missing (Debian: apt-get install python3 python3-venv)")?;
     ensure!(
         output.status.success(),
-        "the checker of kill9 fails its own test:\n{}",
+        "a checker of histories fails its own test:\n{}",
         String::from_utf8_lossy(&output.stderr)
     );
     Ok(())

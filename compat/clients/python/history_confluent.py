@@ -1,0 +1,139 @@
+"""Sends, polls and commits offsets by confluent-kafka (librdkafka), and prints its history as compat/lib/anomalies.py reads it.
+
+  history_confluent.py BROKERS TOPIC PARTITIONS NAME plain|transactional      ends when its standard input does
+"""
+import itertools
+import os
+import random
+import select
+import sys
+import threading
+import time
+import urllib.parse
+
+from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
+
+sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "lib"))
+import anomalies
+
+BROKERS, TOPIC, PARTITIONS, NAME, ROLE = sys.argv[1:]
+PARTITIONS = range(int(PARTITIONS))
+IS_TRANSACTIONAL = ROLE == "transactional"
+POLL_S, PAUSE_S, PATIENCE_S, STUCK_S = 0.1, 0.4, 10, 20
+SETTINGS = {"bootstrap.servers": BROKERS, "socket.timeout.ms": 5000, "reconnect.backoff.max.ms": 1000, "log_level": 3}
+
+
+def note(*event):
+    """In one write: a new start leaves no half of a line."""
+    os.write(sys.stdout.fileno(), " ".join(map(str, [time.monotonic_ns(), *event])).encode() + b"\n")
+
+
+def start_again_when_stuck(stepped):
+    """librdkafka may wait for ever for a coordinator that has gone, whatever the timeout (its issues 5456 and 5511)."""
+    while stepped.wait(STUCK_S):
+        stepped.clear()
+    os.execv(sys.executable, [sys.executable, *sys.argv])
+
+
+class Client:
+    def __init__(self):
+        isolation = "read_committed" if IS_TRANSACTIONAL else "read_uncommitted"
+        note("client", ROLE, isolation)
+        self.numbers, self.producer, self.generation, self.next_offsets = itertools.count(), None, None, {}
+        self.consumer = Consumer({
+            **SETTINGS, "client.id": "member", "group.id": ROLE, "isolation.level": isolation, "enable.auto.commit": False,
+            "auto.offset.reset": "earliest", "check.crcs": True, "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000,
+            "max.poll.interval.ms": 15000,
+        })
+        self.consumer.subscribe([TOPIC], on_assign=self.assigned, on_revoke=lambda *_: self.next_offsets.clear())
+
+    def assigned(self, consumer, _partitions):
+        note("assigned")
+        # Asked for later, it may be that of no member at all, whose offsets a transaction may always commit.
+        self.generation = consumer.consumer_group_metadata()
+
+    def step(self):
+        if self.producer is None:
+            self.start_producer()
+        if IS_TRANSACTIONAL:
+            self.transact()
+        else:
+            self.send()
+            self.offer(self.poll())
+        note("ask")
+        for told in self.consumer.committed([TopicPartition(TOPIC, partition) for partition in PARTITIONS], PATIENCE_S):
+            if not told.error:
+                note("told", told.partition, max(told.offset, -1))
+
+    def start_producer(self):
+        more = {"transactional.id": NAME, "transaction.timeout.ms": 10000} if IS_TRANSACTIONAL else {}
+        self.producer = Producer({**SETTINGS, "enable.idempotence": True, **more})
+        if IS_TRANSACTIONAL:
+            self.producer.init_transactions(PATIENCE_S)
+
+    def transact(self):
+        note("begin")
+        self.producer.begin_transaction()
+        self.send()
+        self.offer(self.poll())
+        began = time.monotonic_ns()
+        if random.randrange(4) == 0:
+            self.producer.abort_transaction(PATIENCE_S)
+        else:
+            note("commit")
+            self.producer.commit_transaction(PATIENCE_S)
+            note("committed")
+        # Without a new epoch no broker can tell a late copy of this EndTxn from the end of the next transaction (KAFKA-17754).
+        if time.monotonic_ns() - began > anomalies.RESENT_AFTER_NS:
+            self.producer = None
+
+    def send(self):
+        def delivered(error, message):
+            if not error and message.offset() is not None and message.offset() >= 0:
+                note("acked", message.partition(), message.offset(), message.value().decode())
+
+        for _ in range(random.randint(1, 4)):
+            partition, value = random.choice(PARTITIONS), f"{NAME}-{next(self.numbers)}-{random.getrandbits(64):x}"
+            note("send", partition, value)
+            self.producer.produce(TOPIC, value, partition=partition, on_delivery=delivered)
+        self.producer.flush()
+
+    def poll(self):
+        """The offsets behind what was polled."""
+        self.next_offsets.clear()
+        deadline = time.monotonic() + POLL_S
+        while (message := self.consumer.poll(max(0, deadline - time.monotonic()))) is not None:
+            if message.error():
+                print(message.error(), file=sys.stderr)
+                continue
+            note("polled", message.partition(), message.offset(), urllib.parse.quote(message.value() or "?"))
+            self.next_offsets[message.partition()] = message.offset() + 1
+        return [TopicPartition(TOPIC, *place) for place in self.next_offsets.items()]
+
+    def offer(self, offsets):
+        if not offsets:
+            return
+        for it in offsets:
+            note("offer", it.partition, it.offset)
+        if IS_TRANSACTIONAL:
+            self.producer.send_offsets_to_transaction(offsets, self.generation, PATIENCE_S)
+        elif any(it.error for it in self.consumer.commit(offsets=offsets, asynchronous=False)):
+            return
+        note("accepted")
+
+
+def main():
+    client, stepped = Client(), threading.Event()
+    threading.Thread(target=start_again_when_stuck, args=[stepped], daemon=True).start()
+    while not select.select([sys.stdin], [], [], PAUSE_S)[0]:
+        try:
+            client.step()
+            stepped.set()
+        except KafkaException as problem:
+            # The next producer fences this one, and ends the transaction that it leaves open.
+            print(f"begins anew: {problem}", file=sys.stderr)
+            client.producer = None
+    client.consumer.close()
+
+
+main()
