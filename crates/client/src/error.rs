@@ -191,6 +191,9 @@ pub enum Error {
         /// Why the last try failed.
         last: Box<Self>,
     },
+    /// The time for the whole call ended during its first try.
+    #[error("no answer came")]
+    Unanswered,
     /// The bootstrap list cannot be read.
     #[error(transparent)]
     Address(#[from] ParseAddressError),
@@ -218,6 +221,7 @@ impl Error {
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect(_) | Self::NoBroker { .. } | Self::NoLeader { .. } | Self::UnknownBroker(_) => true,
+            Self::Unanswered => true,
             Self::Request(error) => error.is_retriable(),
             Self::Api { error, .. } => error.code.is_retriable(),
             Self::TimedOut { .. } | Self::Address(_) | Self::MissingResult | Self::Closed => false,

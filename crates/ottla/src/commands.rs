@@ -75,3 +75,13 @@ async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> anyh
         error => error.into(),
     })
 }
+
+/// Names the likely reason why a call that needs the controller has run out of time.
+fn explain_timeout(error: anyhow::Error) -> anyhow::Error {
+    match error.downcast_ref() {
+        Some(Error::TimedOut { .. }) => {
+            anyhow!("{error:#}\n  Is a majority of the controllers running? `ottla cluster` tells.")
+        }
+        _ => error,
+    }
+}

@@ -33,7 +33,13 @@ pub struct QuorumReplica {
 
 impl Admin {
     /// The quorum as its leader sees it.
+    ///
+    /// Errors: [`Error::TimedOut`] if it has none for all the time that a call may take.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
+        self.client.retry("describe the quorum", || self.describe_quorum_once()).await
+    }
+
+    async fn describe_quorum_once(&self) -> Result<QuorumDescription, Error> {
         const TOPIC: &str = "__cluster_metadata";
         let partitions = vec![PartitionData { partition_index: 0 }];
         let request =

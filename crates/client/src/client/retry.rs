@@ -1,18 +1,24 @@
 //! Trying again: with growing waits, within the time of the whole call, and with fresh metadata where that may help.
 
+use std::time::Duration;
+
 use ottla_protocol::error::{ErrorCode, Retry};
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
 use super::{AutoCreate, Client};
 use crate::backoff::Backoff;
 use crate::error::Error;
+
+/// Longer timeouts are no different, and cannot be added to an instant.
+const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Client {
     pub(crate) fn backoff(&self) -> Backoff {
         Backoff::new(self.options().retry_backoff, self.options().retry_backoff_max)
     }
 
-    /// What `attempt` returns, tried again while its error is retriable and `api_timeout` is not over.
+    /// What `attempt` returns, tried again while its error is retriable and `api_timeout` is not over. An attempt that is
+    /// under way then is given up: the broker may still act on it.
     pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,
@@ -21,11 +27,15 @@ impl Client {
         let started = Instant::now();
         let after = self.options().api_timeout;
         let mut backoff = self.backoff();
+        let deadline = started + after.min(FOREVER);
+        let timed_out = |last| Error::TimedOut { what: what.to_owned(), after, last: Box::new(last) };
+        let mut last = Error::Unanswered;
         loop {
-            let error = match attempt().await {
-                Ok(value) => return Ok(value),
-                Err(error) if error.is_retriable() => error,
-                Err(error) => return Err(error),
+            let error = match timeout_at(deadline, attempt()).await {
+                Ok(Ok(value)) => return Ok(value),
+                Ok(Err(error)) if error.is_retriable() => error,
+                Ok(Err(error)) => return Err(error),
+                Err(_) => return Err(timed_out(last)),
             };
             let is_unknown_topic = error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
             if is_unknown_topic && started.elapsed() >= self.options().unknown_topic_wait {
@@ -37,14 +47,15 @@ impl Client {
             }
             let wait = backoff.next_wait();
             if started.elapsed() + wait >= after {
-                return Err(Error::TimedOut { what: what.to_owned(), after, last: Box::new(error) });
+                return Err(timed_out(error));
             }
             tracing::debug!(%error, ?wait, "{what}: trying again");
             tokio::time::sleep(wait).await;
             if refreshes_metadata(&error) {
                 // A failure here shows in the next attempt.
-                let _ = self.refresh(&[], AutoCreate::Forbidden).await;
+                let _ = timeout_at(deadline, self.refresh(&[], AutoCreate::Forbidden)).await;
             }
+            last = error;
         }
     }
 }

@@ -10,9 +10,10 @@ use std::process::ExitCode;
 use std::sync::Arc;
 
 use anyhow::bail;
-use ottla_client::{Admin, BrokerDescription, ClusterDescription, QuorumDescription, Topic};
+use ottla_client::{Admin, BrokerDescription, ClusterDescription, Error, LogDir, QuorumDescription, Topic};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
+use tokio::task::JoinSet;
 
 use self::plan::{Move, Place};
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
@@ -30,8 +31,8 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
         ClusterCommand::Rebalance { replicas, options } => cluster.rebalance(replicas, options).await,
         ClusterCommand::Drain { node, options } => cluster.drain(BrokerId(node), options).await,
     };
-    client.close().await;
-    or_broken_pipe(result)
+    // The client is not closed: that would wait for answers that were given up.
+    or_broken_pipe(result).map_err(super::explain_timeout)
 }
 
 struct ClusterAdmin {
@@ -63,31 +64,39 @@ impl ClusterAdmin {
     async fn status(&self) -> anyhow::Result<ExitCode> {
         let cluster = self.admin.describe_cluster().await?;
         let topics = self.admin.list_topics().await?;
+        // All at once, so that those who do not answer cost one timeout together.
+        let (quorum, moves, dirs) = tokio::join!(
+            self.admin.describe_quorum(),
+            self.admin.list_reassignments(),
+            self.log_dirs(&cluster)
+        );
         // Who may not describe the quorum may still see the brokers.
-        let quorum = self.admin.describe_quorum().await.ok();
-        let moving = self.admin.list_reassignments().await.map_or(0, |moves| moves.len());
-        let sizes = self.sizes(&cluster).await;
+        let is_quorum_lost = matches!(quorum, Err(Error::TimedOut { .. }));
+        let quorum = quorum.ok();
+        let moving = moves.map_or(0, |moves| moves.len());
+        let sizes = dirs.iter().filter_map(|(id, dirs)| Some((*id, size(dirs.as_ref().ok()?)))).collect();
         let (loads, troubles) = survey(&topics);
         if self.is_json {
             print_json(&status_json(&cluster, quorum.as_ref(), &loads, &troubles, &sizes, moving))?;
         } else {
             print_status(&cluster, quorum.as_ref(), &loads, &troubles, &sizes, moving)?;
         }
+        if is_quorum_lost {
+            bail!("no controller answers: nothing can change until a majority of the voters runs");
+        }
         let is_well = troubles.offline.is_empty() && troubles.under_replicated.is_empty();
         Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// Bytes on the disks of each broker that answers.
-    async fn sizes(&self, cluster: &ClusterDescription) -> BTreeMap<BrokerId, u64> {
-        let mut sizes = BTreeMap::new();
-        for broker in cluster.brokers.iter().filter(|broker| !broker.is_fenced) {
-            if let Ok(dirs) = self.admin.describe_log_dirs(broker.id).await {
-                let replicas = dirs.iter().flat_map(|dir| &dir.replicas);
-                let size = replicas.map(|replica| u64::try_from(replica.size_bytes).unwrap_or(0)).sum();
-                sizes.insert(broker.id, size);
-            }
+    /// What each broker that is up says of its directories.
+    async fn log_dirs(&self, cluster: &ClusterDescription) -> BTreeMap<BrokerId, Result<Vec<LogDir>, Error>> {
+        let mut asked = JoinSet::new();
+        for id in cluster.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.id) {
+            // Not behind a request that waits for a controller.
+            let admin = self.admin.client().with_own_connections().admin();
+            asked.spawn(async move { (id, admin.describe_log_dirs(id).await) });
         }
-        sizes
+        asked.join_all().await.into_iter().collect()
     }
 
     async fn rebalance(&self, replicas: Option<u16>, options: MoveOptions) -> anyhow::Result<ExitCode> {
@@ -173,6 +182,12 @@ fn leave_out_offline(plan: Vec<Move>, topics: &[Arc<Topic>]) -> (Vec<Move>, bool
 fn places(cluster: &ClusterDescription) -> Vec<Place> {
     let up = cluster.brokers.iter().filter(|broker| !broker.is_fenced);
     up.map(|broker| Place { id: broker.id, rack: broker.rack.clone() }).collect()
+}
+
+/// Bytes in a broker's directories.
+fn size(dirs: &[LogDir]) -> u64 {
+    let replicas = dirs.iter().flat_map(|dir| &dir.replicas);
+    replicas.map(|replica| u64::try_from(replica.size_bytes).unwrap_or(0)).sum()
 }
 
 fn survey(topics: &[Arc<Topic>]) -> (BTreeMap<BrokerId, Load>, Troubles) {

@@ -20,9 +20,8 @@ use crate::cli::{KeyValue, TopicArgs, TopicCommand};
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let topics = Topics { admin: client.admin(), is_json: args.output.json };
-    let result = topics.run(args.command).await;
-    client.close().await;
-    or_broken_pipe(result)
+    // The client is not closed: that would wait for answers that were given up.
+    or_broken_pipe(topics.run(args.command).await).map_err(super::explain_timeout)
 }
 
 struct Topics {
