@@ -46,6 +46,8 @@ pub struct LogDir {
     pub total_bytes: Option<i64>,
     /// Free bytes of its file system, if the broker told.
     pub usable_bytes: Option<i64>,
+    /// Whether it gets no new replicas (KIP-1066).
+    pub is_cordoned: bool,
     /// The logs in it.
     pub replicas: Vec<LogDirReplica>,
 }
@@ -111,6 +113,7 @@ fn log_dir(result: DescribeLogDirsResult) -> LogDir {
     LogDir {
         replicas: replicas.collect(),
         path: result.log_dir,
+        is_cordoned: result.is_cordoned,
         error: ApiError::check(result.error_code, None).err(),
         total_bytes: Some(result.total_bytes).filter(|&bytes| bytes >= 0),
         usable_bytes: Some(result.usable_bytes).filter(|&bytes| bytes >= 0),

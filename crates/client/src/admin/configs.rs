@@ -7,9 +7,11 @@ use ottla_protocol::messages::describe_configs_response::DescribeConfigsResource
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
+use ottla_protocol::messages::incremental_alter_configs_response::IncrementalAlterConfigsResponse;
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
+use crate::connection::Connection;
 use crate::error::{ApiError, Error};
 use ottla_protocol::messages::Request;
 
@@ -236,23 +238,22 @@ impl Admin {
         resource: &ConfigResource,
         changes: &[ConfigChange],
     ) -> Result<(), Error> {
-        let request = IncrementalAlterConfigsRequest {
-            resources: vec![AlterConfigsResource {
-                resource_type: resource.wire_type(),
-                resource_name: resource.wire_name(),
-                configs: changes.iter().map(ConfigChange::to_request).collect(),
-            }],
-            ..Default::default()
-        };
-        let what = || format!("alter the configs of {resource}");
-        self.client
-            .retry(&what(), || async {
-                let response = self.send_for(resource, &request).await?;
-                let result = response.responses.into_iter().next().ok_or(Error::MissingResult)?;
-                ApiError::check(result.error_code, result.error_message)
-                    .map_err(|error| Error::api(what(), error))
-            })
-            .await
+        let request = alter_request(resource, changes);
+        let what = format!("alter the configs of {resource}");
+        self.client.retry(&what, || async { altered(&what, self.send_for(resource, &request).await?) }).await
+    }
+
+    /// The same for a broker that is down, and so cannot be asked itself: tried once, at the active controller's own listener
+    /// (KIP-919).
+    pub async fn alter_configs_at_controller(
+        &self,
+        resource: &ConfigResource,
+        changes: &[ConfigChange],
+    ) -> Result<(), Error> {
+        let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
+        let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
+        let response = connection.send(&alter_request(resource, changes)).await?;
+        altered(&format!("alter the configs of {resource}"), response)
     }
 
     async fn send_for<R: Request>(
@@ -265,6 +266,22 @@ impl Admin {
             None => self.client.send_to_any(request).await,
         }
     }
+}
+
+fn alter_request(resource: &ConfigResource, changes: &[ConfigChange]) -> IncrementalAlterConfigsRequest {
+    IncrementalAlterConfigsRequest {
+        resources: vec![AlterConfigsResource {
+            resource_type: resource.wire_type(),
+            resource_name: resource.wire_name(),
+            configs: changes.iter().map(ConfigChange::to_request).collect(),
+        }],
+        ..Default::default()
+    }
+}
+
+fn altered(what: &str, response: IncrementalAlterConfigsResponse) -> Result<(), Error> {
+    let result = response.responses.into_iter().next().ok_or(Error::MissingResult)?;
+    ApiError::check(result.error_code, result.error_message).map_err(|error| Error::api(what, error))
 }
 
 fn entry(config: DescribeConfigsResourceResult) -> ConfigEntry {

@@ -5,6 +5,7 @@ use ottla_protocol::messages::describe_quorum_response::ReplicaState;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use super::Admin;
+use crate::address::Address;
 use crate::error::{ApiError, Error};
 
 /// The quorum of controllers.
@@ -12,6 +13,8 @@ use crate::error::{ApiError, Error};
 pub struct QuorumDescription {
     /// The active controller, if there is one.
     pub leader: Option<BrokerId>,
+    /// Where it listens as a controller, if it told.
+    pub leader_address: Option<Address>,
     /// Number of its reign.
     pub leader_epoch: LeaderEpoch,
     /// Everything below is committed.
@@ -54,7 +57,10 @@ impl Admin {
             id: BrokerId(state.replica_id),
             log_end_offset: Some(Offset(state.log_end_offset)).filter(|offset| offset.0 >= 0),
         };
+        let leader = response.nodes.iter().find(|node| node.node_id == partition.leader_id);
+        let listener = leader.and_then(|node| node.listeners.first());
         Ok(QuorumDescription {
+            leader_address: listener.map(|listener| Address::new(listener.host.clone(), listener.port)),
             leader: Some(BrokerId(partition.leader_id)).filter(|id| *id != BrokerId::NONE),
             leader_epoch: LeaderEpoch(partition.leader_epoch),
             high_watermark: Offset(partition.high_watermark),

@@ -13,7 +13,8 @@ Examples:
   ottla cluster rebalance --run    move them
   ottla cluster rebalance --run --bandwidth 50MB    the same, and no broker receives more than that a second
   ottla cluster rebalance --run --replicas 3        give every partition three replicas, too
-  ottla cluster drain 3 --run      move everything off broker 3, before it is removed")]
+  ottla cluster drain 3 --run      move everything off broker 3, and keep it empty
+  ottla cluster uncordon 3         let it have replicas again")]
 pub struct ClusterArgs {
     /// Which of them; without one the state is shown.
     #[command(subcommand)]
@@ -40,7 +41,7 @@ pub enum ClusterCommand {
         #[command(flatten)]
         options: MoveOptions,
     },
-    /// Move all replicas off a broker.
+    /// Move all replicas off a broker, and cordon it: it gets no new ones.
     Drain {
         /// Id of the broker
         #[arg(value_name = "NODE")]
@@ -48,6 +49,12 @@ pub enum ClusterCommand {
         /// How to go about it.
         #[command(flatten)]
         options: MoveOptions,
+    },
+    /// Let a broker that was drained have replicas again.
+    Uncordon {
+        /// Id of the broker
+        #[arg(value_name = "NODE")]
+        node: i32,
     },
 }
 

@@ -1,6 +1,7 @@
 //! `ottla cluster`: what state the cluster is in, and how its load is spread.
 
 mod bandwidth;
+mod cordon;
 mod moves;
 mod plan;
 
@@ -9,8 +10,10 @@ use std::io::Write;
 use std::process::ExitCode;
 use std::sync::Arc;
 
-use anyhow::bail;
-use ottla_client::{Admin, BrokerDescription, ClusterDescription, Error, LogDir, QuorumDescription, Topic};
+use anyhow::{Context, bail};
+use ottla_client::{
+    Admin, AutoCreate, BrokerDescription, ClusterDescription, Error, LogDir, QuorumDescription, Topic,
+};
 use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
@@ -30,6 +33,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
         ClusterCommand::Status => cluster.status().await,
         ClusterCommand::Rebalance { replicas, options } => cluster.rebalance(replicas, options).await,
         ClusterCommand::Drain { node, options } => cluster.drain(BrokerId(node), options).await,
+        ClusterCommand::Uncordon { node } => cluster.uncordon(BrokerId(node)).await,
     };
     // The client is not closed: that would wait for answers that were given up.
     or_broken_pipe(result).map_err(super::explain_timeout)
@@ -74,12 +78,12 @@ impl ClusterAdmin {
         let is_quorum_lost = matches!(quorum, Err(Error::TimedOut { .. }));
         let quorum = quorum.ok();
         let moving = moves.map_or(0, |moves| moves.len());
-        let sizes = dirs.iter().filter_map(|(id, dirs)| Some((*id, size(dirs.as_ref().ok()?)))).collect();
+        let dirs = dirs.into_iter().filter_map(|(id, dirs)| Some((id, dirs.ok()?))).collect();
         let (loads, troubles) = survey(&topics);
         if self.is_json {
-            print_json(&status_json(&cluster, quorum.as_ref(), &loads, &troubles, &sizes, moving))?;
+            print_json(&status_json(&cluster, quorum.as_ref(), &loads, &troubles, &dirs, moving))?;
         } else {
-            print_status(&cluster, quorum.as_ref(), &loads, &troubles, &sizes, moving)?;
+            print_status(&cluster, quorum.as_ref(), &loads, &troubles, &dirs, moving)?;
         }
         if is_quorum_lost {
             bail!("no controller answers: nothing can change until a majority of the voters runs");
@@ -99,9 +103,21 @@ impl ClusterAdmin {
         asked.join_all().await.into_iter().collect()
     }
 
+    /// The brokers that are up. Each has to say whether it is cordoned.
+    async fn places(&self, cluster: &ClusterDescription) -> anyhow::Result<Vec<Place>> {
+        // They may have come back since this client began.
+        self.admin.client().refresh(&[], AutoCreate::Forbidden).await?;
+        let mut places = Vec::new();
+        for (id, dirs) in self.log_dirs(cluster).await {
+            let rack = broker(cluster, id)?.rack.clone();
+            places.push(Place { id, rack, is_cordoned: cordon::is_cordoned(&dirs?) });
+        }
+        Ok(places)
+    }
+
     async fn rebalance(&self, replicas: Option<u16>, options: MoveOptions) -> anyhow::Result<ExitCode> {
         moves::finish_former(&self.admin, options, None).await?;
-        let places = places(&self.admin.describe_cluster().await?);
+        let places = self.places(&self.admin.describe_cluster().await?).await?;
         let topics = self.admin.list_topics().await?;
         let replicas = usize::from(replicas.unwrap_or(0));
         let plan = plan::rebalance(&places, topics.iter().map(Arc::as_ref), replicas)?;
@@ -112,14 +128,18 @@ impl ClusterAdmin {
     async fn drain(&self, node: BrokerId, options: MoveOptions) -> anyhow::Result<ExitCode> {
         moves::finish_former(&self.admin, options, Some(node)).await?;
         let cluster = self.admin.describe_cluster().await?;
-        if !cluster.brokers.iter().any(|broker| broker.id == node) {
-            bail!("there is no broker {node}");
+        let (broker, places) = (broker(&cluster, node)?, self.places(&cluster).await?);
+        if options.run {
+            // A broker that cannot be emptied is left as it is.
+            plan::drain(node, &places, self.admin.list_topics().await?.iter().map(Arc::as_ref))?;
+            let others = places.iter().filter(|place| place.id != node && !place.is_cordoned).count();
+            self.say(&cordon::impose(&self.admin, broker, others).await?)?;
         }
         let empty = format!("broker {node} has no replicas");
         let mut has_run = false;
         loop {
             let topics = self.admin.list_topics().await?;
-            let plan = plan::drain(node, &places(&cluster), topics.iter().map(Arc::as_ref))?;
+            let plan = plan::drain(node, &places, topics.iter().map(Arc::as_ref))?;
             let (plan, is_complete) = leave_out_offline(plan, &topics);
             if plan.is_empty() && !is_complete {
                 return Ok(ExitCode::FAILURE);
@@ -133,6 +153,23 @@ impl ClusterAdmin {
             }
             // New partitions may have come to the broker meanwhile.
             has_run = true;
+        }
+    }
+
+    async fn uncordon(&self, node: BrokerId) -> anyhow::Result<ExitCode> {
+        cordon::lift(&self.admin, broker(&self.admin.describe_cluster().await?, node)?).await?;
+        self.say(&format!(
+            "broker {node} may get replicas again; `ottla cluster rebalance` gives it its share"
+        ))?;
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// Prints a line for people, where it does not get among JSON.
+    fn say(&self, line: &str) -> std::io::Result<()> {
+        if self.is_json {
+            writeln!(std::io::stderr(), "{line}")
+        } else {
+            writeln!(std::io::stdout(), "{line}")
         }
     }
 
@@ -179,9 +216,8 @@ fn leave_out_offline(plan: Vec<Move>, topics: &[Arc<Topic>]) -> (Vec<Move>, bool
     (plan, offline.is_empty())
 }
 
-fn places(cluster: &ClusterDescription) -> Vec<Place> {
-    let up = cluster.brokers.iter().filter(|broker| !broker.is_fenced);
-    up.map(|broker| Place { id: broker.id, rack: broker.rack.clone() }).collect()
+fn broker(cluster: &ClusterDescription, id: BrokerId) -> anyhow::Result<&BrokerDescription> {
+    cluster.brokers.iter().find(|broker| broker.id == id).with_context(|| format!("there is no broker {id}"))
 }
 
 /// Bytes in a broker's directories.
@@ -222,7 +258,7 @@ fn print_status(
     quorum: Option<&QuorumDescription>,
     loads: &BTreeMap<BrokerId, Load>,
     troubles: &Troubles,
-    sizes: &BTreeMap<BrokerId, u64>,
+    dirs: &BTreeMap<BrokerId, Vec<LogDir>>,
     moving: usize,
 ) -> std::io::Result<()> {
     let mut out = std::io::stdout();
@@ -240,11 +276,11 @@ fn print_status(
             broker.id.to_string(),
             format!("{}:{}", broker.host, broker.port),
             broker.rack.clone().unwrap_or_default(),
-            state(broker).to_owned(),
+            state(broker, dirs).to_owned(),
             load.leaders.to_string(),
             load.replicas.to_string(),
             load.behind.to_string(),
-            sizes.get(&broker.id).map_or_else(|| "?".to_owned(), |size| bytes(*size)),
+            dirs.get(&broker.id).map_or_else(|| "?".to_owned(), |dirs| bytes(size(dirs))),
         ]);
     }
     align_right(&mut table, &[0, 4, 5, 6, 7]);
@@ -268,8 +304,12 @@ fn print_status(
     Ok(())
 }
 
-fn state(broker: &BrokerDescription) -> &'static str {
-    if broker.is_fenced { "fenced" } else { "up" }
+fn state(broker: &BrokerDescription, dirs: &BTreeMap<BrokerId, Vec<LogDir>>) -> &'static str {
+    match dirs.get(&broker.id) {
+        _ if broker.is_fenced => "fenced",
+        Some(dirs) if cordon::is_cordoned(dirs) => "cordoned",
+        _ => "up",
+    }
 }
 
 /// `3 (a-0, a-1, b-0)`, with not more names than fit a line.
@@ -287,7 +327,7 @@ fn status_json(
     quorum: Option<&QuorumDescription>,
     loads: &BTreeMap<BrokerId, Load>,
     troubles: &Troubles,
-    sizes: &BTreeMap<BrokerId, u64>,
+    dirs: &BTreeMap<BrokerId, Vec<LogDir>>,
     moving: usize,
 ) -> Value {
     let broker = |broker: &BrokerDescription| {
@@ -297,11 +337,11 @@ fn status_json(
             "host": broker.host,
             "port": broker.port,
             "rack": broker.rack,
-            "state": state(broker),
+            "state": state(broker, dirs),
             "leaders": load.leaders,
             "replicas": load.replicas,
             "replicas_behind": load.behind,
-            "size_bytes": sizes.get(&broker.id),
+            "size_bytes": dirs.get(&broker.id).map(|dirs| size(dirs)),
         })
     };
     let brokers: Vec<Value> = cluster.brokers.iter().map(broker).collect();

@@ -9,13 +9,15 @@ use anyhow::bail;
 use ottla_client::{Topic, TopicPartition};
 use ottla_protocol::types::BrokerId;
 
-/// A broker that can take replicas.
+/// A broker that is up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Place {
     /// Its id.
     pub id: BrokerId,
     /// Its rack.
     pub rack: Option<String>,
+    /// Whether it takes no new replicas.
+    pub is_cordoned: bool,
 }
 
 /// New replicas for one partition.
@@ -39,13 +41,13 @@ impl Move {
 
 struct Planner {
     racks: BTreeMap<BrokerId, Option<String>>,
-    /// Replicas of each broker that is up.
+    /// Replicas of each broker that may take more.
     load: BTreeMap<BrokerId, usize>,
     partitions: Vec<Move>,
 }
 
-/// Spreads replicas and preferred leaders evenly. Brokers that are down keep what they have. Partitions with fewer than
-/// `replicas` get more.
+/// Spreads replicas and preferred leaders evenly. Brokers that are down or cordoned keep what they have. Partitions with
+/// fewer than `replicas` get more.
 ///
 /// Errors: there are not as many brokers.
 pub fn rebalance<'a>(
@@ -53,10 +55,10 @@ pub fn rebalance<'a>(
     topics: impl IntoIterator<Item = &'a Topic>,
     replicas: usize,
 ) -> anyhow::Result<Vec<Move>> {
-    if replicas > places.len() {
-        bail!("{replicas} replicas need as many brokers, and {} are up", places.len());
-    }
     let mut planner = Planner::new(places, topics);
+    if replicas > planner.load.len() {
+        bail!("{replicas} replicas need as many brokers, and {} are up and not cordoned", planner.load.len());
+    }
     planner.add_replicas(replicas);
     while planner.move_one_to_the_least_loaded() {}
     planner.even_out_leaders();
@@ -79,7 +81,11 @@ pub fn drain<'a>(
         };
         let Some(target) = planner.best_target(index, position) else {
             let Move { partition, from, .. } = &planner.partitions[index];
-            bail!("{partition} has {} replicas, and only {} other brokers are up", from.len(), others.len());
+            bail!(
+                "{partition} has {} replicas, and only {} other brokers are up and not cordoned",
+                from.len(),
+                planner.load.len()
+            );
         };
         planner.replace(index, position, target);
     }
@@ -98,7 +104,8 @@ impl Planner {
                 })
             })
             .collect();
-        let mut load: BTreeMap<BrokerId, usize> = places.iter().map(|place| (place.id, 0)).collect();
+        let open = places.iter().filter(|place| !place.is_cordoned);
+        let mut load: BTreeMap<BrokerId, usize> = open.map(|place| (place.id, 0)).collect();
         for broker in partitions.iter().flat_map(|partition| &partition.to) {
             if let Some(load) = load.get_mut(broker) {
                 *load += 1;
@@ -217,11 +224,12 @@ mod tests {
 
     use super::*;
 
-    /// `1 2@rack 3`.
+    /// `1 2@rack !3`, of which the last is cordoned.
     fn places(text: &str) -> Vec<Place> {
         let place = |item: &str| {
+            let (is_cordoned, item) = (item.starts_with('!'), item.trim_start_matches('!'));
             let (id, rack) = item.split_once('@').map_or((item, None), |(id, rack)| (id, Some(rack.into())));
-            Place { id: BrokerId(id.parse().unwrap()), rack }
+            Place { id: BrokerId(id.parse().unwrap()), rack, is_cordoned }
         };
         text.split_whitespace().map(place).collect()
     }
@@ -311,8 +319,24 @@ mod tests {
     }
 
     #[test]
+    fn a_cordoned_broker_gets_nothing() {
+        let topic = topic("1,2 2,1 1,2 2,1");
+        assert_eq!(rebalance(&places("1 2 !3"), [&topic], 0).unwrap(), []);
+        assert!(rebalance(&places("1 2 !3"), [&topic], 3).is_err());
+        let moves = drain(BrokerId(2), &places("1 2 !3 4"), [&topic]).unwrap();
+        assert_eq!(counts(&after(&topic, &moves)).0, BTreeMap::from([(1, 4), (4, 4)]));
+        assert!(drain(BrokerId(2), &places("1 2 !3"), [&topic]).is_err());
+    }
+
+    #[test]
+    fn the_rack_of_a_cordoned_broker_counts() {
+        let moves = rebalance(&places("1@a 2@b !3@a"), [&topic("2,3 2,3")], 0).unwrap();
+        assert_eq!(moves, []);
+    }
+
+    #[test]
     fn a_broker_that_is_needed_cannot_be_drained() {
         let error = drain(BrokerId(1), &places("1 2"), [&topic("1,2")]).unwrap_err();
-        assert_eq!(error.to_string(), "a-0 has 2 replicas, and only 1 other brokers are up");
+        assert_eq!(error.to_string(), "a-0 has 2 replicas, and only 1 other brokers are up and not cordoned");
     }
 }
