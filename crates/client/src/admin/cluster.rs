@@ -1,8 +1,10 @@
 //! The cluster itself: its brokers and their disks.
 
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResult;
+use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use ottla_protocol::types::BrokerId;
 
 use super::Admin;
@@ -89,6 +91,22 @@ impl Admin {
             controller: Some(BrokerId(response.controller_id)).filter(|&id| id != BrokerId::NONE),
             brokers,
         })
+    }
+
+    /// Makes the cluster forget a broker. One that it does not know is no error; one that runs registers again.
+    pub async fn unregister_broker(&self, id: BrokerId) -> Result<(), Error> {
+        let what = format!("unregister broker {id}");
+        self.client
+            .retry(&what, || async {
+                let response = self.client.send_to_any(&UnregisterBrokerRequest { broker_id: id.0 }).await?;
+                match ApiError::check(response.error_code, response.error_message) {
+                    Err(error) if error.code != ErrorCode::BROKER_ID_NOT_REGISTERED => {
+                        Err(Error::api(&what, error))
+                    }
+                    _ => Ok(()),
+                }
+            })
+            .await
     }
 
     /// The log directories of one broker with every log in them.

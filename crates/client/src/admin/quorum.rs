@@ -1,8 +1,12 @@
 //! The controllers: who leads them, and how far the others are.
 
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
 use ottla_protocol::messages::describe_quorum_response::ReplicaState;
-use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
+use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
+use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, Uuid};
 
 use super::Admin;
 use crate::address::Address;
@@ -32,6 +36,12 @@ pub struct QuorumReplica {
     pub id: BrokerId,
     /// The end of its log, if the leader has heard of it.
     pub log_end_offset: Option<Offset>,
+    /// The directory of its log. Voters that are fixed by `controller.quorum.voters` have none.
+    pub directory_id: Option<DirectoryId>,
+    /// How long ago it last fetched, if it has from this leader.
+    pub since_fetch: Option<Duration>,
+    /// How long ago it last had all of the leader's log, if it ever had.
+    pub since_caught_up: Option<Duration>,
 }
 
 impl Admin {
@@ -40,6 +50,22 @@ impl Admin {
     /// Errors: [`Error::TimedOut`] if it has none for all the time that a call may take.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
         self.client.retry("describe the quorum", || self.describe_quorum_once()).await
+    }
+
+    /// Takes a voter out of the quorum (KIP-853). One that is not in it is no error.
+    pub async fn remove_voter(&self, id: BrokerId, directory_id: DirectoryId) -> Result<(), Error> {
+        let request =
+            RemoveRaftVoterRequest { cluster_id: None, voter_id: id.0, voter_directory_id: directory_id.0 };
+        let what = format!("remove voter {id}");
+        self.client
+            .retry(&what, || async {
+                let response = self.client.send_to_any(&request).await?;
+                match ApiError::check(response.error_code, response.error_message) {
+                    Err(error) if error.code != ErrorCode::VOTER_NOT_FOUND => Err(Error::api(&what, error)),
+                    _ => Ok(()),
+                }
+            })
+            .await
     }
 
     async fn describe_quorum_once(&self) -> Result<QuorumDescription, Error> {
@@ -53,7 +79,14 @@ impl Admin {
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.ok_or(Error::MissingResult)?;
         ApiError::check(partition.error_code, partition.error_message).map_err(failed)?;
+        // The leader's own last fetch is the present by its clock, which ours need not agree with.
+        let replicas = partition.current_voters.iter().chain(&partition.observers);
+        let now_ms = replicas.map(|state| state.last_fetch_timestamp).max().unwrap_or(0);
+        let since = |then_ms: i64| (then_ms >= 0).then(|| Duration::from_millis(now_ms.abs_diff(then_ms)));
         let replica = |state: ReplicaState| QuorumReplica {
+            directory_id: Some(state.replica_directory_id).filter(|id| *id != Uuid::ZERO).map(DirectoryId),
+            since_fetch: since(state.last_fetch_timestamp),
+            since_caught_up: since(state.last_caught_up_timestamp),
             id: BrokerId(state.replica_id),
             log_end_offset: Some(Offset(state.log_end_offset)).filter(|offset| offset.0 >= 0),
         };

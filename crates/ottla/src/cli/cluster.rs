@@ -14,7 +14,8 @@ Examples:
   ottla cluster rebalance --run --bandwidth 50MB    the same, and no broker receives more than that a second
   ottla cluster rebalance --run --replicas 3        give every partition three replicas, too
   ottla cluster drain 3 --run      move everything off broker 3, and keep it empty
-  ottla cluster uncordon 3         let it have replicas again")]
+  ottla cluster uncordon 3         let it have replicas again
+  ottla cluster remove 3           or, once it is stopped, take it out of the cluster")]
 pub struct ClusterArgs {
     /// Which of them; without one the state is shown.
     #[command(subcommand)]
@@ -30,7 +31,7 @@ pub struct ClusterArgs {
 /// What can be done to a cluster.
 #[derive(Debug, Subcommand)]
 pub enum ClusterCommand {
-    /// Show the brokers, their load, and partitions that are offline or have too few replicas in sync.
+    /// Show the brokers, their load, voters that are missing, and partitions that are offline or have too few replicas in sync.
     Status,
     /// Spread replicas and leaderships evenly over the brokers.
     Rebalance {
@@ -53,6 +54,12 @@ pub enum ClusterCommand {
     /// Let a broker that was drained have replicas again.
     Uncordon {
         /// Id of the broker
+        #[arg(value_name = "NODE")]
+        node: i32,
+    },
+    /// Take a node out of the quorum and unregister it. Drain it and stop it first.
+    Remove {
+        /// Id of the node
         #[arg(value_name = "NODE")]
         node: i32,
     },

@@ -4,6 +4,8 @@ mod bandwidth;
 mod cordon;
 mod moves;
 mod plan;
+mod remove;
+mod voters;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -34,6 +36,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
         ClusterCommand::Rebalance { replicas, options } => cluster.rebalance(replicas, options).await,
         ClusterCommand::Drain { node, options } => cluster.drain(BrokerId(node), options).await,
         ClusterCommand::Uncordon { node } => cluster.uncordon(BrokerId(node)).await,
+        ClusterCommand::Remove { node } => cluster.remove(BrokerId(node)).await,
     };
     // The client is not closed: that would wait for answers that were given up.
     or_broken_pipe(result).map_err(super::explain_timeout)
@@ -88,7 +91,9 @@ impl ClusterAdmin {
         if is_quorum_lost {
             bail!("no controller answers: nothing can change until a majority of the voters runs");
         }
-        let is_well = troubles.offline.is_empty() && troubles.under_replicated.is_empty();
+        let are_voters_well =
+            quorum.is_none_or(|it| voters::away(&it).is_empty() && voters::lagging(&it).is_empty());
+        let is_well = are_voters_well && troubles.offline.is_empty() && troubles.under_replicated.is_empty();
         Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
@@ -145,6 +150,7 @@ impl ClusterAdmin {
                 return Ok(ExitCode::FAILURE);
             }
             if has_run && plan.is_empty() {
+                self.say(&self.next_step(node).await)?;
                 return Ok(ExitCode::SUCCESS);
             }
             let exit = self.carry_out(plan, options, &empty).await?;
@@ -291,6 +297,13 @@ fn print_status(
     if !lost.is_empty() {
         writeln!(out, "replicas on brokers that are down: {}", ids(&lost))?;
     }
+    if let Some(quorum) = quorum {
+        for (what, missed) in [("away", voters::away(quorum)), ("lagging", voters::lagging(quorum))] {
+            if !missed.is_empty() {
+                writeln!(out, "voters {what}: {}; {}", ids(&missed), voters::outlook(quorum))?;
+            }
+        }
+    }
     for (what, partitions) in [
         ("offline", &troubles.offline),
         ("under-replicated", &troubles.under_replicated),
@@ -351,6 +364,8 @@ fn status_json(
             "epoch": quorum.leader_epoch.0,
             "high_watermark": quorum.high_watermark.0,
             "voters": quorum.voters.iter().map(|voter| voter.id.0).collect::<Vec<_>>(),
+            "voters_away": voters::away(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
+            "voters_lagging": voters::lagging(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "observers": quorum.observers.iter().map(|observer| observer.id.0).collect::<Vec<_>>(),
         })
     });
