@@ -35,7 +35,7 @@ pub async fn run(scene: Scene) {
         let producer = scene.history().new_producer(Promise::AtLeastOnce);
         let topic_id = fill(&scene, &mut client, producer, 0).await;
         sim.doze(0, 3 * SECOND).await;
-        look_through(&scene, &mut client, producer).await;
+        look_through(&scene, &mut client, producer, topic_id).await;
         // By its id: a request that comes late must not take the next topic of the name.
         let topic = DeleteTopicState { topic_id, ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() };
@@ -96,12 +96,18 @@ async fn fill(scene: &Scene, client: &mut Client, producer: u32, partition: i32)
     filled
 }
 
-async fn look_through(scene: &Scene, client: &mut Client, producer: u32) {
+async fn look_through(scene: &Scene, client: &mut Client, producer: u32, topic_id: Uuid) {
     let place = (NAME.to_owned(), 0);
     let (mut next, mut found) = (0, 0);
     // Since when nothing has gone wrong and the leader answers.
     let mut answers_since = None;
     loop {
+        if client.leader(NAME, 0).await.0 != topic_id {
+            // A node that is cut off still tells of the former topic of this name.
+            client.refresh();
+            client.pause().await;
+            continue;
+        }
         match fetch(client, &place, next, Isolation::Uncommitted).await {
             Ok(Some(fetched)) => {
                 for read in &fetched.records {
