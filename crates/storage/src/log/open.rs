@@ -158,6 +158,8 @@ impl Log {
         log.log_start_offset = context.log_start_offset.max(log.segments[0].base_offset);
         log.sync.set_log_start_offset(log.log_start_offset);
         if !context.had_clean_shutdown {
+            // Whoever was killed may have cut the log, and no scan of the unsynced would meet what comes back behind its end.
+            log.sync.set_cut(recovery_point >= log.log_end_offset);
             // Whoever was killed may have created what is in no directory on the disk yet.
             if context.recovery_point == Offset::ZERO {
                 log.sync.note_new();

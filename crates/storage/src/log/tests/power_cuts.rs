@@ -72,6 +72,24 @@ fn what_was_cut_off_does_not_come_back_in_front_of_a_later_segment() {
     assert_eq!(values, ["old", "old", "new", "new"]);
 }
 
+/// Seed 2022347 of three nodes.
+#[test]
+fn nor_does_it_if_the_broker_was_killed_after_the_cut() {
+    let mut log = Fixture::new(small_segments(10_000));
+    for _ in 0..4 {
+        log.append(&batch(0, &["old", "old"]));
+    }
+    log.flush();
+    let path = log.path("00000000000000000000.log");
+    drop(log.log().truncate_to(Offset(2), at(0).wall).unwrap());
+    let cut = log.disk.contents(&path);
+    (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset(8));
+    log.reopen().unwrap();
+    log.log().roll(at(0).wall).unwrap();
+    log.disk.crash(Survival::Nothing);
+    assert_eq!(log.disk.contents(&path), cut);
+}
+
 #[test]
 fn a_cut_that_cannot_be_synced_ends_the_log() {
     let mut log = Fixture::new(small_segments(10_000));
