@@ -195,8 +195,11 @@ fn an_initialization_that_comes_again_forgets_nothing() {
     let mut world = World::new(500);
     world.initialize(1, -1);
     assert_eq!(world.write((1, 0), 20, (20, 24, 2, 1)), ShareStateResponse::Done);
-    assert_eq!(world.initialize(1, -1), ShareStateResponse::Done);
-    assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1)]));
+    // Seed 2029756: the second try has a higher epoch if a member has joined in between.
+    for state_epoch in [1, 2] {
+        assert_eq!(world.initialize(state_epoch, -1), ShareStateResponse::Done);
+        assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1)]));
+    }
 }
 
 #[test]

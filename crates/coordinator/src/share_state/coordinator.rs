@@ -205,11 +205,12 @@ impl ShareStateCoordinator {
             Operation::Initialize { state_epoch, start_offset } => {
                 check_state_epoch(state, *state_epoch)?;
                 self.check_exists(key)?;
-                // A try that was given up may arrive long after the one that succeeded, and must not undo what was accepted since.
-                // Who resets offsets names one.
-                if *start_offset == Offset::UNKNOWN
-                    && state.is_some_and(|state| state.state_epoch == *state_epoch)
-                {
+                // Another try may arrive long after the one that succeeded, with the group's epoch of its time, and must not undo
+                // what was accepted since. Who resets offsets names one.
+                let is_made = |state: &Arc<ShareState>| {
+                    state.state_epoch == *state_epoch || state.start_offset != Offset::UNKNOWN
+                };
+                if *start_offset == Offset::UNKNOWN && state.is_some_and(is_made) {
                     return Ok((None, ShareStateResponse::Done));
                 }
                 let snapshot = self.initial(state, *state_epoch, *start_offset);

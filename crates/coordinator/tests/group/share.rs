@@ -154,6 +154,7 @@ fn an_operator_moves_and_deletes_an_empty_group() {
         share-alter t-0=5       => writes states begun t:0; asks state 1 of t:0 at [5]
         states                  => writes states made t:0; share-alter t-0=5: ok
         share-alter t-7=5       => share-alter t-7=5: UNKNOWN_TOPIC_OR_PARTITION
+        share-alter t-0=-1      => share-alter t-0=-1: INVALID_REQUEST
         share-alter x-0=5       => share-alter x-0=5: UNKNOWN_TOPIC_OR_PARTITION
         share-partitions        => share-partitions: t:0
         share-delete t          => writes states going t; asks to forget t:0

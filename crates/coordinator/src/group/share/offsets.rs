@@ -18,6 +18,8 @@ use crate::messages::{
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic, ErrorCode,
 };
 
+const NO_START_OFFSET: &str = "-1 is no offset. To have the group begin anew, delete its offsets.";
+
 impl GroupCoordinator {
     /// Has partitions begin elsewhere. Source: Kafka `GroupMetadataManager.alterShareGroupOffsets`.
     pub(in super::super) fn alter_share_offsets(
@@ -49,11 +51,19 @@ impl GroupCoordinator {
             let mut starts = BTreeMap::new();
             let partitions = asked.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
-                if topic.is_some_and(|topic| topic.partitions.contains_key(&index)) {
-                    starts.insert(index, Offset(partition.start_offset));
-                    return altered(index, ErrorCode::NONE);
+                if !topic.is_some_and(|topic| topic.partitions.contains_key(&index)) {
+                    return altered(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
                 }
-                altered(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                // The share coordinator would take it for a late try to make the state, and change nothing (docs/decisions/0016).
+                if Offset(partition.start_offset) == Offset::UNKNOWN {
+                    let error_message = Some(NO_START_OFFSET.to_owned());
+                    return AlteredSharePartition {
+                        error_message,
+                        ..altered(index, ErrorCode::INVALID_REQUEST)
+                    };
+                }
+                starts.insert(index, Offset(partition.start_offset));
+                altered(index, ErrorCode::NONE)
             });
             responses.push(AlteredShareTopic {
                 topic_name: asked.topic_name.clone(),
