@@ -461,6 +461,7 @@ fn assemble(sink: &ResponseSink) -> Option<Vec<u8>> {
         from = splice.at;
         let start = bytes.len();
         bytes.resize(start + usize::try_from(splice.size).ok()?, 0);
+        splice.confirm(splice.size).ok()?;
         let got = splice.file.read_at(&mut bytes[start..], splice.position).ok()?;
         if got != bytes.len() - start {
             return None;

@@ -107,6 +107,7 @@ impl Output {
                 return Ok((size, true));
             }
             let end = size + splice.size as usize;
+            splice.confirm(splice.size).map_err(io::Error::other)?;
             if splice.file.read_at(&mut scratch[size..end], splice.position).map_err(io::Error::other)?
                 < end - size
             {
@@ -147,6 +148,7 @@ fn send(stream: &TcpStream, bytes: &[u8], has_more: bool) -> io::Result<usize> {
 /// Sends the rest of a splice, or some of it, from file to socket. Returns the number of bytes that have left.
 fn send_file(stream: &TcpStream, splice: &Splice) -> io::Result<usize> {
     let wanted = splice.size.min(FILE_AT_ONCE) as usize;
+    splice.confirm(wanted as u64).map_err(io::Error::other)?;
     let sent = match splice.file.as_fd() {
         Some(fd) => stream.try_io(Interest::WRITABLE, || {
             let mut position = splice.position;
@@ -190,7 +192,13 @@ mod tests {
             output.sink.bytes.extend(bytes);
             let at = output.sink.bytes.len();
             if size > 0 {
-                output.sink.splices.push(Splice { at, file: Arc::clone(file), position, size });
+                output.sink.splices.push(Splice {
+                    at,
+                    file: Arc::clone(file),
+                    position,
+                    size,
+                    recheck: None,
+                });
             }
         }
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
