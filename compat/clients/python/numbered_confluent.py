@@ -15,6 +15,12 @@ import numbered
 RECORDS_PER_SECOND = 1000
 
 
+def give_up(reason):
+    """For callbacks: confluent-kafka turns their `sys.exit` into a SystemError that has lost the reason."""
+    print(reason, file=sys.stderr, flush=True)
+    os._exit(1)
+
+
 def main():
     address, topic, partition, name, path = sys.argv[1:]
     partition = int(partition)
@@ -24,7 +30,7 @@ def main():
 
     def fatal(error):
         if error.fatal():
-            sys.exit(f"{name}: {error}")
+            give_up(f"{name}: {error}")
 
     producer = Producer({
         "bootstrap.servers": address, "acks": "all", "enable.idempotence": True, "linger.ms": 2,
@@ -35,7 +41,7 @@ def main():
     def delivered(number):
         def callback(error, message):
             if error:
-                sys.exit(f"{name}: record {number} failed: {error}")
+                give_up(f"{name}: record {number} failed: {error}")
             os.write(acks, b"%d %d %d 1\n" % (partition, message.offset(), number))
         return callback
 
