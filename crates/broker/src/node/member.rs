@@ -40,8 +40,6 @@ use crate::effect::{ConnectionId, NodeRequest, RequestContext, RequestId, ShardI
 use crate::forward::{Forwarded, Forwarder};
 use crate::peer::{PeerAddress, PeerAnswer, PeerBody, PeerChannel, PeerRequest, PeerResponse};
 
-/// How long an answer to the broker's own messages may take.
-const LIFECYCLE_TIMEOUT: Duration = Duration::from_millis(4_500);
 /// How long to wait before a controller's registration is tried again.
 const REGISTRATION_BACKOFF: Duration = Duration::from_millis(100);
 /// While no controller is known, or the broker keeps silent, it looks up so often.
@@ -59,6 +57,9 @@ pub(super) struct Member {
     pub(super) broker: Option<Lifecycle>,
     /// `None` without the role of a controller.
     pub(super) controller: Option<ControllerLife>,
+    /// How long an answer to the node's own messages may take: half a session, so that a heartbeat that went to a controller who has
+    /// fallen silent leaves time for one to the next.
+    patience: Duration,
     pub(super) forwarder: Forwarder,
     /// Where the active controller listens, if that is known.
     pub(super) active: Option<(BrokerId, PeerAddress)>,
@@ -93,6 +94,7 @@ impl Introduction {
                 is_under_way: false,
                 next_at: Monotonic(0),
             }),
+            patience: lifecycle.session_timeout / 2,
             forwarder: Forwarder::new(),
             active: None,
             is_about_to_serve: false,
@@ -178,7 +180,7 @@ impl Node {
                 LifecycleRequest::Register(request) => PeerBody::new(request),
                 LifecycleRequest::Heartbeat(request) => PeerBody::new(request),
             };
-            self.effects.push_back(send(PeerChannel::Lifecycle, BROKER_MESSAGE, body, LIFECYCLE_TIMEOUT));
+            self.effects.push_back(send(PeerChannel::Lifecycle, BROKER_MESSAGE, body, member.patience));
         }
         if let Some(controller) = &mut member.controller
             && !controller.is_under_way
@@ -188,7 +190,7 @@ impl Node {
             controller.is_under_way = true;
             let body = PeerBody::new(controller.registration.clone());
             let id = CONTROLLER_REGISTRATION;
-            self.effects.push_back(send(PeerChannel::Lifecycle, id, body, LIFECYCLE_TIMEOUT));
+            self.effects.push_back(send(PeerChannel::Lifecycle, id, body, member.patience));
         }
         while !control.is_active()
             && let Some(outgoing) = member.forwarder.poll_outgoing(now)

@@ -200,7 +200,8 @@ impl Cluster {
 
     fn ask(&mut self, from: i32, to: i32, request: &PeerRequest) {
         if self.silent == Some(to) {
-            return;
+            let response = PeerResponse::to(request, Err(PeerError::TimedOut));
+            return self.at(request.timeout, Event::Tell(from, NodeInput::PeerResponse(response)));
         }
         let api_key = request.body.api_key();
         let version = *request.body.versions().end();
@@ -432,6 +433,26 @@ fn an_active_controller_that_falls_silent_is_fenced_within_its_session_like_any_
     let took = cluster.run_until("it is fenced", Cluster::is_every_broker_unfenced);
     // A moment for the fence to be committed.
     assert!((8000..9050).contains(&took.as_millis()), "{took:?}");
+}
+
+/// Found by `compat/cluster/faults`: with short sessions all brokers were fenced while their heartbeats waited for the silent one.
+#[test]
+fn an_active_controller_that_falls_silent_costs_no_other_broker_its_session() {
+    let mut cluster = Cluster::start(&[1, 2, 3], |id| {
+        let periods = "broker.session.timeout.ms=2000\nbroker.heartbeat.interval.ms=500\n";
+        member_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{periods}"))
+    });
+    cluster.run_until("all serve", |cluster| cluster.members.values().all(|member| member.is_ready));
+    let silent = cluster.leader().unwrap();
+    cluster.members.remove(&silent);
+    cluster.silent = Some(silent);
+    let end = cluster.now.mono + Duration::from_secs(10);
+    cluster.run_until("time passes", |cluster| {
+        for (id, member) in &cluster.members {
+            assert!(!member.node.image().cluster.broker(BrokerId(*id)).unwrap().fenced, "broker {id}");
+        }
+        cluster.now.mono >= end
+    });
 }
 
 /// Seeds 300718 and 301891 of three leisurely nodes: it named an epoch that was not its last, and was struck from those who may lead.
