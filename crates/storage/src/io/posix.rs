@@ -385,18 +385,21 @@ mod tests {
         let file = PosixDisk.open(&scratch.path().join("a"), OpenMode::Create).unwrap();
         file.write_at(&[IoSlice::new(&[1; 1 << 20])], 0).unwrap();
         file.sync_data().unwrap();
-        let let_go = || fs::fadvise(file.as_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
-        let is_there = |position| file.read_cached_at(&mut [0], position).unwrap().is_some();
-        let_go();
-        if is_there(1 << 19) {
-            // A file system in memory lets go of nothing.
-            return;
-        }
-        let_go();
+        assert_eq!(file.read_cached_at(&mut [0], 0).unwrap(), Some(1));
+        fs::fadvise(file.as_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
+        // Counted, for to ask whether a page is there has the system read it, and a fast disk is there before the answer.
+        let fetched = || -> u64 {
+            let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
+            let count = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
+            count.map_or(0, |bytes| bytes.parse().unwrap())
+        };
+        // The code that counts may have to come from the disk itself.
+        fetched();
+        let before = fetched();
         file.read_at(&mut [0; 4096], 0).unwrap();
-        assert!(is_there(0));
-        // Each question makes the system read the page that it is about: one may have come before the answer, not all.
-        assert!(!(1..4).all(|page| is_there(page * 4096)));
+        // Nothing comes where the file system is in memory, or the system does not count.
+        let bytes = fetched() - before;
+        assert!(bytes <= 4096, "{bytes} bytes came from the disk for one page");
     }
 
     #[test]
