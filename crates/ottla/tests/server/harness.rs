@@ -1,0 +1,168 @@
+//! Starts and stops `ottla serve` processes.
+
+use std::fs::{self, File};
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::process::{Child, Command, ExitStatus, Stdio};
+use std::sync::atomic::{AtomicU16, Ordering};
+use std::time::{Duration, Instant};
+
+use ottla_client::{Client, Connection, ConnectionOptions};
+use rustix::process::{Pid, Signal, kill_process};
+use tempfile::TempDir;
+
+/// Limit of every wait. It only ends a test that has already failed, so it is long enough for an overloaded machine.
+pub const TIMEOUT: Duration = Duration::from_secs(60);
+
+/// One node: its directory, its ports, and its process while that runs. Dropping it kills the process.
+pub struct Server {
+    /// The client port. The controller listens on the next one.
+    pub port: u16,
+    /// Arguments of `ottla serve` for the next start.
+    pub arguments: Vec<String>,
+    /// Environment variables for the next start.
+    pub environment: Vec<(String, String)>,
+    /// A program and its arguments that run the binary, such as `sh -c 'ulimit -n 256; exec "$0" "$@"'`.
+    pub launcher: Vec<String>,
+    dir: TempDir,
+    process: Option<Child>,
+}
+
+impl Server {
+    /// A node with an empty data directory and free loopback ports. It is not started yet.
+    pub fn new(shard_count: u16) -> Self {
+        let (dir, port) = (TempDir::new().unwrap(), free_ports());
+        let data_dir = dir.path().join("data").display().to_string();
+        let arguments = vec!["--data-dir".into(), data_dir, "--listen".into(), format!("127.0.0.1:{port}")];
+        Self { port, arguments, environment: Vec::new(), launcher: Vec::new(), dir, process: None }
+            .set("ottla.shard.count", &shard_count.to_string())
+    }
+
+    /// Adds `--set key=value`.
+    pub fn set(mut self, key: &str, value: &str) -> Self {
+        self.arguments.extend(["--set".into(), format!("{key}={value}")]);
+        self
+    }
+
+    /// Starts the process and waits for its `ready` line.
+    pub async fn start(&mut self) {
+        self.spawn();
+        self.wait_until_ready().await;
+    }
+
+    /// Starts the process without waiting. The output of an earlier run is discarded.
+    pub fn spawn(&mut self) {
+        assert!(self.process.is_none(), "the server is already running");
+        let mut words =
+            self.launcher.iter().map(String::as_str).chain([env!("CARGO_BIN_EXE_ottla"), "serve"]);
+        let output = File::create(self.path("output")).unwrap();
+        let process = Command::new(words.next().unwrap())
+            .args(words)
+            .args(&self.arguments)
+            .envs(self.environment.iter().cloned())
+            .stdin(Stdio::null())
+            .stdout(output.try_clone().unwrap())
+            .stderr(output)
+            .spawn();
+        self.process = Some(process.unwrap());
+    }
+
+    /// Waits for the `ready` line. Panics if the process exits first.
+    pub async fn wait_until_ready(&mut self) {
+        eventually("the server is ready", async || {
+            assert!(self.is_running(), "the server exited before it was ready");
+            self.output().lines().any(|line| line.starts_with("ready")).then_some(())
+        })
+        .await;
+    }
+
+    /// Returns `true` if the process was started and has not exited.
+    pub fn is_running(&mut self) -> bool {
+        self.process.as_mut().is_some_and(|process| process.try_wait().unwrap().is_none())
+    }
+
+    /// Sends `signal` to the process and returns without waiting.
+    pub fn signal(&self, signal: Signal) {
+        kill_process(Pid::from_child(self.process.as_ref().unwrap()), signal).unwrap();
+    }
+
+    /// Sends `signal` (`TERM` for a clean stop, `KILL` for a crash) and waits for the process to exit.
+    pub async fn stop(&mut self, signal: Signal) -> ExitStatus {
+        self.signal(signal);
+        self.wait_for_exit().await
+    }
+
+    /// Waits for the process to exit.
+    pub async fn wait_for_exit(&mut self) -> ExitStatus {
+        let process = self.process.as_mut().unwrap();
+        let status = eventually("the server exits", async || process.try_wait().unwrap()).await;
+        self.process = None;
+        status
+    }
+
+    /// Standard output and standard error of the latest run.
+    pub fn output(&self) -> String {
+        String::from_utf8_lossy(&fs::read(self.path("output")).unwrap_or_default()).into_owned()
+    }
+
+    /// A path in this node's temporary directory. The log directory is `path("data")`.
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.dir.path().join(name)
+    }
+
+    /// The client listener as `HOST:PORT`.
+    pub fn address(&self) -> String {
+        format!("127.0.0.1:{}", self.port)
+    }
+
+    /// A client that bootstraps from this node and retries retriable errors.
+    pub async fn client(&self) -> Client {
+        Client::connect(&self.address()).await.unwrap()
+    }
+
+    /// A single connection to this node, for raw requests.
+    pub async fn connection(&self) -> Connection {
+        Connection::connect(&self.address().parse().unwrap(), ConnectionOptions::default()).await.unwrap()
+    }
+}
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        if let Some(mut process) = self.process.take() {
+            let _ = process.kill();
+            let _ = process.wait();
+        }
+        if std::thread::panicking() {
+            eprintln!("--- output of the server at {}\n{}", self.address(), self.output());
+        }
+    }
+}
+
+/// Polls `probe` until it returns a value. Panics with `condition` after [`TIMEOUT`].
+pub async fn eventually<T>(condition: &str, mut probe: impl AsyncFnMut() -> Option<T>) -> T {
+    let deadline = Instant::now() + TIMEOUT;
+    loop {
+        if let Some(value) = probe().await {
+            return value;
+        }
+        assert!(Instant::now() < deadline, "timed out waiting until {condition}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// The first of two consecutive free ports.
+///
+/// They are below Linux's ephemeral range, so that no outgoing connection takes one while its server restarts. The process
+/// id spreads concurrent test runs over the range.
+pub fn free_ports() -> u16 {
+    const FIRST: u32 = 2_000;
+    const PAIRS: u32 = 3_000;
+    static NEXT: AtomicU16 = AtomicU16::new(0);
+    loop {
+        let pair = std::process::id() % PAIRS * 101 + u32::from(NEXT.fetch_add(1, Ordering::Relaxed));
+        let port = u16::try_from(FIRST + pair % PAIRS * 2).unwrap();
+        if [port, port + 1].iter().all(|&port| TcpListener::bind(("127.0.0.1", port)).is_ok()) {
+            return port;
+        }
+    }
+}
