@@ -7,6 +7,7 @@
 
 mod api;
 mod authorized;
+pub mod budget;
 pub mod connection;
 pub mod connection_quota;
 mod coordinator_host;

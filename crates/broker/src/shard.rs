@@ -28,6 +28,7 @@ use rustc_hash::FxHashMap;
 
 use crate::api;
 use crate::api::verification::HeldWrites;
+use crate::budget::BrokerBudgets;
 use crate::connection::ConnectionState;
 use crate::coordinator_host::{GroupHost, ShareStateHost, TransactionHost};
 use crate::effect::{
@@ -44,7 +45,6 @@ use crate::partition::Partition;
 use crate::peer::{PeerRequest, PeerResponse};
 use crate::producer_ids::ProducerIds;
 use crate::purgatory::{ParkedId, Purgatory};
-use crate::replication_quota::ReplicationQuotas;
 use crate::response::{self, Answer, ResponseSink};
 use crate::settings::SettingsSource;
 use crate::share::ShareHost;
@@ -168,8 +168,8 @@ pub struct ShardSetup {
     pub settings: SettingsSource,
     /// The first image.
     pub image: Arc<MetadataImage>,
-    /// What the broker copies of replicas on the move.
-    pub replication_quotas: ReplicationQuotas,
+    /// Resource budgets, shared with the other shards of the broker.
+    pub budgets: BrokerBudgets,
     /// Most files that its logs may hold open.
     pub files_max: usize,
     /// Where random ids come from.
@@ -266,7 +266,7 @@ pub struct Shard {
     /// Who fetches the partitions that are led elsewhere.
     fetchers: BTreeMap<FetcherKey, Fetcher>,
     isr_changes: IsrChanges,
-    pub(crate) replication_quotas: ReplicationQuotas,
+    pub(crate) budgets: BrokerBudgets,
     next_checkpoint: Monotonic,
     next_retention: Monotonic,
     /// Both clocks when retention was last due.
@@ -337,7 +337,7 @@ impl Shard {
             unasked_peers: Vec::new(),
             fetchers: BTreeMap::new(),
             isr_changes: IsrChanges::new(),
-            replication_quotas: setup.replication_quotas,
+            budgets: setup.budgets,
             next_checkpoint: now.mono + checkpoint_interval(&config),
             next_retention: now.mono + millis(config.log_manager.initial_task_delay_ms),
             retention_clock: ClockWatch::new(now),

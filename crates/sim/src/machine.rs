@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_broker::effect::ShardId;
 use ottla_broker::log_dirs::LogDirs;
 use ottla_broker::log_levels::LogLevels;
 use ottla_broker::node::format::{self, FormatOptions, InitialQuorum, ReplicaKey, VoterEndpoint};
 use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
-use ottla_broker::replication_quota::ReplicationQuotas;
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, Shard, ShardSetup};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
@@ -192,7 +192,7 @@ impl Machine {
             disk: self.disk.clone(),
             config,
             log_levels: Arc::clone(&booted.log_levels),
-            replication_quotas: ReplicationQuotas::default(),
+            budgets: BrokerBudgets::default(),
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         let mut shards = Vec::new();
@@ -366,7 +366,7 @@ pub struct ShardMaker {
     disk: SimulatedDisk,
     config: Arc<StaticConfig>,
     log_levels: Arc<LogLevels>,
-    replication_quotas: ReplicationQuotas,
+    budgets: BrokerBudgets,
 }
 
 impl ShardMaker {
@@ -382,7 +382,7 @@ impl ShardMaker {
             settings: SettingsSource::new(Arc::clone(&self.config), node_id)
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
-            replication_quotas: self.replication_quotas.clone(),
+            budgets: self.budgets.clone(),
             files_max: FILES_MAX / usize::from(self.shard_count),
             seed: sim.random(crate::random::Random::next_u64),
         };

@@ -305,7 +305,7 @@ fn note_sent(shard: &mut Shard, connection: ConnectionId, read: &ReadAll, now: N
     let bytes: u64 = throttled.filter_map(|it| it.region.as_ref()).map(|region| u64::from(region.size)).sum();
     if bytes > 0 {
         let rate = shard.config.replication.throttled_bytes_out_max;
-        shard.replication_quotas.leaving.record(bytes, rate, now.mono);
+        shard.budgets.replication.leaving.record(bytes, rate, now.mono);
     }
 }
 

@@ -17,13 +17,13 @@ use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, Producer
 use ottla_storage::io::simulated::{Fault, FaultKind, SimulatedDisk};
 use ottla_storage::io::{Disk, Operation};
 
+use crate::budget::BrokerBudgets;
 use crate::connection::ConnectionState;
 use crate::effect::{ConnectionId, NodeRequest, NodeResponse, RequestId, ShardId};
 use crate::job::Job;
 use crate::kraft_level::KRaftLevel;
 use crate::log_dirs::LogDirs;
 use crate::node::{BootedLogDir, NodeInput, ProducerIdBlock};
-use crate::replication_quota::ReplicationQuotas;
 use crate::response::{Answer, ResponseSink};
 use crate::settings::SettingsSource;
 use crate::shard::{Identity, Shard, ShardEffect, ShardInput, ShardSetup};
@@ -98,6 +98,7 @@ impl World {
         ];
         let (image, _) = replay(&MetadataImage::default(), first_records());
         let image = Arc::new(image);
+        let budgets = BrokerBudgets::default();
         let setup = |id| ShardSetup {
             id: ShardId(id),
             shard_count: SHARDS,
@@ -110,7 +111,7 @@ impl World {
             log_dirs: LogDirs::new(std::slice::from_ref(&dir)),
             settings: SettingsSource::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
             image: Arc::clone(&image),
-            replication_quotas: ReplicationQuotas::default(),
+            budgets: budgets.clone(),
             files_max: 1000,
             seed: 7 + u64::from(id),
         };

@@ -111,7 +111,7 @@ impl Shard {
     }
 
     fn fetch_readiness(&mut self, id: PartitionId, now: Now) -> Readiness {
-        match self.replication_quotas.arriving.exceeded_until(now.mono) {
+        match self.budgets.replication.arriving.exceeded_until(now.mono) {
             Some(until) if self.is_throttled(id) => Readiness::Throttled(until),
             _ => self.fetch_position(id, now).map_or(Readiness::Unusable, Readiness::At),
         }
@@ -178,7 +178,7 @@ impl Shard {
         for (id, at, data) in fetched {
             if let Some(records) = data.records.as_ref().filter(|_| self.is_throttled(id)) {
                 let (bytes, rate) = (records.len() as u64, config.replication.throttled_bytes_in_max);
-                self.replication_quotas.arriving.record(bytes, rate, now.mono);
+                self.budgets.replication.arriving.record(bytes, rate, now.mono);
             }
             let next = self.take_fetched(id, at, &data, now);
             if let Some(fetcher) = self.fetchers.get_mut(&key) {

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::StaticConfig;
 use ottla_broker::connection::ConnectionState;
 use ottla_broker::effect::{
@@ -15,7 +16,6 @@ use ottla_broker::job::{Job, JobDone};
 use ottla_broker::kraft_level::KRaftLevel;
 use ottla_broker::log_dirs::LogDirs;
 use ottla_broker::node::{BootedLogDir, NodeInput, ReplicaFolder, settle_interrupted_moves};
-use ottla_broker::replication_quota::ReplicationQuotas;
 use ottla_broker::response::{Answer, ResponseSink};
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, Shard, ShardEffect, ShardInput, ShardSetup};
@@ -549,6 +549,7 @@ fn make_shards(
         ("group.initial.rebalance.delay.ms", "0"),
     ];
     configs.extend(&options.broker_configs);
+    let budgets = BrokerBudgets::default();
     let setup = |id| ShardSetup {
         id: ShardId(id),
         shard_count: shard_count(),
@@ -561,7 +562,7 @@ fn make_shards(
         log_dirs: LogDirs::new(&dirs),
         settings: SettingsSource::new(Arc::new(StaticConfig::from_iter(configs.clone())), BrokerId(1)),
         image: Arc::new(image.clone()),
-        replication_quotas: ReplicationQuotas::default(),
+        budgets: budgets.clone(),
         files_max: options.files_max,
         seed: 7 + u64::from(id),
     };

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::StaticConfig;
 use ottla_broker::connection::ConnectionState;
 use ottla_broker::effect::{
@@ -16,7 +17,6 @@ use ottla_broker::kraft_level::KRaftLevel;
 use ottla_broker::log_dirs::LogDirs;
 use ottla_broker::node::{BootedLogDir, NodeInput, ProducerIdBlock, ReplicaFolder};
 use ottla_broker::peer::{PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
-use ottla_broker::replication_quota::ReplicationQuotas;
 use ottla_broker::response::{Answer, ResponseSink};
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, PeerMessage, Shard, ShardEffect, ShardInput, ShardSetup};
@@ -190,7 +190,7 @@ impl World {
             copies: Vec::new(),
         }];
         let config = Arc::new(StaticConfig::from_iter(configs));
-        let replication_quotas = ReplicationQuotas::default();
+        let budgets = BrokerBudgets::default();
         let setup = |shard| ShardSetup {
             id: ShardId(shard),
             shard_count: self.shard_count,
@@ -203,7 +203,7 @@ impl World {
             log_dirs: LogDirs::new(&dirs),
             settings: SettingsSource::new(Arc::clone(&config), BrokerId(id)),
             image: Arc::clone(&image),
-            replication_quotas: replication_quotas.clone(),
+            budgets: budgets.clone(),
             files_max: 1000,
             seed: u64::from(shard) + 7,
         };

@@ -5,13 +5,13 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::bail;
+use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::{BrokerConfig, StaticConfig};
 use ottla_broker::effect::ShardId;
 use ottla_broker::log_dirs::LogDirs;
 use ottla_broker::log_levels::LogLevels;
 use ottla_broker::node::{Booted, BrokerStart, NodeInput};
 use ottla_broker::peer::PeerRequest;
-use ottla_broker::replication_quota::ReplicationQuotas;
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, ShardSetup};
 use ottla_storage::io::Disk;
@@ -53,7 +53,7 @@ pub(super) struct Threads {
     static_config: Arc<StaticConfig>,
     config: BrokerConfig,
     log_levels: Arc<LogLevels>,
-    replication_quotas: ReplicationQuotas,
+    budgets: BrokerBudgets,
     clock: Clock,
 }
 
@@ -115,7 +115,7 @@ impl Threads {
             static_config,
             config,
             log_levels: booted.log_levels,
-            replication_quotas: ReplicationQuotas::default(),
+            budgets: BrokerBudgets::default(),
             clock,
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
@@ -159,7 +159,7 @@ impl Threads {
             settings: SettingsSource::new(Arc::clone(&self.static_config), config.node.id)
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
-            replication_quotas: self.replication_quotas.clone(),
+            budgets: self.budgets.clone(),
             files_max: log_files_max() / usize::from(share),
             seed: random_seed()?,
         };

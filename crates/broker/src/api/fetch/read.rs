@@ -160,7 +160,7 @@ pub(super) fn read_one(
         max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
         min_one_batch: reader.is_first,
     };
-    let quota = Some(&shard.replication_quotas.leaving).filter(|_| is_throttled);
+    let quota = Some(&shard.budgets.replication.leaving).filter(|_| is_throttled);
     let held_until = quota
         .and_then(|quota| quota.exceeded_until(reader.now.mono))
         .filter(|_| target.fetch_offset < upper_bound);
