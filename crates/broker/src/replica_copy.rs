@@ -156,9 +156,6 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
 /// Appends the whole batches of a region of the original. Returns their size in bytes.
 fn append(log: &mut Log, region: &Region, now: Now) -> Result<u64, CopyError> {
     let mut bytes = vec![0; region.size as usize];
-    if let Some(recheck) = &region.recheck {
-        recheck.confirm(region.position, region.size.into()).map_err(CopyError::Original)?;
-    }
     read_exact_at(&*region.file, &mut bytes, region.position).map_err(CopyError::Original)?;
     // What the original has, the copy takes, whoever led then.
     let context = FollowerContext { leader_epoch: LeaderEpoch(i32::MAX), now };

@@ -6,9 +6,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::{self, FrameStart};
 use ottla_protocol::message::Response;
 use ottla_protocol::wire::Writer;
-use ottla_storage::StorageError;
 use ottla_storage::io::DiskFile;
-use ottla_storage::log::{Recheck, Region};
 
 use crate::effect::RequestContext;
 
@@ -26,18 +24,6 @@ pub struct Splice {
     pub position: u64,
     /// Size of the stretch in bytes.
     pub size: u64,
-    /// See [`Self::confirm`].
-    pub recheck: Option<Recheck>,
-}
-
-impl Splice {
-    /// To be called right before the stretch's first `size` bytes are sent: it was good when it was chosen, but may have to come from
-    /// the disk again by now (docs/decisions/0013).
-    ///
-    /// Errors: the disk fails, or the stretch is damaged. The response cannot be completed then.
-    pub fn confirm(&self, size: u64) -> Result<(), StorageError> {
-        self.recheck.as_ref().map_or(Ok(()), |recheck| recheck.confirm(self.position, size))
-    }
 }
 
 /// One or more whole responses, in the order in which they leave.
@@ -121,10 +107,9 @@ impl<'a> FrameWriter<'a> {
         Self { sink, start, spliced: 0, writer }
     }
 
-    /// Puts the first `size` bytes of a region into the frame, before the byte at `at` of the writer's bytes.
-    pub fn splice(&mut self, at: usize, region: &Region, size: usize) {
-        let (file, recheck) = (Arc::clone(&region.file), region.recheck.clone());
-        self.sink.splices.push(Splice { at, file, position: region.position, size: size as u64, recheck });
+    /// Puts a stretch of a file into the frame, before the byte at `at` of the writer's bytes.
+    pub fn splice(&mut self, at: usize, file: Arc<dyn DiskFile>, position: u64, size: usize) {
+        self.sink.splices.push(Splice { at, file, position, size: size as u64 });
         self.spliced += size;
     }
 

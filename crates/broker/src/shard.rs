@@ -280,7 +280,6 @@ pub struct Shard {
     removals: Removals,
     random: u64,
     stopping: bool,
-    is_pressed: bool,
     /// Where the logs stood when the shard stopped.
     last_report: Vec<PartitionCheckpoint>,
     has_stopped: bool,
@@ -347,7 +346,6 @@ impl Shard {
             removals: Removals::default(),
             random: setup.seed,
             stopping: false,
-            is_pressed: false,
             last_report: Vec::new(),
             has_stopped: false,
             closing: 0,

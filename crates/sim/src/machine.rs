@@ -386,9 +386,6 @@ impl ShardMaker {
             files_max: FILES_MAX / usize::from(self.shard_count),
             seed: sim.random(crate::random::Random::next_u64),
         };
-        let mut shard = Shard::new(setup, now).map_err(|error| error.to_string())?;
-        // Some gather what they send to followers.
-        shard.set_pressed(self.identity.node_id.0 % 2 == 1);
-        Ok(shard)
+        Shard::new(setup, now).map_err(|error| error.to_string())
     }
 }

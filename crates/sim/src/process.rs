@@ -330,6 +330,14 @@ impl Process {
         }
     }
 
+    /// Closes every connection that has a request in flight.
+    pub fn close_busy_connections(&mut self, sim: &Sim) {
+        let busy = self.connections.iter().filter(|(_, connection)| !connection.calls.is_empty());
+        for id in busy.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.close(sim, id);
+        }
+    }
+
     fn close(&mut self, sim: &Sim, id: ConnectionId) {
         if let Some(connection) = self.connections.remove(&id) {
             sim.say(|| format!("node {} closes connection {}", self.machine + 1, connection.link));
@@ -461,7 +469,6 @@ fn assemble(sink: &ResponseSink) -> Option<Vec<u8>> {
         from = splice.at;
         let start = bytes.len();
         bytes.resize(start + usize::try_from(splice.size).ok()?, 0);
-        splice.confirm(splice.size).ok()?;
         let got = splice.file.read_at(&mut bytes[start..], splice.position).ok()?;
         if got != bytes.len() - start {
             return None;

@@ -50,6 +50,11 @@ impl World {
         let machine = &mut self.machines[index];
         (machine.has_ended, machine.has_forgotten) = (true, true);
         if is_at_once {
+            // A region that leaves the page cache between its check and its sending is not checked again
+            // (docs/decisions/0013), so no response may be pending when the bit flips.
+            if let Some(process) = &mut machine.process {
+                process.close_busy_connections(&self.sim);
+            }
             self.maybe_flip(index);
         } else if self.sim.chance(500) {
             machine.stop(&self.sim);

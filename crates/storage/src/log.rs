@@ -51,7 +51,6 @@ use crate::io::Disk;
 use crate::leader_epochs::{EpochEnd, EpochEntry, LeaderEpochs};
 use crate::producer_state::{ProducerStates, ProducerSummary, TransactionChange};
 use crate::segment::Segment;
-pub use check::Recheck;
 pub use close::delete_replica;
 use doubtful::DoubtfulSnapshots;
 pub use examine::{DamagedRange, LogExamination, StaleFile, Thoroughness};

@@ -58,9 +58,9 @@ pub(crate) struct Segment {
     bytes_since_index_entry: u32,
     /// What is taken off `segment.ms`.
     pub roll_jitter_ms: i64,
-    /// Bytes from here on were written by this process, and are in the page cache unless `checked` knows otherwise.
+    /// Bytes from here on were written by this process, and are in the page cache as far as is known.
     pub written_from: u32,
-    /// What is good, once somebody has read more than the latest batches.
+    /// What of the bytes before was checked, if anything.
     pub checked: Option<Arc<Checked>>,
     /// Batches, indexes and the next segment's snapshot are on the disk, and will not change.
     pub is_synced: bool,

@@ -14,7 +14,7 @@ use ottla_storage::log::ColdRead;
 
 use super::fetch_request::{self, FetchParams};
 use super::{cluster_action, decode, fetch_response};
-use crate::effect::{ConnectionId, ShardId};
+use crate::effect::ShardId;
 use crate::fetch_session::{FetchContext, FetchTarget};
 use crate::job::Job;
 use crate::partition::ReaderKind;
@@ -22,11 +22,9 @@ use crate::purgatory::ParkedId;
 use crate::response::{self, Answer, ResponseSink};
 use crate::shard::{Peer, RequestOrigin, Shard, ShardEffect, Waiting};
 
-mod gathering;
 mod peers;
 mod read;
 
-use gathering::Gathering;
 use peers::{PeerPart, ask_again};
 pub(crate) use peers::{PeerRead, Watch, changed, read_by_peer, read_for_peer, tell_watcher, watch_for_peer};
 use read::{Access, Read, Reader, failed, read_one};
@@ -41,8 +39,6 @@ pub(crate) struct Parked {
     peers: Vec<PeerPart>,
     /// From then on anything is enough.
     deadline: Monotonic,
-    /// What a follower is sent may gather for a while.
-    gathering: Gathering,
     /// When throttled replicas may be sent more.
     refilled_at: Monotonic,
     /// A read from the disk is under way for it: it is looked at when that has ended.
@@ -107,9 +103,8 @@ pub(crate) fn handle(
     let deadline = now.mono + Duration::from_millis(u64::try_from(params.wait_ms_max).unwrap_or(0));
     let peers = peers::parts(shard, &targets);
     let asker = Asker::Client(origin, context);
-    let gathering = Gathering::new(shard.gathers_until(connection));
     let (refilled_at, is_warming) = (Monotonic::NEVER, false);
-    let mut parked = Parked { asker, params, targets, peers, deadline, gathering, refilled_at, is_warming };
+    let mut parked = Parked { asker, params, targets, peers, deadline, refilled_at, is_warming };
     if !parked.peers.is_empty() {
         let waiter = park(shard, parked, None, now);
         peers::ask_all(shard, waiter);
@@ -117,10 +112,10 @@ pub(crate) fn handle(
     }
     let read = read_all(shard, &mut parked, Access::Cached, now);
     if read.cold.is_none()
-        && is_enough(&mut parked, &read, now)
+        && is_enough(&parked, &read, now)
         && let Asker::Client(origin, context) = &parked.asker
     {
-        note_sent(shard, connection, &read, now);
+        note_sent(shard, &read, now);
         fetch_response::encode(shard, origin, context, &parked.targets, read.fetched, sink);
         return Ok(Answer::Ready);
     }
@@ -129,11 +124,9 @@ pub(crate) fn handle(
 }
 
 /// Whether it is time to answer.
-fn is_enough(parked: &mut Parked, read: &ReadAll, now: Now) -> bool {
-    let [bytes_min, bytes_max] =
-        [parked.params.bytes_min, parked.params.bytes_max].map(|bytes| u64::try_from(bytes).unwrap_or(0));
-    let gathers = parked.gathering.look(read.bytes, bytes_max, now.mono);
-    parked.deadline <= now.mono || read.is_urgent || (read.bytes >= bytes_min && !gathers)
+fn is_enough(parked: &Parked, read: &ReadAll, now: Now) -> bool {
+    let bytes_min = u64::try_from(parked.params.bytes_min).unwrap_or(0);
+    parked.deadline <= now.mono || read.is_urgent || read.bytes >= bytes_min
 }
 
 impl Parked {
@@ -152,10 +145,7 @@ impl Parked {
         let wait = match (self.awaits_peer(), self.is_warming) {
             (true, _) => PEER_WAIT,
             (false, true) => DISK_WAIT,
-            (false, false) => {
-                let until = self.deadline.min(self.refilled_at);
-                return self.gathering.ends_at().map_or(until, |end| end.min(until));
-            }
+            (false, false) => return self.deadline.min(self.refilled_at),
         };
         self.deadline.max(now.mono + wait)
     }
@@ -216,7 +206,6 @@ pub(crate) fn retry(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
         targets: Vec::new(),
         peers: Vec::new(),
         deadline: place.deadline,
-        gathering: Gathering::default(),
         refilled_at: Monotonic::NEVER,
         is_warming: false,
     };
@@ -225,7 +214,7 @@ pub(crate) fn retry(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
     if let Some(read) = read.cold.take() {
         parked.is_warming = true;
         shard.push(ShardEffect::Run(Job::Warm { waiter, read }));
-    } else if is_enough(&mut parked, &read, now) {
+    } else if is_enough(&parked, &read, now) {
         shard.purgatory.take(waiter);
         respond(shard, parked, read, now);
         return false;
@@ -256,14 +245,6 @@ pub(crate) fn is_due(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
     }
 }
 
-/// Whether records gather for a request, and it has been looked at this moment: another look would find the same.
-pub(crate) fn has_looked(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
-    match shard.purgatory.get_mut(waiter) {
-        Some(Waiting::Fetch(parked)) => parked.gathering.has_looked(now.mono),
-        _ => false,
-    }
-}
-
 /// Answers with what there is: a partition that the request waits for is gone, or led elsewhere. What is under way ends
 /// first.
 pub(crate) fn conclude(shard: &mut Shard, waiter: ParkedId, now: Now) {
@@ -289,7 +270,7 @@ pub(crate) fn finish(shard: &mut Shard, mut parked: Parked, now: Now) {
 fn respond(shard: &mut Shard, parked: Parked, read: ReadAll, now: Now) {
     match parked.asker {
         Asker::Client(origin, context) => {
-            note_sent(shard, origin.request.connection, &read, now);
+            note_sent(shard, &read, now);
             let mut sink = ResponseSink::default();
             fetch_response::encode(shard, &origin, &context, &parked.targets, read.fetched, &mut sink);
             shard.respond(origin.request, sink);
@@ -298,9 +279,8 @@ fn respond(shard: &mut Shard, parked: Parked, read: ReadAll, now: Now) {
     }
 }
 
-/// Records are on their way: counts them, and has the quota of throttled replicas pay for theirs.
-fn note_sent(shard: &mut Shard, connection: ConnectionId, read: &ReadAll, now: Now) {
-    shard.note_fed(connection, read.bytes, now);
+/// Charges the records of throttled replicas to the replication quota.
+fn note_sent(shard: &mut Shard, read: &ReadAll, now: Now) {
     let throttled = read.fetched.iter().filter(|fetched| fetched.is_throttled);
     let bytes: u64 = throttled.filter_map(|it| it.region.as_ref()).map(|region| u64::from(region.size)).sum();
     if bytes > 0 {

@@ -1,6 +1,7 @@
 //! A Fetch response as it is written: the head from memory, records from the log files.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::fetch_response::{FetchResponseEncoder, FetchResponseHead};
@@ -60,7 +61,7 @@ pub(super) fn encode(
     encoder.finish(&endpoints);
     for splice in splices {
         if let Some(region) = &listed[splice.partition].1.region {
-            frame.splice(splice.at, region, splice.size);
+            frame.splice(splice.at, Arc::clone(&region.file), region.position, splice.size);
         }
     }
     frame.end();

@@ -3,7 +3,7 @@
 //! One AlterPartition is under way at a time, with the changes of all partitions that want one.
 //! Source: Kafka `DefaultAlterPartitionManager`, `ReplicaManager.maybeShrinkIsr`.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ottla_protocol::api::ApiKey;
@@ -24,18 +24,6 @@ use super::Shard;
 use crate::effect::ConnectionId;
 use crate::internal_topics;
 
-/// Records gather for a follower for so long at most.
-const GATHER_TIME: Duration = Duration::from_millis(5);
-/// Who was sent less the last time does not follow a stream.
-const STREAM_BYTES_MIN: u64 = 16 << 10;
-
-/// What a follower was sent last.
-#[derive(Clone, Copy, Debug, Default)]
-struct Fed {
-    at: Monotonic,
-    bytes: u64,
-}
-
 /// How long the controller may take. It may have taken the changes all the same: they are asked for again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 /// The wait before a change is asked for again.
@@ -51,7 +39,7 @@ pub(super) struct IsrChanges {
     /// When to look for followers that lag. Never, if there is none.
     next_lag_check: Monotonic,
     /// Connections on which followers fetch.
-    followers: BTreeMap<ConnectionId, Fed>,
+    followers: BTreeSet<ConnectionId>,
 }
 
 impl IsrChanges {
@@ -61,7 +49,7 @@ impl IsrChanges {
             asked: None,
             not_before: Monotonic(0),
             next_lag_check: Monotonic::NEVER,
-            followers: BTreeMap::new(),
+            followers: BTreeSet::new(),
         }
     }
 
@@ -114,34 +102,12 @@ impl Shard {
 
     /// A follower fetches on this connection: when it closes, the follower has perhaps gone.
     pub(crate) fn note_follower(&mut self, connection: ConnectionId) {
-        self.isr_changes.followers.entry(connection).or_default();
-    }
-
-    /// Until when records gather for whoever fetches over this connection. Where processors are short, a follower that was sent many bytes
-    /// a moment ago gets the next ones together: each answer costs it and this broker more than the records of a small batch do. Else they
-    /// leave at once, for somebody waits for their acknowledgement.
-    pub(crate) fn gathers_until(&self, connection: ConnectionId) -> Monotonic {
-        let fed = self.isr_changes.followers.get(&connection).filter(|fed| fed.bytes >= STREAM_BYTES_MIN);
-        fed.filter(|_| self.is_pressed).map_or(Monotonic(0), |fed| fed.at + GATHER_TIME)
-    }
-
-    /// A reader is sent so many bytes of records.
-    pub(crate) fn note_fed(&mut self, connection: ConnectionId, bytes: u64, now: Now) {
-        if bytes > 0
-            && let Some(fed) = self.isr_changes.followers.get_mut(&connection)
-        {
-            *fed = Fed { at: now.mono, bytes };
-        }
-    }
-
-    /// Says whether this shard has to wait for a processor, because others want it too.
-    pub fn set_pressed(&mut self, is_pressed: bool) {
-        self.is_pressed = is_pressed;
+        self.isr_changes.followers.insert(connection);
     }
 
     /// A connection has closed.
     pub(super) fn follower_closed(&mut self, connection: ConnectionId, now: Now) {
-        if self.isr_changes.followers.remove(&connection).is_some() {
+        if self.isr_changes.followers.remove(&connection) {
             for shard in self.others() {
                 self.tell(shard, super::Peer::FollowerClosed(connection));
             }

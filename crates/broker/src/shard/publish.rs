@@ -407,8 +407,7 @@ impl Shard {
         }
         replicas.waiters_seen = end;
         for waiter in std::mem::take(&mut replicas.waiters) {
-            // Of many partitions that have more at once, the first has shown all of it.
-            if (api::fetch::has_looked(self, waiter, now) || api::fetch::retry(self, waiter, now))
+            if api::fetch::retry(self, waiter, now)
                 && let Some(replicas) = self.partitions.get_mut(&id).and_then(|it| it.replicas.as_mut())
             {
                 replicas.waiters.push(waiter);

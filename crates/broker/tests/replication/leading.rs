@@ -1,6 +1,5 @@
 //! What a leader with followers acknowledges, and whom it holds in sync.
 
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
@@ -147,40 +146,5 @@ fn who_waits_for_replicas_that_are_taken_away_is_answered() {
         assert_eq!(produced(world, written), Some((0, 2)));
         let response = world.take::<DeleteRecordsRequest>(deleted).expect("nobody else has to delete");
         assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
-    });
-}
-
-/// Sends batches one behind the other, and says how many Fetches a follower has needed for them.
-fn fetches_for(world: &mut World, batches: usize) -> usize {
-    let large = "x".repeat(20_000);
-    world.after(seconds(2));
-    world.delivered.clear();
-    let waiting: Vec<Ticket> = (0..batches)
-        .map(|_| {
-            let ticket = produce(world, 1, -1, &[&large]);
-            world.after(Duration::from_micros(500));
-            ticket
-        })
-        .collect();
-    world.after(millis(20));
-    for ticket in waiting {
-        assert_eq!(produced(world, ticket).expect("acknowledged soon").0, 0);
-    }
-    world.delivered[&ApiKey::Fetch]
-}
-
-#[test]
-fn records_gather_for_followers_where_processors_are_short() {
-    on_three_brokers(&[], |world| {
-        acknowledged(world, 1, &["a"]);
-        let alone = fetches_for(world, 20);
-        world.set_pressed(1, true);
-        let together = fetches_for(world, 20);
-        assert!(together * 2 < alone, "{together} fetches and {alone}");
-        // Whoever writes little does not wait for it.
-        world.after(seconds(1));
-        for _ in 0..3 {
-            acknowledged(world, 1, &["small"]);
-        }
     });
 }

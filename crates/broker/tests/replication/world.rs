@@ -262,11 +262,6 @@ impl World {
         self.settle();
     }
 
-    /// Says whether a broker's shards have to wait for processors.
-    pub fn set_pressed(&mut self, id: i32, is_pressed: bool) {
-        self.brokers.get_mut(&id).unwrap().shards.iter_mut().for_each(|shard| shard.set_pressed(is_pressed));
-    }
-
     /// A broker's log directory fails, and the controller takes its replica of partition 0 out of the in-sync ones.
     pub fn fail_disk(&mut self, id: i32) {
         (0..self.shard_count)

@@ -113,8 +113,6 @@ pub struct NetworkConfig {
     pub fetch_session_cache_slots: i32,
     /// `max.request.partition.size.limit`.
     pub describe_partitions_max: i32,
-    /// `ottla.produce.coalesce.max.ms`.
-    pub coalesce_ms_max: i32,
 }
 
 /// How topics are created and deleted.

@@ -509,11 +509,10 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 
 /// Broker keys of Ottla's own.
 #[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 6] = [
+pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 5] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "what an acknowledged acks=all record has survived: synced = an fdatasync on the leader too, replicated = the in-sync replicas only, auto = synced while min.insync.replicas is 1, else replicated", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "room on a log directory's file system that clients' records leave alone, so that the broker itself can go on; at most a twentieth of the file system", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "bytes that connections may hold for their clients; 0 = a quarter of the memory", Implemented),
-    key("ottla.produce.coalesce.max.ms", Int, Text("10"), Between(0.0, 100.0), ReadOnly, "while processors are short, how long large requests of a producer that does not wait for each answer may wait to be handled together; 0 = never", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "topics of brokers' own, and topics without a replication factor, get as many replicas as there are brokers, up to so many; 0 = Kafka's keys say how many", Implemented),
     key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "data-plane shards; 0 = one for each core but one", Implemented),
 ];

@@ -9,7 +9,6 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::ops::Range;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -24,10 +23,8 @@ use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
 use tokio::io::{AsyncRead, ReadBuf};
 use tokio::net::TcpStream;
-use tokio::time::{Sleep, sleep_until};
 
 use super::budget::{Awaited, Claim, Line};
-use super::coalescing::{self, Coalescing};
 use super::output::Output;
 use super::shard_thread::ShardHost;
 
@@ -43,16 +40,12 @@ pub(super) struct Limits {
     pub waiting_bytes: usize,
     /// Unsent response bytes past which no further request is taken.
     pub response_bytes: u64,
-    /// How long requests may wait for the next ones (`ottla.produce.coalesce.max.ms`).
-    pub coalesce_time: Duration,
 }
 
 /// Frames from this size on are read straight into a buffer of the connection's own.
 const LARGE_FRAME: usize = 48 * 1024;
 /// So many bytes of large requests are taken before the responses to them leave.
 const READ_BEFORE_A_SEND: usize = 256 * 1024;
-/// Produce requests of these sizes are worth coalescing: who sends less is no stream, and more is enough by itself.
-const COALESCED_SIZES: Range<usize> = 8 * 1024..256 * 1024;
 /// First size of a buffer for a frame that has not arrived whole.
 const PARTIAL_MIN: usize = 4 * 1024;
 
@@ -180,9 +173,6 @@ pub(super) async fn serve(
     let mut connection = Connection {
         stream,
         limits: host.limits(),
-        coalescing: Coalescing::new(host.limits().coalesce_time),
-        held_until: None,
-        timer: None,
         host,
         state,
         mailbox,
@@ -205,10 +195,6 @@ struct Connection {
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
     partial: Partial,
-    coalescing: Coalescing,
-    /// Whole requests in `partial` wait for more until then.
-    held_until: Option<Monotonic>,
-    timer: Option<Pin<Box<Sleep>>>,
     output: Output,
     /// Sequence number of the next request.
     sequence: u64,
@@ -225,8 +211,6 @@ struct Partial {
     filled: usize,
     /// Size of the last large frame with its size field, 0 after a small one: the next is probably alike.
     large: usize,
-    /// The usual size of its Produce requests.
-    produce_size: usize,
 }
 
 impl Connection {
@@ -259,7 +243,7 @@ impl Connection {
             if !self.may_take() {
                 return self.park(cx);
             }
-            if self.partial.filled > 0 && !self.holds_back() && self.take_buffered() {
+            if self.partial.filled > 0 && self.take_buffered() {
                 continue;
             }
             self.count_held();
@@ -272,13 +256,8 @@ impl Connection {
                 }
                 self.poll_requests(cx)
             };
-            // What was sent before the end counts, also if nobody waits for the answer.
-            if matches!(read, Poll::Ready(Ok(0) | Err(_))) && self.held_until.is_some() {
-                self.take_buffered();
-            }
             match read? {
                 Poll::Ready(0) => return Poll::Ready(Ok(())),
-                Poll::Ready(_) if self.held_until.is_some() && !self.host.is_round_open() => {}
                 Poll::Ready(_) => {
                     // First the others that have something to read. Then what all wrote shares a sync, and a client of many
                     // connections is woken once.
@@ -286,38 +265,9 @@ impl Connection {
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
-                Poll::Pending if self.poll_timer(cx).is_ready() => {}
                 Poll::Pending => return self.park(cx),
             }
         }
-    }
-
-    /// Whether this is a time and a producer for [`Coalescing`].
-    fn coalesces(&self, now: Monotonic) -> bool {
-        COALESCED_SIZES.contains(&self.partial.produce_size)
-            && self.host.pressure().is_recent(now)
-            && self.coalescing.applies(now)
-            && !self.host.budget().is_short()
-    }
-
-    /// Whether the whole requests in the connection's own buffer had better wait for the next ones.
-    fn holds_back(&mut self) -> bool {
-        let now = self.host.monotonic();
-        let count = self.coalesces(now).then(|| self.partial.produce_requests()).flatten();
-        let until = count.and_then(|count| self.coalescing.hold(count, now));
-        self.held_until = until.filter(|_| !self.partial.is_full());
-        self.held_until.is_some()
-    }
-
-    /// Ready when requests have waited long enough.
-    fn poll_timer(&mut self, cx: &mut Context<'_>) -> Poll<()> {
-        let Some(until) = self.held_until else { return Poll::Pending };
-        let until = self.host.clock().instant(until).into();
-        let timer = self.timer.get_or_insert_with(|| Box::pin(sleep_until(until)));
-        if timer.deadline() != until {
-            timer.as_mut().reset(until);
-        }
-        timer.as_mut().poll(cx)
     }
 
     /// Reads and hands on what is there; several large requests, if they come one behind the other, so that their responses leave
@@ -409,10 +359,6 @@ impl Connection {
 
     /// Hands on whole frames that wait in the connection's own buffer. True if any was there.
     fn take_buffered(&mut self) -> bool {
-        (self.held_until, self.timer) = (None, None);
-        if self.coalescing.release() {
-            self.host.pressure().note_coalesced();
-        }
         let mut buffer = std::mem::take(&mut self.partial.buffer);
         let consumed = self.take_frames(&mut buffer[..self.partial.filled]);
         if consumed > 0 {
@@ -426,11 +372,6 @@ impl Connection {
 
     /// Reads once, and hands on the frames that are whole. Returns the number of bytes read, 0 at the end.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if self.partial.buffer.is_empty() && self.coalesces(self.mailbox.active_at()) {
-            ready!(self.stream.poll_read_ready(cx))?;
-            let size = (coalescing::REQUESTS_MAX + 1) * self.partial.produce_size;
-            self.partial.buffer = self.host.buffers().take(size.next_power_of_two());
-        }
         if self.partial.buffer.is_empty() && self.partial.large == 0 {
             self.poll_fill_shared(usize::MAX, cx)
         } else {
@@ -451,7 +392,7 @@ impl Connection {
         };
         self.partial.filled += read;
         self.moved(read as u64);
-        if read > 0 && !self.holds_back() {
+        if read > 0 {
             self.take_buffered();
         }
         Poll::Ready(Ok(read))
@@ -509,10 +450,6 @@ impl Connection {
         let sink_is_broken = sink.is_broken;
         self.sequence += 1;
         let mut slots = self.mailbox.slots.borrow_mut();
-        if is_produce(frame) {
-            self.partial.produce_size = (3 * self.partial.produce_size + frame.len()) / 4;
-            self.coalescing.note_depth(slots.queue.len() + 1);
-        }
         if sink_is_broken {
             return Err(io::Error::new(io::ErrorKind::InvalidData, "a response that no frame can hold"));
         }
@@ -558,18 +495,6 @@ impl Partial {
     fn line(&self) -> Line {
         let header = self.bytes().get(FRAME_LENGTH_SIZE..).unwrap_or_default();
         if is_produce(header) { Line::Produce } else { Line::Others }
-    }
-
-    /// How many requests are whole, if there are some, and all are Produce requests.
-    fn produce_requests(&self) -> Option<usize> {
-        let (mut rest, mut count) = (self.bytes(), 0);
-        while let Some((frame, behind)) = frame_end(rest).and_then(|end| rest.split_at_checked(end)) {
-            if !is_produce(&frame[FRAME_LENGTH_SIZE..]) {
-                return None;
-            }
-            (rest, count) = (behind, count + 1);
-        }
-        (count > 0).then_some(count)
     }
 
     /// Where the next bytes go: at least one.

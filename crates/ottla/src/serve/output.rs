@@ -107,7 +107,6 @@ impl Output {
                 return Ok((size, true));
             }
             let end = size + splice.size as usize;
-            splice.confirm(splice.size).map_err(io::Error::other)?;
             if splice.file.read_at(&mut scratch[size..end], splice.position).map_err(io::Error::other)?
                 < end - size
             {
@@ -148,7 +147,6 @@ fn send(stream: &TcpStream, bytes: &[u8], has_more: bool) -> io::Result<usize> {
 /// Sends the rest of a splice, or some of it, from file to socket. Returns the number of bytes that have left.
 fn send_file(stream: &TcpStream, splice: &Splice) -> io::Result<usize> {
     let wanted = splice.size.min(FILE_AT_ONCE) as usize;
-    splice.confirm(wanted as u64).map_err(io::Error::other)?;
     let sent = match splice.file.as_fd() {
         Some(fd) => stream.try_io(Interest::WRITABLE, || {
             let mut position = splice.position;
@@ -172,17 +170,10 @@ fn cut_short() -> io::Error {
 mod tests {
     use std::future::poll_fn;
     use std::io::IoSlice;
-    use std::path::Path;
     use std::sync::Arc;
 
-    use ottla_protocol::record::{BatchBuilder, BatchOptions};
-    use ottla_protocol::time::Now;
-    use ottla_protocol::types::{LeaderEpoch, Offset};
-    use ottla_storage::append::FollowerContext;
     use ottla_storage::io::posix::PosixDisk;
-    use ottla_storage::io::simulated::SimulatedDisk;
     use ottla_storage::io::{Disk as _, DiskFile, OpenMode};
-    use ottla_storage::log::{Log, ReadRequest};
     use tokio::io::AsyncReadExt as _;
     use tokio::net::TcpListener;
 
@@ -199,22 +190,9 @@ mod tests {
             output.sink.bytes.extend(bytes);
             let at = output.sink.bytes.len();
             if size > 0 {
-                output.sink.splices.push(Splice {
-                    at,
-                    file: Arc::clone(file),
-                    position,
-                    size,
-                    recheck: None,
-                });
+                output.sink.splices.push(Splice { at, file: Arc::clone(file), position, size });
             }
         }
-        let (got, outcome) = flush(output).await;
-        assert_eq!(outcome.unwrap(), got.len() as u64);
-        (got, expected)
-    }
-
-    /// What arrives of an output, and how many bytes it has counted.
-    async fn flush(mut output: Output) -> (Vec<u8>, io::Result<u64>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut reader = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let (stream, _) = listener.accept().await.unwrap();
@@ -224,49 +202,16 @@ mod tests {
                 Ok(poll) => poll.map(Ok),
                 Err(error) => Poll::Ready(Err(error)),
             })
-            .await?;
+            .await
+            .unwrap();
             assert!(output.sink.is_empty());
-            Ok(output.sent_in_all)
+            output.sent_in_all
         };
         let mut got = Vec::new();
-        let (outcome, read) = tokio::join!(send, reader.read_to_end(&mut got));
+        let (count, read) = tokio::join!(send, reader.read_to_end(&mut got));
         read.unwrap();
-        (got, outcome)
-    }
-
-    /// The first batch of a closed segment, with a record of so many bytes.
-    fn old_batch(disk: &SimulatedDisk, size: usize) -> Splice {
-        let (now, folder) = (Now::default(), Path::new("/orders-0"));
-        let mut log = Log::create(disk.shared(), folder, Arc::default(), None, Offset::ZERO, now, 1).unwrap();
-        let mut batch = BatchBuilder::new(BatchOptions::default());
-        batch.append(now.wall, None, Some(&vec![7; size]), &[]).unwrap();
-        log.append_as_follower(&batch.build(), &FollowerContext { leader_epoch: LeaderEpoch(0), now })
-            .unwrap();
-        log.roll(now.wall).unwrap();
-        let request =
-            ReadRequest { offset: Offset::ZERO, upper_bound: Offset(1), max_bytes: 1, min_one_batch: true };
-        let region = log.read(&request).unwrap().unwrap();
-        Splice { at: 0, file: region.file, position: 0, size: region.size.into(), recheck: region.recheck }
-    }
-
-    #[tokio::test]
-    async fn a_batch_that_was_let_go_of_while_it_waited_leaves_only_if_it_is_sound() {
-        // One that is copied, and one that is not.
-        for size in [100, 2 * COPIED_MAX as usize] {
-            for is_damaged in [false, true] {
-                let disk = SimulatedDisk::new(1);
-                let (mut output, splice) = (Output::default(), old_batch(&disk, size));
-                let sound = disk.contents(splice.file.path()).unwrap();
-                if is_damaged {
-                    disk.flip_bit(splice.file.path(), 99 * 8);
-                }
-                disk.evict();
-                output.sink.splices.push(splice);
-                let (got, outcome) = flush(output).await;
-                assert_eq!(outcome.is_err(), is_damaged, "{size} bytes");
-                assert!(if is_damaged { got.is_empty() } else { got == sound }, "{size} bytes");
-            }
-        }
+        assert_eq!(count, got.len() as u64);
+        (got, expected)
     }
 
     #[tokio::test]

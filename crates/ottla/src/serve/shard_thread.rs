@@ -27,8 +27,6 @@ use super::buffers::Buffers;
 use super::clock::Clock;
 use super::connection::{self, Limits, Mailbox};
 use super::peer::{Answers, Peers};
-use super::preemption::Preemption;
-use super::pressure::{Load, Pressure};
 use super::sync_threads::SyncThreads;
 
 /// Size of the buffer through which a shard reads small frames.
@@ -117,8 +115,6 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
         peers: RefCell::new(Peers::new(setup.client_id, answers_to(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
-        pressure: Pressure::of_this_thread(),
-        preemption: Preemption::default(),
         timer: Notify::new(),
         armed: Cell::new(Monotonic::NEVER),
         is_round_open: Cell::new(false),
@@ -249,8 +245,6 @@ pub(super) struct ShardHost {
     peers: RefCell<Peers>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
-    pressure: Pressure,
-    preemption: Preemption,
     /// Told when `armed` moves forward, and when the shard has stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
@@ -263,14 +257,6 @@ pub(super) struct ShardHost {
 impl ShardHost {
     pub(super) fn monotonic(&self) -> Monotonic {
         self.clock.monotonic()
-    }
-
-    pub(super) fn clock(&self) -> Clock {
-        self.clock
-    }
-
-    pub(super) fn pressure(&self) -> &Pressure {
-        &self.pressure
     }
 
     pub(super) fn limits(&self) -> Limits {
@@ -299,11 +285,6 @@ impl ShardHost {
     ) -> Answer {
         self.is_round_open.set(true);
         self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
-    }
-
-    /// Whether requests have been handed on since the last round.
-    pub(super) fn is_round_open(&self) -> bool {
-        self.is_round_open.get()
     }
 
     /// Performs what came of the requests since the last round. Whoever hands on requests calls this soon, when others have
@@ -346,11 +327,6 @@ impl ShardHost {
     fn run_effects(&self) {
         self.is_round_open.set(false);
         let now = self.clock.now();
-        if let Some(load) = self.pressure.look(now.mono) {
-            // Records that have waited in their connection do not gather once more for followers.
-            self.shard.borrow_mut().set_pressed(load == Load::Pressed);
-            self.preemption.forgo(load == Load::Streaming);
-        }
         self.shard.borrow_mut().end_round(now);
         loop {
             let effect = self.shard.borrow_mut().poll_effect();

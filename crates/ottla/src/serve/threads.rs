@@ -268,6 +268,5 @@ fn limits(config: &BrokerConfig) -> Limits {
         requests_in_flight: REQUESTS_IN_FLIGHT,
         waiting_bytes: WAITING_BYTES,
         response_bytes: RESPONSE_BYTES,
-        coalesce_time: Duration::from_millis(u64::try_from(config.network.coalesce_ms_max).unwrap_or(0)),
     }
 }

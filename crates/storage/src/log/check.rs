@@ -10,17 +10,13 @@
 //! ```
 //!
 //! The system lets go of single pages now and then, with plenty of memory left: only what is near them is read once more.
-//!
-//! A region may wait long for its turn at a socket, and sending brings back whatever was let go of meanwhile. So it takes a [`Recheck`]
-//! along, for whoever sends it.
 
-use std::sync::atomic::{AtomicU32, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
-use super::read::{ColdRead, Region, is_cached};
+use super::read::{ColdRead, Region};
 use super::recover::{BadBatch, Previous, Range, blame, check_batch};
 use crate::error::StorageError;
 use crate::io::DiskFile;
@@ -65,28 +61,17 @@ impl Stretch {
     }
 }
 
-/// What of a segment is good. Shared with the reads that make it grow, and with those who send.
-#[derive(Debug)]
-pub(crate) struct Checked {
-    stretches: Mutex<Vec<Stretch>>,
-    /// From this position on everything was written by this process, and no gap was seen near it.
-    written_from: AtomicU32,
-}
+/// The stretches of a segment that are good, without what was written behind them all. Shared with the reads that make them grow.
+#[derive(Debug, Default)]
+pub(crate) struct Checked(Mutex<Vec<Stretch>>);
 
 impl Checked {
     fn stretches(&self) -> MutexGuard<'_, Vec<Stretch>> {
-        self.stretches.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     fn stretch_at(&self, position: u32) -> Option<Stretch> {
         self.stretches().iter().find(|stretch| stretch.holds(position)).copied()
-    }
-
-    /// Whether all between two positions is good.
-    fn covers(&self, from: u32, to: u32) -> bool {
-        let written_from = self.written_from.load(Ordering::Relaxed);
-        from >= written_from
-            || self.stretch_at(from).is_some_and(|stretch| stretch.to >= to.min(written_from))
     }
 
     /// Takes a stretch in, together with those that it touches.
@@ -112,17 +97,14 @@ impl Checked {
         }
     }
 
-    /// Bytes between two positions were let go of: they, and some around them, are no longer known to be good. The segment ends at `end`.
-    fn forget_around(&self, from: u32, to: u32, end: u32) {
-        let (from, to) = (from.saturating_sub(BEFORE_A_GAP), to.saturating_add(BEHIND_A_GAP).min(end));
-        let written_from = self.written_from.fetch_max(to, Ordering::Relaxed);
+    /// Forgets what is known between two positions.
+    fn forget(&self, from: u32, to: u32) {
         let touched: Vec<Stretch> =
             self.stretches().extract_if(.., |stretch| stretch.from < to && from < stretch.to).collect();
         for stretch in touched {
             self.add(Stretch { to: stretch.to.min(from), next: None, ..stretch });
             self.add(Stretch { from: stretch.from.max(to), ..stretch });
         }
-        self.add(Stretch { from: written_from, to: from, next: None });
     }
 }
 
@@ -190,37 +172,7 @@ impl BatchCheck {
     }
 }
 
-/// What tells whoever sends a region whether it is still what was checked.
-#[derive(Clone, Debug)]
-pub struct Recheck(Arc<BatchCheck>);
-
-impl Recheck {
-    /// To be called right before `size` bytes of the region are sent, from `position` on. If they were let go of since the region was
-    /// chosen, it is checked once more. That waits for the disk, as sending them would.
-    ///
-    /// Errors: the disk fails, or a batch of the region is damaged by now.
-    pub fn confirm(&self, position: u64, size: u64) -> Result<(), StorageError> {
-        let BatchCheck { file, checked, from, to, .. } = &*self.0;
-        if !is_cached(&**file, position..position + size, 0)? {
-            // The segment may have grown.
-            checked.forget_around(*from, *to, u32::MAX);
-        }
-        if checked.covers(*from, *to) { Ok(()) } else { self.0.run() }
-    }
-}
-
 impl Segment {
-    fn checked(&mut self) -> &Arc<Checked> {
-        let written_from = AtomicU32::new(self.written_from);
-        self.checked.get_or_insert_with(|| Arc::new(Checked { stretches: Mutex::default(), written_from }))
-    }
-
-    /// All from `position` on is written, or checked, anew. Before it only what this process has written is still known to be good.
-    pub(super) fn forget_checks(&mut self, position: u32) {
-        let checked = self.checked.take().map(|checked| checked.written_from.load(Ordering::Relaxed));
-        self.written_from = checked.unwrap_or(self.written_from).min(position);
-    }
-
     /// The headers from a position on are about to be read by somebody who waits: their records may come from the disk along with them.
     pub(super) fn forget_from(&mut self, position: u32) {
         if self.written_from < self.size || self.checked.is_some() {
@@ -228,9 +180,15 @@ impl Segment {
         }
     }
 
+    /// Bytes were let go of: they, and some around them, are no longer known to be good.
     fn forget_around(&mut self, from: u32, to: u32) {
-        let size = self.size;
-        self.checked().forget_around(from, to, size);
+        let (from, to) = (from.saturating_sub(BEFORE_A_GAP), to.saturating_add(BEHIND_A_GAP).min(self.size));
+        let checked = self.checked.get_or_insert_default();
+        checked.forget(from, to);
+        if to > self.written_from {
+            checked.add(Stretch { from: self.written_from, to: from, next: None });
+            self.written_from = to;
+        }
     }
 }
 
@@ -239,12 +197,8 @@ impl Log {
     pub(super) fn is_checked(&self, region: &Region) -> bool {
         let Some((index, from, to)) = self.stretch_of(region) else { return false };
         let segment = &self.segments[index];
-        segment.checked.as_ref().map_or(from >= segment.written_from, |checked| checked.covers(from, to))
-    }
-
-    /// Gives a region that is good what tells whether it stays so.
-    pub(super) fn with_recheck(&mut self, region: Region) -> Region {
-        Region { recheck: self.batch_check(&region).map(|check| Recheck(Arc::new(check))), ..region }
+        let good_to = || segment.checked.as_ref()?.stretch_at(from).map(|stretch| stretch.to);
+        from >= segment.written_from || good_to().is_some_and(|end| to <= end || segment.written_from <= end)
     }
 
     /// The region is not in the page cache, or not all of it: what comes from the disk again must be checked again.
@@ -282,30 +236,26 @@ impl Log {
 
     /// The read that checks a region, or what is left of it.
     pub(super) fn check(&mut self, region: &Region) -> ColdRead {
-        let Some(mut check) = self.batch_check(region) else {
+        let Some((index, from, to)) = self.stretch_of(region) else {
             return ColdRead::new(Arc::clone(&region.file), region.position, region.size as usize);
         };
-        let known = check.checked.stretch_at(check.from).filter(|known| known.to <= check.to);
-        if let Some(Stretch { to, next: Some(next), .. }) = known {
-            (check.from, check.expected, check.epoch) = (to, next.offset, next.epoch);
-        }
-        ColdRead::checking(check)
-    }
-
-    /// The check of a whole region; `None` if its segment is gone.
-    fn batch_check(&mut self, region: &Region) -> Option<BatchCheck> {
-        let (index, from, to) = self.stretch_of(region)?;
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
-        Some(BatchCheck {
+        let checked = Arc::clone(segment.checked.get_or_insert_default());
+        let known = checked.stretch_at(from).filter(|known| known.to <= to);
+        let (from, expected, epoch) = match known {
+            Some(Stretch { to, next: Some(next), .. }) => (to, next.offset, next.epoch),
+            _ => (from, region.expected, None),
+        };
+        ColdRead::checking(BatchCheck {
             file: Arc::clone(&region.file),
-            checked: Arc::clone(segment.checked()),
+            checked,
             base_offset: segment.base_offset,
             size: segment.size,
             end,
             from,
-            expected: region.expected,
-            epoch: None,
+            expected,
+            epoch,
             to,
         })
     }

@@ -1,12 +1,11 @@
 //! Reading: from an offset to the bytes to send.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, ProducerId};
 
 use super::Log;
-use super::check::{BatchCheck, Recheck};
+use super::check::BatchCheck;
 use super::lookup::BatchPlace;
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
@@ -45,8 +44,6 @@ pub struct Region {
     pub end_offset: Offset,
     /// The first batch is larger than the region (it was asked for without `min_one_batch`).
     pub first_batch_is_cut: bool,
-    /// For whoever does not send the region at once; `None` if it was just written.
-    pub recheck: Option<Recheck>,
     /// Where the first batch must begin.
     pub(super) expected: Offset,
 }
@@ -117,16 +114,19 @@ fn warm(file: &dyn DiskFile, position: u64, size: usize) -> Result<(), StorageEr
     Ok(())
 }
 
-/// Whether bytes are in the page cache, by samples, of which the first `known` are not taken: what is read at once or let go of is
-/// larger than the stretch between two of them, or nearly so.
-pub(super) fn is_cached(file: &dyn DiskFile, bytes: Range<u64>, known: usize) -> Result<bool, StorageError> {
-    let last = bytes.end.saturating_sub(1);
-    for position in (bytes.start..last).step_by(SAMPLE_EVERY).skip(known).chain([last]) {
-        if file.read_cached_at(&mut [0], position)?.is_none() {
-            return Ok(false);
+impl Region {
+    /// Whether the region is in the page cache, by samples: what is read at once or let go of is larger than the stretch
+    /// between two of them, or nearly so. Its begin is: the header of the first batch was just read there.
+    fn is_cached(&self) -> Result<bool, StorageError> {
+        let last = self.position + u64::from(self.size) - 1;
+        let samples = (self.position..last).step_by(SAMPLE_EVERY).skip(1).chain([last]);
+        for position in samples {
+            if self.file.read_cached_at(&mut [0], position)?.is_none() {
+                return Ok(false);
+            }
         }
+        Ok(true)
     }
-    Ok(true)
 }
 
 /// Most bytes that a cold read takes at once.
@@ -176,9 +176,8 @@ impl Log {
             region => region.map_err(ReadFault::into_storage)?,
         };
         match region {
-            Some(region) if !self.was_just_written(&region) => {
-                let region = if self.is_checked(&region) { region } else { self.check_now(region)? };
-                Ok(Some(self.with_recheck(region)))
+            Some(region) if !self.was_just_written(&region) && !self.is_checked(&region) => {
+                Ok(Some(self.check_now(region)?))
             }
             region => Ok(region),
         }
@@ -191,18 +190,16 @@ impl Log {
         match self.find_region(request, Access::Cached) {
             Ok(Some(region)) if self.was_just_written(&region) => Ok(CachedRead::Region(region)),
             Ok(Some(region)) => {
-                // Its beginning is there: the header of the first batch was just read.
-                if !is_cached(&*region.file, region.position..region.position + u64::from(region.size), 1)? {
+                if !region.is_cached()? {
                     self.forget_region(&region);
                 }
-                let region = if self.is_checked(&region) {
-                    region
+                Ok(if self.is_checked(&region) {
+                    CachedRead::Region(region)
                 } else if self.is_checked_in_passing(&region)? {
-                    self.check_now(region)?
+                    CachedRead::Region(self.check_now(region)?)
                 } else {
-                    return Ok(CachedRead::Cold(self.check(&region)));
-                };
-                Ok(CachedRead::Region(self.with_recheck(region)))
+                    CachedRead::Cold(self.check(&region))
+                })
             }
             Ok(None) => Ok(CachedRead::Empty),
             Err(ReadFault::Cold(cold)) => {
@@ -316,7 +313,6 @@ impl Log {
             segment_base_offset: segment.base_offset,
             end_offset,
             first_batch_is_cut: size < first.size,
-            recheck: None,
             expected: first.expected,
         }))
     }

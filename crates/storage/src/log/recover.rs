@@ -252,7 +252,7 @@ impl Log {
         let index_interval_bytes = self.config.index_interval_bytes;
         self.segments[index].reset_indexes(&*disk, &dir)?;
         // Every batch that stays is checked.
-        self.segments[index].forget_checks(0);
+        self.segments[index].written_from = 0;
         let (base_offset, size) = (self.segments[index].base_offset, self.segments[index].size);
         self.log_end_offset = self.log_end_offset.max(base_offset);
         if size == 0 {

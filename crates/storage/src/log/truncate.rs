@@ -80,7 +80,8 @@ impl Log {
         segment.file(&*disk, &dir)?.set_len(u64::from(position))?;
         self.sync.set_cut(true);
         segment.size = position;
-        segment.forget_checks(position);
+        segment.written_from = segment.written_from.min(position);
+        segment.checked = None;
         (segment.reserved_to, segment.allocated_to) = (0, 0);
         segment.searched = None;
         segment.is_synced = false;

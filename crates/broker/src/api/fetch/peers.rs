@@ -13,7 +13,7 @@ use std::time::Duration;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 
-use super::{Access, Asker, Fetched, Gathering, Parked, read_all, resolve, respond, retry, unanswered};
+use super::{Access, Asker, Fetched, Parked, read_all, resolve, respond, retry, unanswered};
 use crate::api::fetch_request::FetchParams;
 use crate::effect::ShardId;
 use crate::fetch_session::FetchTarget;
@@ -106,7 +106,6 @@ pub(crate) fn read_for_peer(shard: &mut Shard, from: ShardId, request: PeerRead,
         targets,
         peers: Vec::new(),
         deadline: now.mono,
-        gathering: Gathering::default(),
         refilled_at: Monotonic::NEVER,
         is_warming: false,
     };

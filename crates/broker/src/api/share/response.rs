@@ -1,6 +1,7 @@
 //! The responses to ShareFetch and ShareAcknowledge.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::share_acknowledge_response::{
@@ -99,7 +100,7 @@ pub(super) fn send_fetched(
     let version = origin.context.api_version;
     for splice in share_fetch_response::encode(&mut frame.writer, version, &response, &sizes) {
         if let Some(region) = &regions[splice.partition] {
-            frame.splice(splice.at, region, splice.size);
+            frame.splice(splice.at, Arc::clone(&region.file), region.position, splice.size);
         }
     }
     frame.end();

@@ -215,7 +215,6 @@ impl Keys<'_> {
             fetch_bytes_max: self.int("fetch.max.bytes"),
             fetch_session_cache_slots: self.int("max.incremental.fetch.session.cache.slots"),
             describe_partitions_max: self.int("max.request.partition.size.limit"),
-            coalesce_ms_max: self.int("ottla.produce.coalesce.max.ms"),
         }
     }
 

@@ -90,41 +90,6 @@ fn no_flipped_bit_is_ever_served() {
     println!("{count} flipped bits, none was served");
 }
 
-/// Seed 2019296: sending brought a damaged page back, and it passed for checked from then on.
-#[test]
-fn a_region_that_is_let_go_of_before_it_is_sent_hides_no_damage() {
-    let size = batch(0, &["some value", "b"]).len() as u32;
-    // The damaged batch, whether somebody else brings it back first, and whether the region, which is the first batch, may be sent.
-    let cases = [(0, false, false), (0, true, false), (2, false, true), (2, true, true)];
-    for is_reopened in [false, true] {
-        for (damaged, is_read_meanwhile, is_sent) in cases {
-            let mut log = Fixture::new(small_segments(4 * size));
-            for index in 0..8 {
-                log.append(&batch(index, &["some value", "b"]));
-            }
-            if is_reopened {
-                log.restart_cleanly();
-            }
-            let request = ReadRequest {
-                offset: Offset(0),
-                upper_bound: Offset(2),
-                max_bytes: size,
-                min_one_batch: true,
-            };
-            let region = log.log().read(&request).unwrap().unwrap();
-            let last_byte = (damaged + 1) * size - 1;
-            log.disk.flip_bit(&log.path("00000000000000000000.log"), u64::from(last_byte) * 8);
-            log.disk.evict();
-            let is_refused = |log: &mut Fixture| fetch(log, i64::from(damaged) * 2, size).is_err();
-            assert!(!is_read_meanwhile || is_refused(&mut log));
-            let confirmed = region.recheck.unwrap().confirm(region.position, region.size.into());
-            let case = format!("batch {damaged}, reopened {is_reopened}, read {is_read_meanwhile}");
-            assert_eq!(confirmed.is_ok(), is_sent, "{case}");
-            assert!(is_refused(&mut log), "{case}");
-        }
-    }
-}
-
 #[test]
 fn what_was_written_by_this_process_is_not_read_again() {
     let mut log = closed();
