@@ -30,7 +30,7 @@ COMMON = {
 }
 
 # More shards than a small machine would get, so that requests cross between them. What is measured has as many as it chooses.
-MANY_SHARDS = {"ottla.shard.count": "3"}
+MANY_SHARDS = {"ottla.shard.count": os.environ.get("OTTLA_SHARDS", "3")}
 
 # The options with which Kafka's own start script runs a broker.
 KAFKA_JVM = (

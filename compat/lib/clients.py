@@ -88,12 +88,6 @@ def node_modules():
 
 
 def kcat():
-    """The Debian package; fetched when that needs no question to anybody."""
-    with places.one_at_a_time("kcat"):
-        if shutil.which("kcat") is None and os.geteuid() == 0 and shutil.which("apt-get"):
-            quiet = {"stdout": subprocess.DEVNULL, "stderr": subprocess.DEVNULL}
-            subprocess.run(["apt-get", "update"], check=False, **quiet)
-            subprocess.run(["apt-get", "install", "-y", "--no-install-recommends", "kcat"], check=False, **quiet)
     return places.need("kcat")
 
 

@@ -52,6 +52,7 @@ class Node(broker.Broker):
             "listener.security.protocol.map": "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT",
             "log.dirs": self.data,
             **({"inter.broker.listener.name": "PLAINTEXT"} if self.is_broker else {}),
+            **(broker.MANY_SHARDS if self.kind == "ottla" and self.has_many_shards else {}),
             **self.settings,
         }
         path = os.path.join(self.folder, "server.properties")
@@ -98,7 +99,7 @@ class Node(broker.Broker):
 class Cluster:
     """Nodes by their ids, which begin with 1. All controllers vote; with `is_dynamic` the first one does, and who joins it later."""
 
-    def __init__(self, folder, members, settings=None, first_port=None, is_dynamic=False):
+    def __init__(self, folder, members, settings=None, first_port=None, is_dynamic=False, has_many_shards=True):
         """`members`: (kind, roles) of each node. Each takes two ports, from `first_port` on, or free ones."""
         self.folder, self.is_dynamic = folder, is_dynamic
         ports = [first_port + 2 * index if first_port else broker.free_port() for index in range(len(members))]
@@ -112,6 +113,7 @@ class Cluster:
                 first_voters = ["--standalone" if node_id == min(voters) else "--no-initial-controllers"]
             place = os.path.join(folder, f"node-{node_id}")
             self.nodes[node_id] = Node(kind, place, node_id, port, quorum, settings, roles, first_voters)
+            self.nodes[node_id].has_many_shards = has_many_shards
 
     @property
     def brokers(self):

@@ -91,7 +91,7 @@ const ALL: [Suite; 9] = [
 /// Measures, prints the table and writes it down.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     if options.kinds.contains(&Kind::Ottla) && !options.no_build {
-        crate::compat::build()?;
+        crate::optimised::build_release()?;
     }
     let bench = Bench { options, load: build_load()?, folder: crate::root().join("bench/.cache/run") };
     std::fs::create_dir_all(&bench.folder)?;

@@ -7,10 +7,12 @@ mod compat;
 mod configs;
 mod crashes;
 mod docs;
+mod full;
 mod fuzz;
 mod optimised;
 mod oracle;
 mod sim;
+mod suite;
 mod test;
 
 use std::path::PathBuf;
@@ -33,20 +35,24 @@ enum Chore {
     Bench(bench::Options),
     /// Write the Rust code of every message from the schema files.
     Codegen(codegen::Options),
-    /// Run other people's clients and tools against a broker.
+    /// Test tier 2: real clients, Kafka's tools and Apache Kafka itself against Ottla.
     Compat(compat::Options),
     /// Crash logs on a simulated disk, a million times.
     Crashes(crashes::Options),
     /// Write the reference pages that come from tables in the code.
     Docs,
+    /// Test tier 3: the long suites, each within 45 minutes.
+    Full(full::Options),
     /// Run the fuzz targets.
     Fuzz(fuzz::Options),
     /// Compare our codec with Kafka's own classes, byte for byte.
     Oracle(oracle::Options),
     /// Live through seeds of a simulated cluster.
     Sim(sim::Options),
-    /// Run every check and test.
-    Test(test::Options),
+    /// Check the crates' dependencies and the config table against the code.
+    Tables,
+    /// Test tier 1: format, lints, all Rust tests, fixed simulator seeds.
+    Test(suite::Selection),
 }
 
 fn main() -> ExitCode {
@@ -66,10 +72,12 @@ fn run(chore: &Chore) -> anyhow::Result<()> {
         Chore::Compat(options) => compat::run(options),
         Chore::Crashes(options) => crashes::run(options),
         Chore::Docs => docs::run(),
+        Chore::Full(options) => full::run(options),
         Chore::Fuzz(options) => fuzz::run(options),
         Chore::Oracle(options) => oracle::run(options),
         Chore::Sim(options) => sim::run(options),
-        Chore::Test(options) => test::run(options),
+        Chore::Tables => arrows::check().and_then(|()| configs::check()),
+        Chore::Test(selection) => test::run(selection),
     }
 }
 

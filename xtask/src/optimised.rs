@@ -31,3 +31,12 @@ pub fn run(packages: &[&str], features: &[&str], arguments: &[String]) -> anyhow
     ensure!(status.success(), "{program} has found something");
     Ok(())
 }
+
+/// Builds the broker as users run it, into `target/release`. Errors: the build failed.
+pub fn build_release() -> anyhow::Result<()> {
+    let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
+    let arguments = ["build", "--release", "--package", "ottla"];
+    let status = Command::new(cargo).args(arguments).current_dir(crate::root()).status()?;
+    ensure!(status.success(), "the release build failed");
+    Ok(())
+}

@@ -41,9 +41,6 @@ struct Arguments {
     /// Live through every so manieth seed twice, and compare the traces. 0 is none.
     #[arg(long, default_value_t = 50)]
     twice: u64,
-    /// Begin no further seed when so many seconds have passed.
-    #[arg(long)]
-    seconds: Option<u64>,
     /// Show what the broker itself logs, with `--seed`: from this level on, or what a filter such as `ottla_coordinator=debug` lets
     /// through.
     #[arg(long, num_args = 0..=1, default_missing_value = "info")]
@@ -226,24 +223,14 @@ fn run_all(arguments: &Arguments) -> bool {
 }
 
 /// Lives through all seeds, each on one thread and as many at once as there are cores, and tells of each as it ends.
-#[allow(
-    clippy::disallowed_types,
-    clippy::disallowed_methods,
-    reason = "how long to simulate is a matter of real time"
-)]
 fn live_at_once(arguments: &Arguments, mut tell: impl FnMut(Lived)) {
     /// As much as a program's first thread has.
     const STACK: usize = 8 << 20;
     let range = (arguments.seeds.0..arguments.seeds.1).map(|seed| (seed, arguments.leisure));
     let seeds: Vec<(u64, u64)> = regressions(arguments.nodes).chain(range).collect();
     let next = AtomicUsize::new(0);
-    let started = std::time::Instant::now();
-    let has_time = || arguments.seconds.is_none_or(|seconds| started.elapsed().as_secs() < seconds);
     let live = |lived: &mpsc::Sender<Lived>| {
-        while has_time() {
-            let Some((seed, leisure)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)).copied() else {
-                return;
-            };
+        while let Some(&(seed, leisure)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
             let setting = Setting { leisure, ..arguments.setting() };
             let outcome = run(setting, seed, false);
             let is_twice = arguments.twice > 0 && seed.is_multiple_of(arguments.twice);
