@@ -11,6 +11,7 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 use ottla_storage::io::{Disk, StorageError};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use ottla_storage::log::{FlushTicket, Flushed, Log, OpenContext};
 use ottla_storage::recovery::{OnDamage, OpenError, RecoveryReport, unsynced_size};
 
@@ -151,10 +152,22 @@ impl Partition {
     /// take nothing offline.
     pub fn log(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Result<&mut Log, ErrorCode> {
         self.last_used = now.mono;
-        if let LogState::Closed { folder, open, .. } = &self.log {
+        if let LogState::Closed { folder, open, is_new } = &self.log {
             let on_damage = if self.is_spare { OnDamage::Cut } else { open.on_damage };
             let open = OpenContext { now, on_damage, ..open.clone() };
-            self.log = match Log::open(Arc::clone(disk), folder, Arc::clone(&self.settings.log), &open) {
+            let open_log = || Log::open(Arc::clone(disk), folder, Arc::clone(&self.settings.log), &open);
+            let opened = match open_log() {
+                // The directory of a deleted topic is left if its rename failed on a full disk.
+                Err(OpenError::InconsistentTopicId { found, .. }) if *is_new => {
+                    let name = TopicPartition::new(&self.topic, self.id.partition);
+                    let stray = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, found.0);
+                    tracing::warn!(partition = self.name(), %stray, "directory of another topic is renamed");
+                    let renamed = disk.rename(folder, &folder.with_file_name(stray.as_str()));
+                    renamed.map_err(OpenError::Storage).and_then(|()| open_log())
+                }
+                opened => opened,
+            };
+            self.log = match opened {
                 Ok((mut log, report)) => {
                     // That batches were read again is no news after a crash; what was cut or rebuilt is.
                     if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default()
@@ -173,11 +186,6 @@ impl Partition {
                     LogState::Open(Box::new(log))
                 }
                 Err(OpenError::Storage(error)) if error.is_passing() => {
-                    tracing::warn!(partition = self.name(), %error, "log cannot be opened now");
-                    return Err(ErrorCode::KAFKA_STORAGE_ERROR);
-                }
-                // The shard that had the deleted topic's partition of this name has yet to set its folder aside.
-                Err(error @ OpenError::InconsistentTopicId { .. }) => {
                     tracing::warn!(partition = self.name(), %error, "log cannot be opened now");
                     return Err(ErrorCode::KAFKA_STORAGE_ERROR);
                 }

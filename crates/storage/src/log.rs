@@ -18,6 +18,7 @@ mod close;
 mod copy;
 mod doubtful;
 mod examine;
+mod fence;
 mod flush;
 mod gapless;
 mod lookup;
@@ -54,6 +55,7 @@ use crate::segment::Segment;
 pub use close::delete_replica;
 use doubtful::DoubtfulSnapshots;
 pub use examine::{DamagedRange, LogExamination, StaleFile, Thoroughness};
+use fence::FencedDisk;
 use flush::SyncState;
 pub use flush::{FlushTicket, Flushed};
 use marks::TruncationMarks;
@@ -69,6 +71,8 @@ pub use timestamps::{TimestampLookup, TimestampedOffset};
 #[derive(Debug)]
 pub struct Log {
     disk: Arc<dyn Disk>,
+    /// The same object as `disk`, for [`Self::delete`].
+    fence: Arc<FencedDisk>,
     dir: Arc<Path>,
     config: Arc<LogConfig>,
     topic_id: Option<TopicId>,

@@ -39,6 +39,8 @@ pub(super) struct LogCleaner {
     /// When to look for the dirtiest log next.
     next_look: Monotonic,
     rounds: BTreeMap<PartitionId, Round>,
+    /// Logs that were deleted during their round. The round must not touch a new log of the partition.
+    cancelled: BTreeSet<PartitionId>,
     /// Logs of which a round has failed: they stay as they are until the broker starts again.
     uncleanable: BTreeSet<PartitionId>,
     /// Transaction indexes that were made anew because a round wanted more of them: once.
@@ -73,6 +75,15 @@ impl LogCleaner {
     /// Whether the log is being compacted: retention waits.
     pub(super) fn is_cleaning(&self, id: PartitionId) -> bool {
         self.rounds.contains_key(&id)
+    }
+
+    /// Ends the round of a deleted log. Its files are removed with the log's directory.
+    pub(super) fn cancel(&mut self, id: PartitionId) {
+        match self.rounds.get(&id) {
+            Some(Round::Running { .. }) => drop(self.cancelled.insert(id)),
+            Some(Round::Paused { .. }) => drop(self.rounds.remove(&id)),
+            None => {}
+        }
     }
 
     /// Whether anything is being done elsewhere.
@@ -265,7 +276,8 @@ impl Shard {
         let round = self.cleaner.rounds.remove(&id);
         let rate = self.cleaner_rate();
         self.cleaner.pay(bytes, rate, now.mono);
-        match result {
+        let is_cancelled = self.cleaner.cancelled.remove(&id);
+        match result.filter(|_| !is_cancelled) {
             Some(Ok(step)) => self.go_on_cleaning(id, step, now),
             Some(Err(error)) if self.was_cut_since(id, round.as_ref()) => {
                 tracing::info!(partition = self.name_of(id), %error, "compaction is begun anew later");

@@ -22,9 +22,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::io::StorageError;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
-use ottla_storage::log::{
-    CachedRead, FlushTicket, Log, OpenContext, ReadError, ReadRequest, Unlink, delete_replica,
-};
+use ottla_storage::log::{CachedRead, FlushTicket, Log, OpenContext, ReadError, ReadRequest, Unlink};
 use ottla_storage::recovery::OnDamage;
 
 use super::{Shard, ShardEffect};
@@ -526,7 +524,7 @@ impl Shard {
         let Some(it) = self.moves.moves.get_mut(&id).filter(|_| is_synced) else { return };
         let Phase::Retiring(original, _) = &it.phase else { return };
         let path: Option<PathBuf> = original.dir().parent().map(Into::into);
-        let unlink = match delete_replica(&*self.disk, original.dir(), unique_id) {
+        let unlink = match original.delete(unique_id) {
             Ok(unlink) => unlink,
             // Two folders of one name would be in the way of the next start: the copy serves under its own until this one is gone.
             Err(error) if error.is_passing() => {
@@ -594,7 +592,7 @@ impl Shard {
     pub(super) fn give_up_move(&mut self, id: PartitionId, now: Now) {
         let Some(it) = self.end_move(id) else { return };
         let folder = match it.phase {
-            Phase::Retiring(original, _) => original.dir().to_path_buf(),
+            Phase::Retiring(original, _) => return self.delete_original(&original, now),
             Phase::Renaming => return,
             _ if it.is_running => {
                 self.moves.abandoned.insert(it.number, it.folder);
@@ -603,6 +601,15 @@ impl Shard {
             _ => it.folder,
         };
         self.remove_later(Unlink::dir(folder), now.mono);
+    }
+
+    /// Deletes the source log of a move. It still has the replica's name, which a new topic may need at once,
+    /// so it is renamed here and only then removed in the background.
+    fn delete_original(&mut self, original: &Log, now: Now) {
+        match original.delete(self.next_uuid()) {
+            Ok(unlink) => self.remove_later(unlink, now.mono),
+            Err(error) => tracing::error!(%error, "source directory of a move cannot be deleted"),
+        }
     }
 
     /// Forgets a move.

@@ -4,6 +4,8 @@
 //! their shards, and the shard of the connection makes the answer. Messages between two shards arrive in the order in
 //! which they were sent.
 
+use std::hash::BuildHasher;
+
 use ottla_coordinator::group::{GroupCoordinator, GroupResponse};
 use ottla_coordinator::share_state::{ShareStateCoordinator, ShareStateResponse};
 use ottla_coordinator::transaction::{TransactionCoordinator, TransactionResponse};
@@ -12,6 +14,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 
 use bytes::Bytes;
+use rustc_hash::FxBuildHasher;
 
 use super::{RequestOrigin, Shard, ShardEffect};
 use crate::api;
@@ -77,17 +80,20 @@ pub(crate) enum Peer {
 }
 
 impl Shard {
-    /// The shard that a partition belongs to: those of one topic are spread evenly.
-    /// Every shard of a broker says the same, in this life of the broker and the next.
+    /// The shard that owns a partition. The partitions of one topic are spread evenly.
+    ///
+    /// The topic's name decides, not its id: a deleted topic and its successor share directory names, and only
+    /// one thread may create, open and rename a directory. For an unknown topic this shard is returned, which
+    /// can send the error response.
     pub(crate) fn owner(&self, id: PartitionId) -> ShardId {
         if self.shard_count == 1 {
             // Not the shard that serves other nodes, which comes after those of clients and owns nothing.
             return ShardId(0);
         }
-        let bits = id.topic_id.0.as_u128();
-        let topic = (bits as u64 ^ (bits >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32;
-        let place = topic.wrapping_add(u64::from(id.partition.cast_unsigned()));
-        ShardId((place % u64::from(self.shard_count)) as u16)
+        let Some(topic) = self.image.topics.by_id(id.topic_id) else { return self.id };
+        let first = FxBuildHasher.hash_one(&*topic.name) >> 32;
+        let index = first + u64::from(id.partition.cast_unsigned());
+        ShardId((index % u64::from(self.shard_count)) as u16)
     }
 
     /// Whether the partition, if it is this broker's, is this shard's.

@@ -11,11 +11,13 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{MetadataImage, PartitionRegistration, TopicImage};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
 use ottla_storage::io::StorageError;
-use ottla_storage::log::{FlushTicket, Flushed, OpenContext, delete_replica};
+use ottla_storage::log::{FlushTicket, Flushed, OpenContext, Unlink, delete_replica};
+use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use ottla_storage::recovery::OnDamage;
 
+use super::turns::SyncOwner;
 use super::{Peer, Shard, ShardEffect};
 use crate::api;
 use crate::effect::PartitionCheckpoint;
@@ -105,7 +107,7 @@ impl Shard {
 
     /// Takes what the cluster's state says of these partitions of a topic.
     fn take_partitions<'a>(&mut self, topic: &TopicImage, indexes: impl Iterator<Item = &'a i32>, now: Now) {
-        let mut settings = None;
+        let (mut settings, mut has_dropped) = (None, false);
         for index in indexes {
             let Some(registration) = topic.partition(*index) else { continue };
             let id = PartitionId { topic_id: topic.id, partition: *index };
@@ -113,6 +115,7 @@ impl Shard {
                 continue;
             }
             if !registration.replicas.contains(&self.identity.node_id) {
+                has_dropped |= self.partitions.contains_key(&id);
                 self.drop_partition(id, now);
                 continue;
             }
@@ -126,6 +129,10 @@ impl Shard {
                 self.unopened.push_back(id);
             }
             self.take_registration(id, registration, now);
+        }
+        if has_dropped {
+            // Checkpoint entries go by name, and would be applied to the new log of a replica that returns.
+            self.report_checkpoints();
         }
     }
 
@@ -251,6 +258,11 @@ impl Shard {
     fn drop_partition(&mut self, id: PartitionId, now: Now) {
         self.give_up_move(id, now);
         let Some(mut partition) = self.partitions.remove(&id) else { return };
+        // A reassignment can bring the same partition back, with a new log, before these jobs have ended.
+        if partition.is_syncing() {
+            self.sync_turns.orphan(id);
+        }
+        self.cleaner.cancel(id);
         self.unfollow(id);
         self.log_dirs.count(partition.log_dir, -1);
         self.unload_coordinators(id);
@@ -261,28 +273,33 @@ impl Shard {
     }
 
     fn delete_folder(&mut self, mut partition: Partition, now: Now) {
-        let delay = partition.settings.log.file_delete_delay;
-        let unique_id = self.next_uuid();
-        if let LogState::Closed { is_new: true, .. } = partition.log_state() {
+        // A failed disk may hang. The next start finds the directory to be stray.
+        if self.log_dirs.get(partition.log_dir).is_offline {
             return;
         }
-        // A closed log is opened to be deleted: the rename is the log's own.
-        let disk = Arc::clone(&self.disk);
-        let _ = partition.log(&disk, now);
+        let delay = partition.settings.log.file_delete_delay;
+        let unique_id = self.next_uuid();
         let deleted = match partition.take_log() {
             LogState::Open(log) => log.delete(unique_id),
-            // It cannot be opened: that is no reason to keep it.
-            LogState::Closed { .. } | LogState::Offline => {
-                let folder =
-                    self.log_dirs.folder(partition.log_dir, &partition.topic, partition.id.partition);
-                delete_replica(&*self.disk, &folder, unique_id)
-            }
+            LogState::Closed { .. } | LogState::Offline => self.delete_unopened(&partition, unique_id),
         };
         match deleted {
             Ok(unlink) => self.remove_later(unlink, now.mono + delay),
             Err(error) if error.is_not_found() => {}
             // Another topic of this name would find it in its way.
             Err(error) => self.fail_log_dir(partition.log_dir, &error, now),
+        }
+    }
+
+    /// Deletes the directory of a log that is not open, unless it belongs to another topic of the same name.
+    fn delete_unopened(&self, partition: &Partition, unique_id: Uuid) -> Result<Unlink, StorageError> {
+        let dir = self.log_dirs.folder(partition.log_dir, &partition.topic, partition.id.partition);
+        match partition_metadata::read(&*self.disk, &dir)? {
+            PartitionMetadata::Known(found) if found != partition.id.topic_id => {
+                tracing::warn!(dir = %dir.display(), %found, "directory not deleted: it has another topic id");
+                Ok(Unlink::default())
+            }
+            _ => delete_replica(&*self.disk, &dir, unique_id),
         }
     }
 
@@ -429,7 +446,11 @@ impl Shard {
 
     /// A sync has ended.
     pub(super) fn flushed(&mut self, id: PartitionId, result: Result<Flushed, StorageError>, now: Now) {
-        self.sync_turns.end(id);
+        if self.sync_turns.end(id) == SyncOwner::DeletedLog {
+            // The partition's new log, if there is one, may be waiting to flush.
+            self.touch(id);
+            return self.stop_if_done();
+        }
         match result {
             Ok(flushed) => {
                 if let Some(partition) = self.partitions.get_mut(&id) {
@@ -555,7 +576,7 @@ impl Shard {
         }
     }
 
-    pub(crate) fn remove_later(&mut self, unlink: ottla_storage::log::Unlink, at: Monotonic) {
+    pub(crate) fn remove_later(&mut self, unlink: Unlink, at: Monotonic) {
         if !unlink.is_empty() {
             self.removals.push(Removal { at, unlink });
         }

@@ -21,6 +21,15 @@ pub(super) struct SyncTurns {
     running: BTreeSet<PartitionId>,
     /// In the order in which they came.
     waiting: VecDeque<PartitionId>,
+    /// Partitions of any topic whose log was deleted while its flush was in flight.
+    orphaned: BTreeSet<PartitionId>,
+}
+
+/// The log that a completed flush belongs to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SyncOwner {
+    CurrentLog,
+    DeletedLog,
 }
 
 impl SyncTurns {
@@ -31,8 +40,15 @@ impl SyncTurns {
     }
 
     /// A sync has ended.
-    pub fn end(&mut self, id: PartitionId) {
+    pub fn end(&mut self, id: PartitionId) -> SyncOwner {
         self.running.remove(&id);
+        if self.orphaned.remove(&id) { SyncOwner::DeletedLog } else { SyncOwner::CurrentLog }
+    }
+
+    /// Marks the flush in flight as that of a deleted log. No other flush of the partition starts until it
+    /// ends, so that the results cannot be confused.
+    pub fn orphan(&mut self, id: PartitionId) {
+        self.orphaned.insert(id);
     }
 
     fn next(&mut self) -> Option<PartitionId> {
@@ -62,6 +78,9 @@ impl Shard {
 
     /// Returns whether there was anything to sync.
     fn start_sync(&mut self, id: PartitionId, now: Now) -> bool {
+        if self.sync_turns.orphaned.contains(&id) {
+            return false;
+        }
         let Some(partition) = self.partitions.get_mut(&id) else { return false };
         match partition.start_sync() {
             Ok(Some(ticket)) => {

@@ -15,6 +15,7 @@ mod moves;
 mod offsets;
 mod placement;
 mod producing;
+mod recreation;
 mod sessions;
 mod share_groups;
 mod transactions;

@@ -17,7 +17,7 @@ use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 use ottla_storage::io::{Disk, Operation};
 
 use crate::harness::cluster::{self, ORDERS};
-use crate::harness::requests::{batch, fetch, fetched, idempotent, produce, produced};
+use crate::harness::requests::{batch, fetch, fetched, idempotent, produce, produce_to, produced};
 use crate::harness::{Got, Harness, Options, newest};
 
 const SURVIVALS: [Survival; 4] =
@@ -374,5 +374,26 @@ fn a_copy_that_finds_no_room_holds_up_no_acknowledgement() {
             let answer = client.take_response::<ProduceRequest>(id, version);
             assert!(answer.is_some(), "write {at} with no room at write {after} of the disk");
         }
+    }
+}
+
+#[test]
+fn a_topic_recreated_at_any_step_of_a_move_keeps_its_new_log() {
+    for steps in 0..8 {
+        let mut client = with_two_dirs();
+        client.ask(&produce(1, batch(client.now, &["old"])));
+        alter(&mut client, "orders", "/more");
+        for _ in 0..steps {
+            client.run_jobs_once();
+            // The copy has an unsynced record when it takes over, so the source log stays for a step.
+            client.ask(&produce(1, batch(client.now, &["old"])));
+            assign(&mut client);
+        }
+        client.publish(&[vec![cluster::delete(ORDERS)], cluster::create(cluster::ORDERS_AGAIN)].concat());
+        let request = produce_to(cluster::ORDERS_AGAIN, 0, 1, batch(client.now, &["new"]));
+        assert_eq!(produced(&client.ask(&request)), (0, 0), "{steps} steps");
+        client.pass(Duration::from_secs(61));
+        client.settle();
+        assert_eq!(folders(&client), [vec!["orders-0".to_owned()], vec![]], "{steps} steps");
     }
 }

@@ -152,7 +152,7 @@ fn leaders_after_an_unclean_election_say_that_they_have_recovered() {
     assert_eq!(recovered(&mut client), []);
 }
 
-/// Topics with one name and ids that belong to different shards.
+/// Topics with one name and different ids.
 fn lives() -> impl Iterator<Item = cluster::Topic> {
     (1..=6).map(|life| cluster::Topic { id: TopicId(Uuid::from_u128(life)), ..ORDERS })
 }
@@ -174,7 +174,7 @@ fn a_new_topic_has_nothing_of_a_deleted_one_of_its_name() {
     }
 }
 
-/// The folder of the deleted one is set aside by another shard, perhaps a moment later. Seed 15 of three nodes.
+/// Seed 15 of three nodes.
 #[test]
 fn a_topic_may_be_deleted_and_created_again_in_one_step() {
     let mut client = Harness::new();

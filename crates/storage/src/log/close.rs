@@ -46,8 +46,10 @@ impl Log {
     }
 
     /// Renames the directory to its `-delete` name; the files go when the answer is run. `unique_id` must be random.
-    pub fn delete(self, unique_id: Uuid) -> Result<Unlink, StorageError> {
-        delete_replica(&*self.disk, &self.dir, unique_id)
+    ///
+    /// Afterwards the log and its pending jobs fail with `NotFound` on every path: the name may be reused.
+    pub fn delete(&self, unique_id: Uuid) -> Result<Unlink, StorageError> {
+        self.fence.fence(|disk| delete_replica(disk, &self.dir, unique_id))
     }
 
     /// Renames the directory, and goes on in it (`-future` to current, current to `-stray`). The rename is synced with the next

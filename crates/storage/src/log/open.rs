@@ -10,6 +10,7 @@ use ottla_protocol::types::{Offset, TopicId};
 
 use super::Log;
 use super::doubtful::DoubtfulSnapshots;
+use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::marks::TruncationMarks;
 use super::recent::RecentBatches;
@@ -187,8 +188,10 @@ impl Log {
     }
 
     fn empty(disk: Arc<dyn Disk>, dir: &Path, config: Arc<LogConfig>, sync: SyncState, seed: u64) -> Self {
+        let fence = Arc::new(FencedDisk::new(disk));
         Self {
-            disk,
+            disk: Arc::clone(&fence) as Arc<dyn Disk>,
+            fence,
             dir: Arc::from(dir),
             config,
             topic_id: None,
