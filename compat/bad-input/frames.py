@@ -29,9 +29,9 @@ raw("a TLS greeting", bytes.fromhex("16030100c8010000c40303") + bytes(200))
 raw("half a length, then silence", b"\0\0")
 raw("half a request, then silence", wire.request(3, 1, i32(0))[:12])
 raw("client id longer than the frame", wire.framed(header(3, 1, client=i16(30000) + b"abc")))
-# The real Kafka takes any negative length or count for null here, and replaces broken UTF-8.
-raw("client id of length -2", wire.framed(header(3, 1, client=i16(-2)) + i32(0)), also=("closed",))
-raw("client id of broken UTF-8", wire.framed(header(3, 1, client=i16(3) + b"\xff\xfe\xff") + i32(0)), also=("closed",))
+# Any negative length or count is null, and malformed UTF-8 is replaced.
+raw("client id of length -2", wire.framed(header(3, 1, client=i16(-2)) + i32(0)))
+raw("client id of broken UTF-8", wire.framed(header(3, 1, client=i16(3) + b"\xff\xfe\xff") + i32(0)))
 
 for key, version in [(-1, 0), (93, 0), (1000, 0), (32767, 0)]:
     raw(f"unknown API {key} v{version}", wire.request(key, version, i32(0)))
@@ -119,7 +119,7 @@ raw("Metadata v1 with a topic name of length -2", wire.request(3, 1, i32(1) + i1
 raw("Metadata v1 with a null topic name", wire.request(3, 1, i32(1) + i16(-1)))
 
 
-@case("Metadata v1 with 100000 empty topic names", also=("closed",), memory_mib=64)
+@case("Metadata v1 with 100000 empty topic names", memory_mib=64)
 def _(t):
     return outcome(t.exchange(wire.request(3, 1, i32(100_000) + i16(0) * 100_000), 20))
 

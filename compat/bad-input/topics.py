@@ -27,7 +27,7 @@ for shown, name in {
     case(f"create topic: {shown}")(lambda t, name=name: created(t, name))
 case("create topic: null name")(lambda t: created(t, None))
 case("create topic: 249 letters")(lambda t: created(t, (t.prefix + "x" * 249)[:249]))
-case("create topic: a name of broken UTF-8", also=("closed",))(lambda t: created(t, b"\xff\xfe"))
+case("create topic: a name of broken UTF-8")(lambda t: created(t, b"\xff\xfe"))
 
 
 @case("create topic: a.b beside a_b")

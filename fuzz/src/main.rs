@@ -1,7 +1,7 @@
 //! Runs the fuzz targets: valid inputs and damaged copies of them, and the rules that every target must keep.
 //!
 //! A target must not panic, must come back within a second, and must allocate no more than its bound (for decoders
-//! twice the size of the input plus 1 MiB). The input of an execution depends on the seed and the execution's number
+//! 32 times the size of the input plus 1 MiB). The input of an execution depends on the seed and the execution's number
 //! alone, so that a failure can be repeated by its number.
 
 mod record_targets;

@@ -142,7 +142,7 @@ pub(crate) fn dispatch(
     match try_dispatch(shard, connection, request, frame, sink, now) {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::debug!(peer = %connection.peer(), %error, "request refused");
+            tracing::warn!(peer = %connection.peer(), %error, "request rejected; closing the connection");
             Answer::Close
         }
     }
@@ -181,7 +181,7 @@ fn try_dispatch(
         api_key: api,
         api_version: head.api_version,
         correlation_id: head.correlation_id,
-        client_id: connection.share_client_id(head.client_id),
+        client_id: connection.share_client_id(head.client_id.as_deref()),
         client_address: connection.peer().ip(),
         listener: Arc::clone(connection.listener()),
     };

@@ -27,7 +27,7 @@ pub use broker::{
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
 pub use listeners::{Listener, parse_listeners};
-pub use properties::{PropertiesError, parse_properties};
+pub use properties::{PropertiesError, parse_properties, properties_text};
 pub use static_config::{StaticConfig, StaticConfigError};
 pub use topic::{AckDurability, CleanupPolicy, StoredCompression, TimestampType, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};

@@ -152,8 +152,8 @@ fn advertised(listener: &Listener, port: u16) -> Listener {
 /// This machine's name, as Kafka advertises it where a listener names no host: in full, if the machine knows it so.
 fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
-    let hosts = std::fs::read_to_string("/etc/hosts").unwrap_or_default();
-    match full_name(&name, &hosts) {
+    let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
+    match full_name(&name, &String::from_utf8_lossy(&hosts)) {
         _ if name.is_empty() => "localhost".to_owned(),
         Some(full) => full,
         None => name,

@@ -1,7 +1,9 @@
-//! A Fetch request, read in place: nothing is copied, nothing allocated.
+//! A Fetch request, read in place: only strings that are not UTF-8 are copied.
 //!
 //! [`FetchView::new`] walks the whole body once and refuses what is malformed. The iterators then walk the same bytes
 //! again.
+
+use std::borrow::Cow;
 
 use crate::message::Message;
 use crate::messages::fetch_request::{FetchPartition, FetchRequest, ReplicaState};
@@ -21,7 +23,7 @@ const REPLICA_STATE_VERSION: i16 = 15;
 #[derive(Clone, Debug)]
 pub struct FetchView<'a> {
     /// The cluster that the fetcher believes to be in: set by followers of the metadata log.
-    pub cluster_id: Option<&'a str>,
+    pub cluster_id: Option<Cow<'a, str>>,
     /// The follower's broker id; -1 for a consumer.
     pub replica_id: i32,
     /// The follower's broker epoch; -1 if not known.
@@ -39,13 +41,13 @@ pub struct FetchView<'a> {
     /// The session's epoch; 0 for a new session, -1 for none.
     pub session_epoch: i32,
     /// The consumer's rack; empty for none.
-    pub rack_id: &'a str,
+    pub rack_id: Cow<'a, str>,
     topics: FetchTopics<'a>,
     forgotten_topics: ForgottenTopics<'a>,
 }
 
 impl<'a> FetchView<'a> {
-    /// Reads the request whose body begins at `body_start` of `frame` and ends with it.
+    /// Reads the request whose body begins at `body_start` of `frame`. Trailing bytes are ignored, as in Kafka.
     pub fn new(frame: &'a [u8], body_start: usize, version: i16) -> Result<Self, DecodeError> {
         if !FetchRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: FetchRequest::NAME, version });
@@ -64,7 +66,7 @@ impl<'a> FetchView<'a> {
             isolation_level: reader.i8()?,
             session_id: if version >= SESSION_VERSION { reader.i32()? } else { 0 },
             session_epoch: if version >= SESSION_VERSION { reader.i32()? } else { -1 },
-            rack_id: "",
+            rack_id: Cow::Borrowed(""),
             topics: FetchTopics { left: reader.array_length(1)?, reader: reader.clone(), version },
             forgotten_topics: ForgottenTopics { left: 0, reader, version },
         };
@@ -78,7 +80,6 @@ impl<'a> FetchView<'a> {
             view.rack_id = reader.str()?;
         }
         view.read_tagged_fields(&mut reader, version)?;
-        reader.finish()?;
         Ok(view)
     }
 
@@ -112,9 +113,9 @@ impl<'a> FetchView<'a> {
 }
 
 /// The topic's name or id: one of the two, by version.
-fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<(&'a str, Uuid), DecodeError> {
+fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<(Cow<'a, str>, Uuid), DecodeError> {
     match version >= TOPIC_ID_VERSION {
-        true => Ok(("", reader.uuid()?)),
+        true => Ok((Cow::Borrowed(""), reader.uuid()?)),
         false => Ok((reader.str()?, Uuid::ZERO)),
     }
 }
@@ -178,7 +179,7 @@ impl<'a> FetchTopics<'a> {
 #[derive(Clone, Debug)]
 pub struct FetchTopicView<'a> {
     /// The topic's name up to version 12, else empty.
-    pub topic: &'a str,
+    pub topic: Cow<'a, str>,
     /// The topic's id from version 13, else zero.
     pub topic_id: Uuid,
     partitions: FetchPartitions<'a>,
@@ -235,7 +236,7 @@ impl<'a> ForgottenTopics<'a> {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ForgottenTopicView<'a> {
     /// The topic's name up to version 12, else empty.
-    pub topic: &'a str,
+    pub topic: Cow<'a, str>,
     /// The topic's id from version 13, else zero.
     pub topic_id: Uuid,
     /// Four bytes each.
@@ -259,19 +260,19 @@ mod tests {
     /// What the view shows, as the owned message.
     fn owned(view: &FetchView<'_>, version: i16) -> FetchRequest {
         let topic = |topic: FetchTopicView<'_>| FetchTopic {
-            topic: topic.topic.to_owned(),
+            topic: topic.topic.to_string(),
             topic_id: topic.topic_id,
             partitions: topic.partitions().collect(),
         };
         let forgotten_topic = |topic: ForgottenTopicView<'_>| ForgottenTopic {
-            topic: topic.topic.to_owned(),
+            topic: topic.topic.to_string(),
             topic_id: topic.topic_id,
             partitions: topic.partitions().collect(),
         };
         let replica = ReplicaState { replica_id: view.replica_id, replica_epoch: view.replica_epoch };
         let is_tagged = version >= REPLICA_STATE_VERSION;
         FetchRequest {
-            cluster_id: view.cluster_id.map(str::to_owned),
+            cluster_id: view.cluster_id.as_deref().map(str::to_owned),
             replica_id: if is_tagged { -1 } else { view.replica_id },
             replica_state: if is_tagged { replica } else { ReplicaState::default() },
             max_wait_ms: view.max_wait_ms,
@@ -282,7 +283,7 @@ mod tests {
             session_epoch: view.session_epoch,
             topics: view.topics().map(topic).collect(),
             forgotten_topics_data: view.forgotten_topics().map(forgotten_topic).collect(),
-            rack_id: view.rack_id.to_owned(),
+            rack_id: view.rack_id.to_string(),
         }
     }
 
@@ -307,7 +308,7 @@ mod tests {
                 let bytes = FetchRequest::arbitrary(&mut random, version).to_vec(version);
                 let frame = random.mutated(bytes);
                 let view = FetchView::new(&frame, 0, version);
-                let message = FetchRequest::from_bytes(&frame, version);
+                let message = FetchRequest::decode(&mut Reader::new(&frame), version);
                 if matches!(message, Err(DecodeError::OverBudget { .. })) {
                     continue; // The view takes no memory.
                 }

@@ -4,6 +4,8 @@
 //! size i32 | header | body        size counts header and body
 //! ```
 
+use std::borrow::Cow;
+
 use crate::api::ApiKey;
 use crate::message::Message;
 use crate::messages::request_header::RequestHeader;
@@ -45,7 +47,7 @@ pub fn request_size(prefix: [u8; FRAME_LENGTH_SIZE], size_max: usize) -> Result<
 }
 
 /// A request's header, read without copying.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHead<'a> {
     /// The API.
     pub api_key: ApiKey,
@@ -54,7 +56,7 @@ pub struct RequestHead<'a> {
     /// To be repeated in the response.
     pub correlation_id: i32,
     /// Name of the client, for quotas and logs.
-    pub client_id: Option<&'a str>,
+    pub client_id: Option<Cow<'a, str>>,
     /// Where in the frame the body begins, in bytes.
     pub body_start: usize,
 }
@@ -87,8 +89,8 @@ pub enum RequestHeadError {
     Malformed(#[from] DecodeError),
 }
 
-/// Reads the header at the front of a request's `frame` (without its length). Allocates nothing: unknown tagged fields
-/// are skipped, at most [`TAGGED_FIELDS_MAX`](crate::wire::TAGGED_FIELDS_MAX) of them.
+/// Reads the header at the front of a request's `frame` (without its length). Allocates only for a client id that
+/// is not UTF-8. Unknown tagged fields are skipped, at most [`TAGGED_FIELDS_MAX`](crate::wire::TAGGED_FIELDS_MAX) of them.
 pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadError> {
     let mut reader = Reader::new(frame);
     let key = reader.i16()?;
@@ -201,7 +203,7 @@ mod tests {
             api_key,
             api_version,
             correlation_id: 7,
-            client_id: Some("me"),
+            client_id: Some("me".into()),
             body_start,
         };
         assert_eq!(decode_request_head(&frame(0, 8, b"body")), Ok(head(ApiKey::Produce, 8, 12)));
@@ -251,7 +253,7 @@ mod tests {
             let (length, frame) = writer.as_slice()[from..].split_first_chunk().unwrap();
             assert_eq!(request_size(*length, 100), Ok(frame.len()));
             let head = decode_request_head(frame).unwrap();
-            assert_eq!((head.api_version, head.client_id), (version, Some("me")));
+            assert_eq!((head.api_version, head.client_id.as_deref()), (version, Some("me")));
             assert_eq!(&frame[head.body_start..], b"body");
         }
     }

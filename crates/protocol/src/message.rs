@@ -28,9 +28,9 @@ pub trait Message: Sized {
         Self::FLEXIBLE_FROM.is_some_and(|from| version >= from)
     }
 
-    /// Reads a message that is all of `bytes`.
+    /// Reads a message that is all of `bytes`, without the limits for untrusted requests.
     fn from_bytes(bytes: &[u8], version: i16) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        let mut reader = Reader::new(bytes).trusted();
         let message = Self::decode(&mut reader, version)?;
         reader.finish()?;
         Ok(message)

@@ -1,8 +1,9 @@
-//! A Produce request, read in place: nothing is copied, nothing allocated.
+//! A Produce request, read in place: only strings that are not UTF-8 are copied.
 //!
 //! [`ProduceView::new`] walks the whole body once and refuses what is malformed, so that nothing of a bad request is
 //! ever appended. The iterators then walk the same bytes again.
 
+use std::borrow::Cow;
 use std::ops::Range;
 
 use crate::message::Message;
@@ -17,7 +18,7 @@ const TOPIC_ID_VERSION: i16 = 13;
 #[derive(Clone, Debug)]
 pub struct ProduceView<'a> {
     /// Null unless the producer is transactional.
-    pub transactional_id: Option<&'a str>,
+    pub transactional_id: Option<Cow<'a, str>>,
     /// 0: no answer is wanted; 1: the leader's append; -1: all in-sync replicas.
     pub acks: i16,
     /// How long the leader may wait for the in-sync replicas, in milliseconds.
@@ -26,7 +27,7 @@ pub struct ProduceView<'a> {
 }
 
 impl<'a> ProduceView<'a> {
-    /// Reads the request whose body begins at `body_start` of `frame` and ends with it.
+    /// Reads the request whose body begins at `body_start` of `frame`. Trailing bytes are ignored, as in Kafka.
     pub fn new(frame: &'a [u8], body_start: usize, version: i16) -> Result<Self, DecodeError> {
         if !ProduceRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: ProduceRequest::NAME, version });
@@ -45,7 +46,6 @@ impl<'a> ProduceView<'a> {
             walk.read()?;
         }
         walk.reader.skip_tagged_fields()?;
-        walk.reader.finish()?;
         Ok(Self { transactional_id, acks, timeout_ms, topics })
     }
 
@@ -68,7 +68,7 @@ impl<'a> ProduceTopics<'a> {
     fn read(&mut self) -> Result<ProduceTopic<'a>, DecodeError> {
         self.left -= 1;
         let (name, topic_id) = match self.has_topic_ids {
-            true => ("", self.reader.uuid()?),
+            true => (Cow::Borrowed(""), self.reader.uuid()?),
             false => (self.reader.str()?, Uuid::ZERO),
         };
         let count = self.reader.array_length(1)?;
@@ -105,7 +105,7 @@ impl ExactSizeIterator for ProduceTopics<'_> {}
 #[derive(Clone, Debug)]
 pub struct ProduceTopic<'a> {
     /// The topic's name up to version 12, else empty.
-    pub name: &'a str,
+    pub name: Cow<'a, str>,
     /// The topic's id from version 13, else zero.
     pub topic_id: Uuid,
     partitions: ProducePartitions<'a>,
@@ -178,7 +178,7 @@ mod tests {
     /// What the view shows, as the owned message.
     fn owned(view: &ProduceView<'_>, frame: &[u8]) -> ProduceRequest {
         let topic = |topic: ProduceTopic<'_>| TopicProduceData {
-            name: topic.name.to_owned(),
+            name: topic.name.to_string(),
             topic_id: topic.topic_id,
             partition_data: topic
                 .partitions()
@@ -192,7 +192,7 @@ mod tests {
                 .collect(),
         };
         ProduceRequest {
-            transactional_id: view.transactional_id.map(str::to_owned),
+            transactional_id: view.transactional_id.as_deref().map(str::to_owned),
             acks: view.acks,
             timeout_ms: view.timeout_ms,
             topic_data: view.topics().map(topic).collect(),
@@ -220,7 +220,7 @@ mod tests {
                 let bytes = ProduceRequest::arbitrary(&mut random, version).to_vec(version);
                 let frame = random.mutated(bytes);
                 let view = ProduceView::new(&frame, 0, version);
-                let message = ProduceRequest::from_bytes(&frame, version);
+                let message = ProduceRequest::decode(&mut Reader::new(&frame), version);
                 if matches!(message, Err(DecodeError::OverBudget { .. })) {
                     continue; // The view takes no memory.
                 }

@@ -1,6 +1,6 @@
 //! Kafka's primitive encodings: a reader that trusts no byte, and a writer.
 //!
-//! Numbers are big-endian. Text, bytes and arrays carry their length in front: in the classic form an i16 or i32 (-1 is
+//! Numbers are big-endian. Text, bytes and arrays carry their length in front: in the classic form an i16 or i32 (negative is
 //! null), in the compact form of flexible versions an unsigned varint of length + 1 (0 is null). Flexible structs end
 //! with tagged fields. Source: KIP-482; Kafka `ByteBufferAccessor`, `ByteUtils`.
 
@@ -9,7 +9,7 @@ mod reader;
 mod writer;
 
 pub use error::DecodeError;
-pub use reader::{ARRAY_ELEMENTS_MAX, Reader, STRING_BYTES_MAX, TAGGED_FIELDS_MAX, TaggedField};
+pub use reader::{ARRAY_ELEMENTS_MAX, Footprint, Reader, STRING_BYTES_MAX, TAGGED_FIELDS_MAX, TaggedField};
 pub use writer::{TaggedFieldStart, Writer};
 
 #[cfg(test)]
@@ -80,16 +80,13 @@ mod tests {
             assert_eq!(written, bytes);
             let mut reader = Reader::new(bytes);
             reader.set_flexible(is_flexible);
-            assert_eq!(reader.nullable_str(), Ok(text));
+            assert_eq!(reader.nullable_str(), Ok(text.map(Into::into)));
         }
     }
 
     #[test]
     fn bad_text_is_refused() {
         assert_eq!(flexible(&[0]).string(), Err(DecodeError::UnexpectedNull { position: 0 }));
-        assert_eq!(flexible(&[2, 0xff]).string(), Err(DecodeError::InvalidUtf8 { position: 1 }));
-        let negative = DecodeError::NegativeLength { position: 0, length: -2 };
-        assert_eq!(Reader::new(&[0xff, 0xfe]).nullable_string(), Err(negative));
         let cut = DecodeError::Truncated { position: 1, needed: 2, remaining: 1 };
         assert_eq!(flexible(b"\x03a").string(), Err(cut));
         let long = written(|writer| {
@@ -110,7 +107,7 @@ mod tests {
             });
             let mut reader = Reader::new(&bytes);
             reader.set_flexible(is_flexible);
-            assert_eq!(reader.str(), Ok(&long[..0x7fff]));
+            assert_eq!(reader.str(), Ok(long[..0x7fff].into()));
         }
     }
 
@@ -127,25 +124,90 @@ mod tests {
         let i32s = |bytes: &[u8]| Reader::new(bytes).i32_array();
         let count = i32::MAX as usize;
         assert_eq!(i32s(&[0x7f, 0xff, 0xff, 0xff]), Err(DecodeError::TooManyElements { position: 0, count }));
-        let negative = DecodeError::NegativeLength { position: 0, length: -2 };
-        assert_eq!(i32s(&[0xff, 0xff, 0xff, 0xfe]), Err(negative));
+        assert_eq!(i32s(&[0xff, 0xff, 0xff, 0xfe]), Err(DecodeError::UnexpectedNull { position: 0 }));
         let cut = DecodeError::Truncated { position: 4, needed: 12, remaining: 11 };
         assert_eq!(i32s(&[&[0, 0, 0, 3][..], &[0; 11]].concat()), Err(cut));
         assert_eq!(i32s(&[&[0, 0, 0, 3][..], &[0; 12]].concat()), Ok(vec![0; 3]));
         let many = [&1_000_001i32.to_be_bytes()[..], &vec![0; 1_000_001]].concat();
         let error = DecodeError::TooManyElements { position: 0, count: 1_000_001 };
         assert_eq!(Reader::new(&many).i8_array(), Err(error));
-        assert_eq!(Reader::new(&many).trusted().i8_array(), Err(error));
+        assert_eq!(Reader::new(&many).trusted().i8_array(), Ok(vec![0; 1_000_001]));
     }
 
     #[test]
-    fn many_empty_elements_exhaust_the_budget_before_they_take_memory() {
-        // 60,000 empty strings of 24 bytes each in memory, out of one byte each.
-        let bytes = [&[0xe1, 0xd4, 0x03][..], &vec![1; 60_000]].concat();
-        let budget = 2 * bytes.len() + (1 << 20);
-        let error = DecodeError::OverBudget { position: 3, needed: 1_572_864, budget };
-        assert_eq!(flexible(&bytes).string_array(), Err(error));
-        assert_eq!(flexible(&bytes).trusted().string_array(), Ok(vec![String::new(); 60_000]));
+    fn every_negative_length_is_null() {
+        assert_eq!(Reader::new(&[0xff, 0xfe]).nullable_string(), Ok(None));
+        assert_eq!(Reader::new(&[0x80, 0, 0, 0]).nullable_i32_array(), Ok(None));
+    }
+
+    #[test]
+    fn malformed_utf8_is_replaced_as_java_does() {
+        for (bytes, text) in [
+            (&b"caf\xe9"[..], "caf\u{fffd}"),
+            (b"\x08\x96\xff", "\x08\u{fffd}\u{fffd}"),
+            (b"\xe2\x82a\xc3\xa9", "\u{fffd}aé"),
+            (b"a\xed\xa0\xbd\xed\xb8\x80b", "a\u{fffd}\u{fffd}b"),
+            (b"\xed\xa0a", "\u{fffd}a"),
+        ] {
+            let encoded = [&[0, bytes.len() as u8][..], bytes].concat();
+            assert_eq!(Reader::new(&encoded).string(), Ok(text.to_owned()));
+        }
+    }
+
+    #[test]
+    fn string_that_grows_by_replacement_is_unchanged_when_written_and_read_again() {
+        for malformed in [1, 10_921, 10_922, 10_923, 0x7fff] {
+            let mut bytes = [&[0x7f, 0xff][..], &vec![0xff; malformed]].concat();
+            bytes.resize(2 + 0x7fff, b'a');
+            let text = Reader::new(&bytes).string().unwrap();
+            assert!(text.len() > STRING_BYTES_MAX - 3);
+            assert_eq!(Reader::new(&written(|writer| writer.string(&text))).string(), Ok(text));
+        }
+    }
+
+    #[test]
+    fn many_short_names_fit_the_budget() {
+        for name in ["", "a", "group-12345"] {
+            let names = vec![name.to_owned(); 300_000];
+            let bytes = written(|writer| {
+                writer.set_flexible(true);
+                writer.string_array(&names);
+            });
+            assert_eq!(flexible(&bytes).string_array().map(|read| read == names), Ok(true));
+        }
+    }
+
+    #[test]
+    fn forged_count_of_large_structs_exhausts_the_budget_before_allocating() {
+        let bytes = [&60_000i32.to_be_bytes()[..], &vec![0; 60_000]].concat();
+        let decoded = Reader::new(&bytes).array(0, |reader, _| Ok([reader.i64()?; 16]));
+        assert!(matches!(decoded, Err(DecodeError::OverBudget { position: 4, .. })));
+    }
+
+    #[test]
+    fn element_limit_applies_to_the_sum_of_all_arrays() {
+        let bytes = written(|writer| (0..2).for_each(|_| writer.i8_array(&vec![0; 600_000])));
+        let mut reader = Reader::new(&bytes);
+        assert!(reader.i8_array().is_ok());
+        let error = DecodeError::TooManyElements { position: 600_004, count: 1_200_000 };
+        assert_eq!(reader.i8_array(), Err(error));
+    }
+
+    #[test]
+    fn footprint_counts_a_string_once_for_each_nested_element() {
+        let bytes = written(|writer| {
+            writer.string("group");
+            writer.array(0, &[("ab", 3), ("wxyz", 10)], |(name, count), writer, _| {
+                writer.i32_array(&vec![0; *count]);
+                writer.string(name);
+            });
+        });
+        let measured = Reader::measure(&bytes, |reader| {
+            reader.string()?;
+            reader.array(0, |reader, _| Ok((reader.i32_array()?, reader.string()?)))
+        });
+        let repeated_text_bytes = 5 * 15 + 2 * 3 + 4 * 10;
+        assert_eq!(measured, Ok(Footprint { elements: 15, text_bytes: 11, repeated_text_bytes }));
     }
 
     #[test]

@@ -63,7 +63,7 @@ pub(super) fn read(
         version,
         replica_id: view.replica_id,
         replica_epoch: view.replica_epoch,
-        rack: (!view.rack_id.is_empty()).then(|| Arc::from(view.rack_id)),
+        rack: (!view.rack_id.is_empty()).then(|| Arc::from(&*view.rack_id)),
         connection,
         is_new: true,
         wait_ms_max: view.max_wait_ms,
@@ -81,12 +81,12 @@ pub(super) fn read(
     };
     let mut targets = Vec::new();
     for topic in view.topics() {
-        let topic_key = key(topic.topic, topic.topic_id);
+        let topic_key = key(&topic.topic, topic.topic_id);
         targets.extend(topic.partitions().map(|partition| target(topic_key.clone(), &partition)));
     }
     let mut forgotten = Vec::new();
     for topic in view.forgotten_topics() {
-        let topic_key = key(topic.topic, topic.topic_id);
+        let topic_key = key(&topic.topic, topic.topic_id);
         forgotten.extend(topic.partitions().map(|partition| (topic_key.clone(), partition)));
     }
     let session = SessionRequest {

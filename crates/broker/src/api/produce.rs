@@ -295,13 +295,13 @@ fn find_topic(shard: &Shard, topic: &ProduceTopic<'_>, version: i16) -> Found {
         let found = topics.by_id(id).map(|topic| (topic.id, Arc::clone(&topic.name)));
         return Found { key: TopicKey::Id(id), topic: found.ok_or(ErrorCode::UNKNOWN_TOPIC_ID) };
     }
-    match topics.by_name(topic.name) {
+    match topics.by_name(&topic.name) {
         Some(found) => {
             let name = Arc::clone(&found.name);
             Found { key: TopicKey::Name(Arc::clone(&name)), topic: Ok((found.id, name)) }
         }
         None => Found {
-            key: TopicKey::Name(topic.name.into()),
+            key: TopicKey::Name(Arc::from(&*topic.name)),
             topic: Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         },
     }

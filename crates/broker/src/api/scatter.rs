@@ -200,7 +200,7 @@ fn merge<R: Scatter>(shard: &mut Shard, scattered: &Scattered) -> Result<(), Dec
     let request: R = decode(&scattered.body, version)?;
     let mut parts = Vec::with_capacity(scattered.parts.len());
     for part in scattered.parts.iter().flatten() {
-        let mut reader = Reader::new(&part.bytes);
+        let mut reader = Reader::new(&part.bytes).trusted();
         reader.raw(frame::FRAME_LENGTH_SIZE)?;
         frame::decode_response_head(&mut reader, context.api_key, version)?;
         parts.push(<R::Response as Message>::decode(&mut reader, version)?);

@@ -117,7 +117,7 @@ pub fn seal_response(context: &RequestContext, response: Result<&[u8], ErrorCode
 ///
 /// Errors: the code of the envelope, or `UNKNOWN_SERVER_ERROR` for an envelope that cannot be read.
 pub fn open_response(body: &Bytes, version: i16) -> Result<Vec<u8>, ErrorCode> {
-    let envelope = EnvelopeResponse::decode(&mut Reader::new(body), version)
+    let envelope = EnvelopeResponse::decode(&mut Reader::shared(body).trusted(), version)
         .map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     let code = ErrorCode::from(envelope.error_code);
     if code != ErrorCode::NONE {

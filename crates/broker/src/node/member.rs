@@ -479,7 +479,7 @@ fn lifecycle_response(answer: &PeerAnswer) -> Option<LifecycleResponse> {
 /// The ids in a whole response frame.
 fn producer_ids(context: &RequestContext, frame: &[u8]) -> Result<ProducerIdBlock, ErrorCode> {
     let decode = || {
-        let mut reader = Reader::new(frame.get(frame::FRAME_LENGTH_SIZE..).unwrap_or_default());
+        let mut reader = Reader::new(frame.get(frame::FRAME_LENGTH_SIZE..).unwrap_or_default()).trusted();
         frame::decode_response_head(&mut reader, AllocateProducerIdsRequest::API_KEY, context.api_version)?;
         AllocateProducerIdsResponse::decode(&mut reader, context.api_version)
     };

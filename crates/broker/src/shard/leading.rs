@@ -221,7 +221,7 @@ fn taken(
 }
 
 fn decode(frame: &[u8]) -> Option<AlterPartitionResponse> {
-    let mut reader = Reader::new(frame.get(frame::FRAME_LENGTH_SIZE..)?);
+    let mut reader = Reader::new(frame.get(frame::FRAME_LENGTH_SIZE..)?).trusted();
     let version = ApiKey::AlterPartition.max_version();
     frame::decode_response_head(&mut reader, ApiKey::AlterPartition, version).ok()?;
     AlterPartitionResponse::decode(&mut reader, version).ok()

@@ -94,7 +94,7 @@ impl Shard {
 
 /// The message in a response's frame.
 fn decode<R: Request>(api_version: i16, response: &ResponseSink) -> Option<R::Response> {
-    let mut reader = Reader::new(response.bytes.get(4..)?);
+    let mut reader = Reader::new(response.bytes.get(4..)?).trusted();
     frame::decode_response_head(&mut reader, R::API_KEY, api_version).ok()?;
     R::Response::decode(&mut reader, api_version).ok()
 }

@@ -650,7 +650,7 @@ fn assemble(sink: &ResponseSink) -> Vec<u8> {
 pub fn decode<R: Request>(bytes: &[u8], version: i16) -> R::Response {
     let size = i32::from_be_bytes(bytes[..4].try_into().unwrap());
     assert_eq!(usize::try_from(size).unwrap(), bytes.len() - 4, "the frame's size is right");
-    let mut reader = Reader::new(&bytes[4..]);
+    let mut reader = Reader::new(&bytes[4..]).trusted();
     assert_eq!(frame::decode_response_head(&mut reader, R::API_KEY, version).unwrap(), CORRELATION_ID);
     let response = <R::Response as Message>::decode(&mut reader, version).unwrap();
     reader.finish().unwrap();

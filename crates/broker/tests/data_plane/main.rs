@@ -9,6 +9,8 @@ mod disks;
 mod fetching;
 pub(crate) mod groups;
 pub(crate) mod harness;
+mod large_requests;
+mod lenient_input;
 mod listeners;
 mod live;
 mod moves;

@@ -16,11 +16,21 @@ pub struct PropertiesError {
     pub reason: &'static str,
 }
 
+/// Decodes the bytes of a properties file: as UTF-8 if they are valid UTF-8, otherwise as ISO 8859-1, which is the
+/// encoding that Kafka assumes.
+#[must_use]
+pub fn properties_text(bytes: Vec<u8>) -> String {
+    String::from_utf8(bytes)
+        .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
+}
+
 /// The keys and values of a properties text in order; a repeated key appears repeatedly, and the last one counts.
 ///
 /// Errors: a `\u` escape without four hexadecimal digits.
 pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
     let mut entries = Vec::new();
+    // A carriage return alone also ends a line in Java.
+    let text = text.replace("\r\n", "\n").replace('\r', "\n");
     let mut lines = text.lines().enumerate();
     while let Some((index, first)) = lines.next() {
         let mut logical = first.trim_start_matches(is_blank).to_string();
@@ -141,5 +151,13 @@ mod tests {
     fn a_broken_escape_names_its_line() {
         let error = parse_properties("a=1\nb=\\u12x4\n").unwrap_err();
         assert_eq!(error.to_string(), "line 2: \\u needs four hexadecimal digits");
+    }
+
+    #[test]
+    fn latin_1_and_utf_8_files_are_both_read() {
+        for bytes in [&b"# r\xe9seau\rrack=Z\xfcrich\r\n"[..], "# réseau\nrack=Zürich".as_bytes()] {
+            let entries = parse_properties(&properties_text(bytes.to_vec())).unwrap();
+            assert_eq!(entries, [("rack".to_owned(), "Zürich".to_owned())]);
+        }
     }
 }

@@ -3,7 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use ottla_broker::config::{StaticConfig, Status, broker_def};
+use ottla_broker::config::{StaticConfig, Status, broker_def, properties_text};
 
 /// What `ottla serve` is asked for. Later ones win: defaults, the file, options, `--set`.
 #[derive(Clone, Debug, Default)]
@@ -46,7 +46,8 @@ impl Options {
         let mut config = match &self.config {
             None => StaticConfig::from_iter(DEFAULTS),
             Some(path) => {
-                let text = std::fs::read_to_string(path)
+                let text = std::fs::read(path)
+                    .map(properties_text)
                     .with_context(|| format!("cannot read configuration file {}", path.display()))?;
                 StaticConfig::from_properties(&text)
                     .with_context(|| format!("cannot understand configuration file {}", path.display()))?

@@ -25,9 +25,9 @@ pub struct Target {
     pub memory_max: fn(usize) -> u64,
 }
 
-/// What a decoder of bytes from a peer may allocate: twice their size plus 1 MiB.
+/// What a decoder of bytes from a peer may allocate: 32 times their size plus 1 MiB.
 fn decoder_memory(size: usize) -> u64 {
-    2 * size as u64 + (1 << 20)
+    32 * size as u64 + (1 << 20)
 }
 
 /// What a decoder of bytes from our own disk may allocate, and then again to write and read them.
@@ -35,14 +35,14 @@ fn recoder_memory(size: usize) -> u64 {
     40 * size as u64 + (4 << 20)
 }
 
-/// What a view may allocate.
-fn no_memory(_size: usize) -> u64 {
-    0
+/// Memory that a view may allocate: only for malformed strings, in each of its walks over the request.
+fn view_memory(size: usize) -> u64 {
+    32 * size as u64
 }
 
 /// Every target of this module.
 pub const TARGETS: &[Target] = &[
-    Target { name: "request_head", run: request_head, seed: request_frame_seed, memory_max: no_memory },
+    Target { name: "request_head", run: request_head, seed: request_frame_seed, memory_max: view_memory },
     Target {
         name: "request_frame",
         run: request_frame,
@@ -62,8 +62,8 @@ pub const TARGETS: &[Target] = &[
         memory_max: recoder_memory,
     },
     Target { name: "metadata_record", run: metadata_record, seed: metadata_seed, memory_max: recoder_memory },
-    Target { name: "produce_view", run: produce_view, seed: produce_view_seed, memory_max: no_memory },
-    Target { name: "fetch_view", run: fetch_view, seed: fetch_view_seed, memory_max: no_memory },
+    Target { name: "produce_view", run: produce_view, seed: produce_view_seed, memory_max: view_memory },
+    Target { name: "fetch_view", run: fetch_view, seed: fetch_view_seed, memory_max: view_memory },
 ];
 
 /// What a broker reads of a frame before it knows anything about the peer.

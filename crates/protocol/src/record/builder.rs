@@ -2,7 +2,7 @@
 
 use super::compression::{Compression, compress_onto};
 use super::header::{Attributes, BatchHeader, MAGIC_V2, NO_SEQUENCE, RECORD_BATCH_OVERHEAD, TimestampType};
-use super::records::RecordHeader;
+use super::records::{RecordHeader, RecordView};
 use super::varint::{size_of_varint, size_of_varlong, write_varint, write_varlong};
 use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
@@ -131,6 +131,28 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[RecordHeader<'_>],
     ) -> Result<(), AppendRecordError> {
+        self.append_parts(offset, timestamp, key, value, headers.iter().copied())
+    }
+
+    /// Appends the key, value and headers of a record from another batch at `offset`. The headers are not collected
+    /// first: a small compressed batch can hold millions of them.
+    pub fn append_copy(
+        &mut self,
+        offset: Offset,
+        timestamp: Timestamp,
+        record: &RecordView<'_>,
+    ) -> Result<(), AppendRecordError> {
+        self.append_parts(offset, timestamp, record.key, record.value, record.headers)
+    }
+
+    fn append_parts<'a>(
+        &mut self,
+        offset: Offset,
+        timestamp: Timestamp,
+        key: Option<&'a [u8]>,
+        value: Option<&'a [u8]>,
+        headers: impl ExactSizeIterator<Item = RecordHeader<'a>> + Clone,
+    ) -> Result<(), AppendRecordError> {
         let expected = self.next_offset().ok_or(AppendRecordError::Full)?;
         if offset < expected {
             return Err(AppendRecordError::OffsetOutOfOrder { offset, expected });
@@ -195,7 +217,7 @@ impl BatchBuilder {
             offset_delta: self.next_offset().and_then(|offset| self.offset_delta(offset)).unwrap_or(i32::MAX),
             key,
             value,
-            headers,
+            headers: headers.iter().copied(),
         };
         let body_size = record.body_size();
         self.bytes.len() + size_of_varint(body_size as i32) + body_size
@@ -304,18 +326,18 @@ impl BatchOptions {
 }
 
 /// The parts of a record, in the order in which they are written.
-struct RecordForm<'a> {
+struct RecordForm<'a, H> {
     timestamp_delta: i64,
     offset_delta: i32,
     key: Option<&'a [u8]>,
     value: Option<&'a [u8]>,
-    headers: &'a [RecordHeader<'a>],
+    headers: H,
 }
 
-impl RecordForm<'_> {
+impl<'a, H: ExactSizeIterator<Item = RecordHeader<'a>> + Clone> RecordForm<'a, H> {
     fn body_size(&self) -> usize {
         let headers: usize =
-            self.headers.iter().map(|h| size_of_field(Some(h.key)) + size_of_field(h.value)).sum();
+            self.headers.clone().map(|h| size_of_field(Some(h.key)) + size_of_field(h.value)).sum();
         1 + size_of_varlong(self.timestamp_delta)
             + size_of_varint(self.offset_delta)
             + size_of_field(self.key)
@@ -334,7 +356,7 @@ impl RecordForm<'_> {
         write_field(out, self.key);
         write_field(out, self.value);
         write_varint(out, self.headers.len() as i32);
-        for header in self.headers {
+        for header in self.headers.clone() {
             write_field(out, Some(header.key));
             write_field(out, header.value);
         }

@@ -21,24 +21,10 @@ pub enum DecodeError {
         /// Where the varint begins.
         position: usize,
     },
-    /// A length or count below -1.
-    #[error("length {length} at byte {position} is negative")]
-    NegativeLength {
-        /// Where the length stands.
-        position: usize,
-        /// The length as read.
-        length: i32,
-    },
     /// A null where this version allows none.
     #[error("null at byte {position}, where none is allowed")]
     UnexpectedNull {
         /// Where the length stands.
-        position: usize,
-    },
-    /// Text that is not UTF-8.
-    #[error("text at byte {position} is not UTF-8")]
-    InvalidUtf8 {
-        /// Where the text begins.
         position: usize,
     },
     /// Text of more than [`STRING_BYTES_MAX`](super::STRING_BYTES_MAX) bytes.
@@ -49,12 +35,12 @@ pub enum DecodeError {
         /// Claimed size in bytes.
         length: usize,
     },
-    /// An array of more than [`ARRAY_ELEMENTS_MAX`](super::ARRAY_ELEMENTS_MAX) elements.
-    #[error("array of {count} elements at byte {position} is too long")]
+    /// More than [`ARRAY_ELEMENTS_MAX`](super::ARRAY_ELEMENTS_MAX) array elements in one message.
+    #[error("{count} array elements up to byte {position} exceed the limit of {}", super::ARRAY_ELEMENTS_MAX)]
     TooManyElements {
         /// Where the count stands.
         position: usize,
-        /// Claimed count.
+        /// Number of elements in this array and all earlier ones.
         count: usize,
     },
     /// More than [`TAGGED_FIELDS_MAX`](super::TAGGED_FIELDS_MAX) tagged fields in one struct.

@@ -1,8 +1,10 @@
 //! The bounded reader.
 //!
-//! Whatever the bytes say, a decoded value takes at most twice their size plus 1 MiB of memory: every allocation is
-//! charged to a budget before it is made, and every length is checked against the bytes that are left.
+//! Untrusted bytes decode to at most [`ARRAY_ELEMENTS_MAX`] array elements in total, and to at most 32 times their size
+//! plus 1 MiB of memory: every allocation is charged to a budget before it is made, and every length is checked
+//! against the bytes that are left.
 
+use std::borrow::Cow;
 use std::mem::size_of;
 
 use bytes::Bytes;
@@ -10,20 +12,42 @@ use bytes::Bytes;
 use super::DecodeError;
 use crate::types::Uuid;
 
-/// Most elements of one array. Source: Kafka 4.4, which refuses more.
+/// Maximum number of array elements in an untrusted message, summed over all its arrays.
+/// Source: Kafka 4.4, which has this limit for each array.
 pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
 /// Most tagged fields of one struct. Source: Kafka 4.4, which refuses more.
 pub const TAGGED_FIELDS_MAX: usize = 10_000;
 /// Longest text in bytes, in either form. Source: Kafka's generated readers (0x7fff).
 pub const STRING_BYTES_MAX: usize = 0x7fff;
 
-const BUDGET_PER_BYTE: usize = 2;
+/// Short names expand the most in valid messages: an empty string takes 1 byte on the wire and 24 in memory.
+const BUDGET_PER_BYTE: usize = 32;
 const BUDGET_FLOOR: usize = 1 << 20;
-/// Metadata of many partitions takes up to some 12 times its wire size (a `Vec` each for replicas and ISR).
-const BUDGET_PER_BYTE_TRUSTED: usize = 16;
+/// Maximum number of elements that a trusted reader allocates before reading them: a count may be corrupt.
+const PREALLOCATED_ELEMENTS_MAX: usize = 1024;
 
 /// Decodes a function's element: the shape of every generated struct's `decode`.
 type DecodeFn<T> = fn(&mut Reader<'_>, i16) -> Result<T, DecodeError>;
+
+/// The size of a message in the units that determine the cost of handling it. See [`Reader::measure`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Footprint {
+    /// Number of elements in all arrays.
+    pub elements: usize,
+    /// Bytes of all strings.
+    pub text_bytes: usize,
+    /// Bytes of strings, counting each once for every array element nested in its struct. A handler that keys its
+    /// partitions by topic name copies or compares this much.
+    pub repeated_text_bytes: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Mode {
+    Untrusted,
+    Trusted,
+    /// Untrusted, and strings, bytes and arrays decode as empty.
+    Measuring,
+}
 
 /// Reads values off the front of a byte slice, in the classic or the compact form.
 #[derive(Clone, Debug)]
@@ -32,6 +56,11 @@ pub struct Reader<'a> {
     position: usize,
     /// Bytes of memory that decoded values may still take.
     budget: usize,
+    mode: Mode,
+    /// Elements of all arrays so far. The sizes of strings are counted only while measuring.
+    footprint: Footprint,
+    /// Bytes of the strings that belong directly to the struct being measured.
+    struct_text_bytes: usize,
     /// Whether text, bytes and arrays are in the compact form, and structs end with tagged fields.
     flexible: bool,
     /// What `bytes` is a view of, so that bytes fields can share it instead of being copied.
@@ -39,11 +68,20 @@ pub struct Reader<'a> {
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of `bytes` that lets decoded values take twice their size plus 1 MiB. Bytes fields are copied.
+    /// A reader of `bytes` that applies the limits for untrusted input. Bytes fields are copied.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         let budget = bytes.len().saturating_mul(BUDGET_PER_BYTE).saturating_add(BUDGET_FLOOR);
-        Self { bytes, position: 0, budget, flexible: false, backing: None }
+        Self {
+            bytes,
+            position: 0,
+            budget,
+            mode: Mode::Untrusted,
+            footprint: Footprint::default(),
+            struct_text_bytes: 0,
+            flexible: false,
+            backing: None,
+        }
     }
 
     /// As [`Reader::new`], but bytes fields are slices that share `bytes`.
@@ -52,12 +90,37 @@ impl<'a> Reader<'a> {
         Self { backing: Some(bytes), ..Self::new(bytes) }
     }
 
-    /// The same reader with room for 16 times the bytes: for what our own disk or an authenticated node of our own
-    /// cluster sent. Large honest responses (Metadata of 40,000 partitions) need more than twice their wire size.
+    /// The same reader without limits on elements and memory: for stored records and for responses. Anything that a
+    /// broker has written must be readable, however large it has grown.
     #[must_use]
-    pub fn trusted(mut self) -> Self {
-        self.budget = self.bytes.len().saturating_mul(BUDGET_PER_BYTE_TRUSTED).saturating_add(BUDGET_FLOOR);
-        self
+    pub fn trusted(self) -> Self {
+        Self { budget: usize::MAX, mode: Mode::Trusted, ..self }
+    }
+
+    /// Measures the message that `decode` reads from the untrusted `bytes`, without allocating its contents.
+    ///
+    /// Errors: those of `decode`, except `OverBudget`.
+    pub fn measure<T>(
+        bytes: &'a [u8],
+        decode: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<Footprint, DecodeError> {
+        let mut reader = Self { mode: Mode::Measuring, ..Self::new(bytes) };
+        reader.measure_struct(decode)?;
+        Ok(reader.footprint)
+    }
+
+    fn measure_struct<T>(
+        &mut self,
+        decode: impl FnOnce(&mut Self) -> Result<T, DecodeError>,
+    ) -> Result<(), DecodeError> {
+        let outer_text_bytes = std::mem::take(&mut self.struct_text_bytes);
+        let elements_before = self.footprint.elements;
+        decode(self)?;
+        let text_bytes = std::mem::replace(&mut self.struct_text_bytes, outer_text_bytes);
+        let repeated = text_bytes.saturating_mul(self.footprint.elements - elements_before);
+        self.footprint.text_bytes += text_bytes;
+        self.footprint.repeated_text_bytes = self.footprint.repeated_text_bytes.saturating_add(repeated);
+        Ok(())
     }
 
     /// Whether lengths are compact and structs end with tagged fields.
@@ -219,58 +282,52 @@ impl<'a> Reader<'a> {
         Ok(self.unsigned_varint()?.checked_sub(1).map(|length| length as usize))
     }
 
-    /// Length or count that was read at `position` in the classic form: `None` is null.
-    fn classic_length(position: usize, length: i32) -> Result<Option<usize>, DecodeError> {
-        match length {
-            -1 => Ok(None),
-            _ => match usize::try_from(length) {
-                Ok(length) => Ok(Some(length)),
-                Err(_) => Err(DecodeError::NegativeLength { position, length }),
-            },
-        }
-    }
-
     fn string_length(&mut self) -> Result<Option<usize>, DecodeError> {
         if self.flexible { self.compact_length() } else { self.classic_string_length() }
     }
 
+    /// Every negative length is null, as in Kafka's generated readers.
     fn classic_string_length(&mut self) -> Result<Option<usize>, DecodeError> {
-        Self::classic_length(self.position, self.i16()?.into())
+        Ok(usize::try_from(self.i16()?).ok())
     }
 
     fn bytes_length(&mut self) -> Result<Option<usize>, DecodeError> {
-        if self.flexible { self.compact_length() } else { Self::classic_length(self.position, self.i32()?) }
+        if self.flexible { self.compact_length() } else { Ok(usize::try_from(self.i32()?).ok()) }
     }
 
-    fn text(&mut self, length_position: usize, length: usize) -> Result<&'a str, DecodeError> {
+    fn text(&mut self, length_position: usize, length: usize) -> Result<Cow<'a, str>, DecodeError> {
         if length > STRING_BYTES_MAX {
             return Err(DecodeError::StringTooLong { position: length_position, length });
         }
-        let position = self.position;
-        std::str::from_utf8(self.raw(length)?).map_err(|_| DecodeError::InvalidUtf8 { position })
+        let bytes = self.raw(length)?;
+        Ok(std::str::from_utf8(bytes).map_or_else(|_| Cow::Owned(replace_malformed(bytes)), Cow::Borrowed))
     }
 
-    /// Text or null, borrowed from the bytes.
-    pub fn nullable_str(&mut self) -> Result<Option<&'a str>, DecodeError> {
+    /// Text or null, borrowed unless it is malformed UTF-8.
+    pub fn nullable_str(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let position = self.position;
         self.string_length()?.map(|length| self.text(position, length)).transpose()
     }
 
-    /// Text, borrowed from the bytes.
-    pub fn str(&mut self) -> Result<&'a str, DecodeError> {
+    /// Text, borrowed unless it is malformed UTF-8.
+    pub fn str(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         let position = self.position;
         self.nullable_str()?.ok_or(DecodeError::UnexpectedNull { position })
     }
 
-    /// Text or null in the classic form, whatever the form of the rest, borrowed from the bytes.
-    pub fn classic_nullable_str(&mut self) -> Result<Option<&'a str>, DecodeError> {
+    /// Text or null in the classic form, whatever the form of the rest, borrowed unless it is malformed UTF-8.
+    pub fn classic_nullable_str(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let position = self.position;
         self.classic_string_length()?.map(|length| self.text(position, length)).transpose()
     }
 
-    fn owned(&mut self, text: &str) -> Result<String, DecodeError> {
+    fn owned(&mut self, text: Cow<'_, str>) -> Result<String, DecodeError> {
+        if self.mode == Mode::Measuring {
+            self.struct_text_bytes += text.len();
+            return Ok(String::new());
+        }
         self.charge(text.len())?;
-        Ok(text.to_owned())
+        Ok(text.into_owned())
     }
 
     /// Text.
@@ -297,6 +354,9 @@ impl<'a> Reader<'a> {
     /// Bytes or null.
     pub fn nullable_bytes(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let Some(slice) = self.nullable_slice()? else { return Ok(None) };
+        if self.mode == Mode::Measuring {
+            return Ok(Some(Bytes::new()));
+        }
         if let Some(backing) = self.backing {
             return Ok(Some(backing.slice_ref(slice)));
         }
@@ -324,8 +384,9 @@ impl<'a> Reader<'a> {
     pub fn nullable_array_length(&mut self, element_size: usize) -> Result<Option<usize>, DecodeError> {
         let position = self.position;
         let Some(count) = self.bytes_length()? else { return Ok(None) };
-        if count > ARRAY_ELEMENTS_MAX {
-            return Err(DecodeError::TooManyElements { position, count });
+        self.footprint.elements = self.footprint.elements.saturating_add(count);
+        if self.footprint.elements > ARRAY_ELEMENTS_MAX && self.mode != Mode::Trusted {
+            return Err(DecodeError::TooManyElements { position, count: self.footprint.elements });
         }
         if count.saturating_mul(element_size) > self.remaining() {
             return Err(self.truncated(count.saturating_mul(element_size)));
@@ -345,8 +406,18 @@ impl<'a> Reader<'a> {
         version: i16,
         decode: DecodeFn<T>,
     ) -> Result<Vec<T>, DecodeError> {
-        self.charge(count.saturating_mul(size_of::<T>()))?;
-        let mut elements = Vec::with_capacity(count);
+        let capacity = match self.mode {
+            Mode::Untrusted => count,
+            Mode::Trusted => count.min(PREALLOCATED_ELEMENTS_MAX),
+            Mode::Measuring => {
+                for _ in 0..count {
+                    self.measure_struct(|reader| decode(reader, version))?;
+                }
+                return Ok(Vec::new());
+            }
+        };
+        self.charge(capacity.saturating_mul(size_of::<T>()))?;
+        let mut elements = Vec::with_capacity(capacity);
         for _ in 0..count {
             elements.push(decode(self, version)?);
         }
@@ -433,6 +504,30 @@ pub struct TaggedField {
     /// The field's number.
     pub tag: u32,
     end: usize,
+}
+
+/// Decodes malformed UTF-8 as Java does, so that such a group id hashes to the same partition as in Kafka.
+///
+/// U+FFFD takes three bytes, so the result may exceed [`STRING_BYTES_MAX`]. It is truncated here rather than by the
+/// writer: a key in memory must equal the key that is loaded from the log later.
+#[cold]
+fn replace_malformed(mut bytes: &[u8]) -> String {
+    let mut text = String::with_capacity((3 * bytes.len()).min(STRING_BYTES_MAX));
+    while let Some(chunk) = bytes.utf8_chunks().next() {
+        let space = STRING_BYTES_MAX - text.len();
+        let valid = chunk.valid();
+        text.push_str(&valid[..valid.floor_char_boundary(space)]);
+        if chunk.invalid().is_empty() || valid.len() + char::REPLACEMENT_CHARACTER.len_utf8() > space {
+            break;
+        }
+        text.push(char::REPLACEMENT_CHARACTER);
+        bytes = match &bytes[valid.len()..] {
+            // Java replaces an encoded surrogate as a whole; Rust replaces each of its bytes.
+            [0xed, 0xa0..=0xbf, 0x80..=0xbf, rest @ ..] | [0xed, 0xa0..=0xbf, rest @ ..] => rest,
+            malformed => &malformed[chunk.invalid().len()..],
+        };
+    }
+    text
 }
 
 /// What an allocator with size classes (jemalloc: four to each doubling) takes for `size` bytes.

@@ -108,7 +108,7 @@ const CONTROL_BATCH_SIZE_MAX: usize = 8 << 20;
 
 fn decode<M: Message>(value: &[u8]) -> Result<M, DecodeError> {
     let stored = value.first_chunk().map_or(0, |bytes| i16::from_be_bytes(*bytes));
-    M::decode(&mut Reader::new(value), stored.clamp(*M::VERSIONS.start(), *M::VERSIONS.end()))
+    M::decode(&mut Reader::new(value).trusted(), stored.clamp(*M::VERSIONS.start(), *M::VERSIONS.end()))
 }
 
 #[cfg(test)]

@@ -21,8 +21,7 @@ use ottla_protocol::record::header::{Attributes, MAGIC_V2};
 use ottla_protocol::record::legacy::{AnyHeader, LegacyError, LegacyRecord, LegacyView};
 use ottla_protocol::record::records::{RecordError, RecordView};
 use ottla_protocol::record::{
-    BatchBuilder, BatchHeader, BatchOptions, BatchView, Compression, CompressionError, RecordHeader,
-    TimestampType, records,
+    BatchBuilder, BatchHeader, BatchOptions, BatchView, Compression, CompressionError, TimestampType, records,
 };
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
@@ -321,16 +320,13 @@ fn rewrite(
     };
     options.check()?;
     let mut builder = BatchBuilder::with_capacity(options, plain.len());
-    let mut headers: Vec<RecordHeader<'_>> = Vec::new();
     for (record, _) in records(plain, header.record_count).zip(kept).filter(|(_, stays)| **stays) {
         let record = record?;
-        headers.clear();
-        headers.extend(record.headers);
         let (offset, timestamp) = (record.offset(header), record.timestamp(header));
         if offset > header.last_offset() {
             return Err(FilterError::Offset { offset, last_offset: header.last_offset() });
         }
-        builder.append_at(offset, timestamp, record.key, record.value, &headers)?;
+        builder.append_copy(offset, timestamp, &record)?;
     }
     builder.set_last_offset(header.last_offset());
     Ok(builder.build())

@@ -36,7 +36,7 @@ impl Writer {
     ///
     /// Errors: `INVALID_PRODUCER_ID_MAPPING` if there are several.
     pub(super) fn of(request: &ProduceView<'_>, version: i16) -> Result<Option<Self>, ErrorCode> {
-        let Some(transactional_id) = request.transactional_id else { return Ok(None) };
+        let Some(transactional_id) = request.transactional_id.as_deref() else { return Ok(None) };
         let partitions = request.topics().flat_map(|topic| topic.partitions());
         let mut producers =
             partitions.filter_map(|partition| transactional(partition.records.unwrap_or_default()));

@@ -250,7 +250,8 @@ impl Known {
 
 /// Reads lines of `topic,partition,offset`, as `--export` and kafka-consumer-groups.sh write them.
 fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-    let text = std::fs::read_to_string(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
     let mut offsets = BTreeMap::new();
     for (index, line) in text.lines().enumerate().filter(|(_, line)| !line.trim().is_empty()) {
         let parsed = parse_line(line);

@@ -4,7 +4,7 @@ use super::{TargetCompression, ValidBatch, ValidationError, ValidationPolicy, ch
 use crate::record::builder::{BatchBuilder, BatchOptions};
 use crate::record::compression::{Compression, CompressionError, decompress};
 use crate::record::header::{BatchHeader, RECORD_BATCH_OVERHEAD};
-use crate::record::records::{RecordHeader, records};
+use crate::record::records::records;
 use crate::time::Timestamp;
 use crate::types::Offset;
 use std::borrow::Cow;
@@ -43,13 +43,11 @@ pub fn rebuild(
     };
     options.check()?;
     let mut builder = BatchBuilder::with_capacity(options, plain.len());
-    let mut headers: Vec<RecordHeader<'_>> = Vec::new();
     for record in records(&plain, header.record_count) {
         let record = record?;
-        headers.clear();
-        headers.extend(record.headers);
         let own = Timestamp(header.base_timestamp.0.wrapping_add(record.timestamp_delta));
-        builder.append(batch.shared_timestamp.unwrap_or(own), record.key, record.value, &headers)?;
+        let offset = Offset(builder.record_count().into());
+        builder.append_copy(offset, batch.shared_timestamp.unwrap_or(own), &record)?;
     }
     if builder.record_count() == 0 {
         let (last_offset_delta, record_count) = (header.last_offset_delta, header.record_count);
