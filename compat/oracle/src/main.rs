@@ -92,8 +92,8 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     let (mut agreed, mut differed) = (0u64, 0u64);
     while reader.remaining() > 0 {
         let (name, version, bytes) = next_record(&mut reader)?;
-        let Some(entry) = entries.get(name) else { bail!("we have no {name}") };
-        seen.insert((name, version));
+        let Some(entry) = entries.get(name.as_str()) else { bail!("we have no {name}") };
+        seen.insert((entry.name, version));
         match (entry.recode)(bytes, version) {
             Ok(again) if again == bytes => agreed += 1,
             outcome => {
@@ -121,9 +121,9 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     Ok(())
 }
 
-fn next_record<'a>(reader: &mut Reader<'a>) -> Result<(&'a str, i16, &'a [u8]), DecodeError> {
+fn next_record<'a>(reader: &mut Reader<'a>) -> Result<(String, i16, &'a [u8]), DecodeError> {
     reader.set_flexible(false);
-    let name = reader.str()?;
+    let name = reader.str()?.into_owned();
     let version = reader.i16()?;
     let size = reader.u32()? as usize;
     Ok((name, version, reader.raw(size)?))
