@@ -18,6 +18,7 @@ use crate::address::Address;
 use crate::admin::Admin;
 use crate::cluster::{Broker, Cluster, Topic};
 use crate::connection::Connection;
+use crate::dial::first_success;
 use crate::error::{ApiError, Error};
 use ottla_protocol::messages::Request;
 
@@ -197,7 +198,7 @@ impl Client {
     }
 
     /// Sends `request` to any broker: one that a connection is open to, else one of the cluster, else one of the bootstrap
-    /// list. Each is tried once.
+    /// list. The request is sent to each at most once. An address that does not respond delays the next only briefly.
     async fn ask_any<R: Request>(&self, request: &R) -> Result<(Arc<Connection>, R::Response), Error> {
         let cluster = self.cluster();
         let mut addresses: Vec<&Address> = cluster.brokers.values().map(|broker| &broker.address).collect();
@@ -209,15 +210,25 @@ impl Client {
                 .filter(|&address| !cluster.brokers.values().any(|broker| broker.address == *address)),
         );
         let mut last = Error::Closed;
-        for address in addresses {
-            match self.connections.get(address, &self.shared.options.connection).await {
-                Ok(connection) => match connection.send(request).await {
-                    Ok(response) => return Ok((connection, response)),
-                    Err(error) if error.is_retriable() => last = error.into(),
-                    Err(error) => return Err(error.into()),
-                },
-                Err(error) => last = error.into(),
+        let connect = |address: Address| async move {
+            let connection = self.connections.get(&address, &self.shared.options.connection).await;
+            connection.map(|connection| (address, connection))
+        };
+        while !addresses.is_empty() {
+            let candidates = addresses.iter().copied().cloned().collect();
+            let (address, connection) = match first_success(candidates, connect).await {
+                Ok(connected) => connected,
+                Err(mut failures) => {
+                    last = failures.pop().map_or(last, Error::from);
+                    break;
+                }
+            };
+            match connection.send(request).await {
+                Ok(response) => return Ok((connection, response)),
+                Err(error) if error.is_retriable() => last = error.into(),
+                Err(error) => return Err(error.into()),
             }
+            addresses.retain(|other| **other != address);
         }
         let bootstrap = self.shared.bootstrap.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
         Err(Error::NoBroker { bootstrap, last: Box::new(last) })
@@ -304,6 +315,26 @@ mod tests {
     use super::*;
     use crate::admin::{IsolationLevel, NewTopic};
     use crate::partition::TopicPartition;
+
+    /// A transport on which connections to the host `dead` never open.
+    #[derive(Debug)]
+    struct WithDeadHost(crate::test_broker::TestBroker);
+
+    impl crate::Transport for WithDeadHost {
+        fn open<'a>(&'a self, address: &'a Address) -> crate::Opening<'a> {
+            if address.host == "dead" { Box::pin(std::future::pending()) } else { self.0.open(address) }
+        }
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn dead_first_bootstrap_address_delays_the_second_only_briefly() {
+        let mut options = ClientOptions::default();
+        options.connection.transport =
+            Some(Arc::new(WithDeadHost(crate::test_broker::TestBroker::new(|_| None))));
+        let started = tokio::time::Instant::now();
+        Client::builder("dead:1,b:1").options(options).connect().await.unwrap();
+        assert!(started.elapsed() < std::time::Duration::from_secs(1));
+    }
 
     fn is_send(_: impl Send) {}
 

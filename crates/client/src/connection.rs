@@ -21,7 +21,9 @@ use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, mpsc, oneshot};
 use tokio::time::Instant;
 
 use crate::address::Address;
+use crate::dial::dial;
 use crate::error::{CloseReason, ConnectError, ConnectFailure, RequestError};
+use crate::resolver::Resolver;
 use crate::task::Task;
 use crate::transport::{BoxReader, BoxWriter, Transport};
 use crate::versions::{ApiVersions, Negotiation};
@@ -37,7 +39,7 @@ pub use pipeline::Pipeline;
 pub struct ConnectionOptions {
     /// Name that the broker sees in its logs, metrics and quotas (`client.id`).
     pub client_id: String,
-    /// Time for the TCP connection and the version negotiation together (10 s).
+    /// Time for the name lookup, the TCP connection and the version negotiation together (10 s).
     pub connect_timeout: Duration,
     /// Time until a response must have come (`request.timeout.ms`, 30 s).
     pub request_timeout: Duration,
@@ -47,6 +49,12 @@ pub struct ConnectionOptions {
     pub response_size_max: usize,
     /// What carries the bytes (`None`: plain TCP).
     pub transport: Option<Arc<dyn Transport>>,
+    /// The resolver of host names for plain TCP.
+    pub resolver: Resolver,
+    /// `SO_RCVBUF` for plain TCP, in bytes (`None`: the kernel tunes it).
+    pub receive_buffer_bytes: Option<u32>,
+    /// Sets further socket options on each plain TCP connection before it is used.
+    pub configure_socket: Option<fn(&TcpStream) -> std::io::Result<()>>,
 }
 
 impl Default for ConnectionOptions {
@@ -58,6 +66,9 @@ impl Default for ConnectionOptions {
             in_flight_max: 64,
             response_size_max: 256 << 20,
             transport: None,
+            resolver: Resolver::default(),
+            receive_buffer_bytes: None,
+            configure_socket: None,
         }
     }
 }
@@ -289,13 +300,17 @@ impl Connection {
 async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     address: &Address,
     options: &ConnectionOptions,
-    greet: impl FnOnce(BoxReader, BoxWriter) -> F,
+    greet: impl Fn(BoxReader, BoxWriter) -> F,
 ) -> Result<T, ConnectError> {
     let connecting = async {
-        let opened = match &options.transport {
-            Some(transport) => transport.open(address).await,
-            None => open_tcp(address).await,
+        let Some(transport) = &options.transport else {
+            let handshake = |stream: TcpStream| {
+                let (reader, writer) = stream.into_split();
+                greet(Box::new(reader), Box::new(writer))
+            };
+            return dial(address, options, handshake).await;
         };
+        let opened = transport.open(address).await;
         let (reader, writer) = opened.map_err(|error| ConnectFailure::Socket(Arc::new(error)))?;
         greet(reader, writer).await
     };
@@ -303,12 +318,4 @@ async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
         .await
         .unwrap_or(Err(ConnectFailure::TimedOut(options.connect_timeout)))
         .map_err(|failure| ConnectError { address: address.clone(), failure })
-}
-
-async fn open_tcp(address: &Address) -> std::io::Result<(BoxReader, BoxWriter)> {
-    let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-    // Requests are written whole; waiting for more bytes would only add latency.
-    stream.set_nodelay(true)?;
-    let (reader, writer) = stream.into_split();
-    Ok((Box::new(reader), Box::new(writer)))
 }

@@ -45,12 +45,14 @@ mod client;
 mod cluster;
 mod connection;
 mod consumer;
+mod dial;
 mod error;
 mod partition;
 mod partitioner;
 mod producer;
 mod random;
 mod record;
+mod resolver;
 mod task;
 #[cfg(test)]
 mod test_broker;
@@ -72,6 +74,7 @@ pub use consumer::{
     BatchFault, ConsumeError, Consumer, ConsumerBuilder, ConsumerOptions, GroupOptions, OffsetReset,
     StartOffset,
 };
+pub use dial::connect_tcp;
 pub use error::{ApiError, CloseReason, ConnectError, ConnectFailure, Error, RequestError};
 pub use ottla_protocol::record::{Compression, TimestampType};
 pub use ottla_protocol::time::Timestamp;
@@ -82,5 +85,6 @@ pub use producer::{
     Transaction, TransactionError, TransactionalProducer,
 };
 pub use record::{ConsumerRecord, Header, Record};
+pub use resolver::Resolver;
 pub use transport::{BoxReader, BoxWriter, Opening, Transport};
 pub use versions::ApiVersions;

@@ -280,7 +280,7 @@ fn print_status(
         let load = loads.get(&broker.id).copied().unwrap_or_default();
         table.add_row([
             broker.id.to_string(),
-            format!("{}:{}", broker.host, broker.port),
+            ottla_client::Address::new(&broker.host, u16::try_from(broker.port).unwrap_or(0)).to_string(),
             broker.rack.clone().unwrap_or_default(),
             state(broker, dirs).to_owned(),
             load.leaders.to_string(),

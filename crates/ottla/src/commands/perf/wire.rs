@@ -5,7 +5,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, ready};
 
 use bytes::{Bytes, BytesMut};
-use ottla_client::Address;
+use ottla_client::{Address, ConnectionOptions, connect_tcp};
 use tokio::io::{AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
@@ -26,8 +26,7 @@ pub struct Wire {
 
 impl Wire {
     pub async fn connect(address: &Address) -> io::Result<Self> {
-        let stream = TcpStream::connect((address.host.as_str(), address.port)).await?;
-        stream.set_nodelay(true)?;
+        let stream = connect_tcp(address, &ConnectionOptions::default()).await.map_err(io::Error::other)?;
         Ok(Self { stream, incoming: BytesMut::new(), written: 0, bytes_in: 0, bytes_out: 0 })
     }
 
