@@ -1,9 +1,10 @@
 //! The topics that brokers keep for themselves, what they are created with, and what missing topics are created with.
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::time::Duration;
 
 use ottla_metadata::config::BrokerConfig;
-pub use ottla_metadata::topic_name::is_internal;
+pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, is_internal};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::create_topics_request::{
@@ -91,9 +92,10 @@ pub fn auto_created(name: &str, config: &BrokerConfig) -> CreatableTopic {
 
 /// The request by which a broker asks for a topic on its own account.
 #[must_use]
-pub fn create_request(topic: CreatableTopic) -> (RequestContext, Vec<u8>) {
+pub fn create_request(topic: CreatableTopic, timeout: Duration) -> (RequestContext, Vec<u8>) {
     let context = own_context(ApiKey::CreateTopics);
-    let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
+    let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms, ..CreateTopicsRequest::default() };
     let body = request.to_vec(context.api_version);
     (context, body)
 }

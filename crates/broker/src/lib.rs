@@ -8,6 +8,7 @@
 mod api;
 mod authorized;
 pub mod budget;
+mod cluster_id;
 pub mod connection;
 pub mod connection_quota;
 mod coordinator_host;
@@ -23,6 +24,7 @@ pub mod job;
 pub mod kraft_level;
 pub mod log_dirs;
 pub mod log_levels;
+pub mod log_throttle;
 pub mod node;
 mod partition;
 pub mod peer;

@@ -173,6 +173,9 @@ pub(crate) struct QuorumHost {
     /// The listener by which replicas reach each other.
     listener: Arc<str>,
     request_timeout: Duration,
+    /// Destinations of the requests in flight, by correlation id.
+    destinations: std::collections::BTreeMap<u64, crate::peer::PeerAddress>,
+    pub(crate) mismatches: crate::cluster_id::MismatchLog,
     jobs: VecDeque<QuorumJob>,
     events: VecDeque<QuorumEvent>,
 }

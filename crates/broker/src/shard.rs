@@ -469,7 +469,8 @@ impl Shard {
             internal_topics::SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
             _ => internal_topics::auto_created(name, &self.config),
         };
-        if self.config.topics.is_replicated_by_size {
+        let internal = internal_topics::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
+        if internal.is_some_and(|index| self.config.topics.is_replicated_by_size[index]) {
             topic.replication_factor = -1;
         }
         self.create_topic(topic, None);
@@ -489,7 +490,7 @@ impl Shard {
         }
         let request = self.next_own_request();
         self.creating.insert(request.sequence, Creation { topic: topic.name.clone(), remembered });
-        let (context, body) = internal_topics::create_request(topic);
+        let (context, body) = internal_topics::create_request(topic, self.config.inter_node.request_timeout);
         self.forward_to_node(request, context, &body);
     }
 

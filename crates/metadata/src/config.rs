@@ -20,8 +20,8 @@ pub mod validate;
 mod value;
 
 pub use broker::{
-    Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, LogManagerConfig, MetadataLogConfig,
-    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, ReplicationConfig,
+    Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
+    MetadataLogConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, ReplicationConfig,
     ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};

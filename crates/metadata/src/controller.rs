@@ -21,6 +21,7 @@ mod placement;
 mod producer_ids;
 mod quotas;
 mod reassignments;
+mod replication_factor;
 mod scram;
 mod topics;
 mod upkeep;
@@ -255,6 +256,12 @@ impl Controller {
             .and_then(|(topic, index)| self.latest.topics.by_id(TopicId(topic))?.partition(index));
         if let Some(partition) = partition {
             self.rounds.partition_changed(partition);
+        }
+        let is_internal = |id: &TopicId| {
+            self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_internal(&topic.name))
+        };
+        if !changes.brokers.is_empty() || changes.topics.keys().any(is_internal) {
+            self.rounds.check_internal_topics();
         }
         if let MetadataRecord::Config(config) = record
             && config.name == "unclean.leader.election.enable"

@@ -6,6 +6,17 @@ pub const NAME_LENGTH_MAX: usize = 249;
 /// Names of the topics that Kafka keeps for itself and clients may not write to.
 pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
+/// The broker config that sets the replication factor of a topic that is created without one.
+#[must_use]
+pub fn replication_factor_key(topic: &str) -> &'static str {
+    match topic {
+        "__consumer_offsets" => "offsets.topic.replication.factor",
+        "__transaction_state" => "transaction.state.log.replication.factor",
+        "__share_group_state" => "share.coordinator.state.topic.replication.factor",
+        _ => "default.replication.factor",
+    }
+}
+
 /// Name of the metadata log, which is no topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use ottla_metadata::controller::ELECTIONS_PER_ROUND_MAX;
 use ottla_metadata::features::MetadataVersion;
+use ottla_metadata::topic_name::INTERNAL_TOPICS;
 use ottla_protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
@@ -149,4 +150,62 @@ fn a_broker_that_was_told_to_stop_may_come_back_at_once() {
         ..Scenario::registration(1)
     };
     assert_eq!(scenario.register_with(&next_life), 0);
+}
+
+const AUTOMATIC: &str = "ottla.replication.factor.max=3\n";
+
+fn replica_counts(scenario: &Scenario, name: &str) -> Vec<usize> {
+    let topic = scenario.image().topics.by_name(name).unwrap();
+    topic.partitions.values().map(|partition| partition.replicas.len()).collect()
+}
+
+fn join(scenario: &mut Scenario, id: i32) {
+    scenario.register(id, -1);
+    after(scenario, Duration::from_secs(1), &(1..=id).collect::<Vec<_>>());
+}
+
+#[test]
+fn internal_topics_gain_replicas_as_brokers_join() {
+    let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, AUTOMATIC);
+    for name in INTERNAL_TOPICS.into_iter().chain(["orders"]) {
+        scenario.create_ok(topic(name, 2, -1));
+    }
+    // Broker 3 joins before broker 2 has caught up.
+    for (id, expected) in [(2, 2), (3, 3), (4, 3)] {
+        join(&mut scenario, id);
+        assert_eq!(INTERNAL_TOPICS.map(|name| replica_counts(&scenario, name)), [[expected; 2]; 3]);
+    }
+    assert_eq!(replica_counts(&scenario, "orders"), [1, 1]);
+    INTERNAL_TOPICS.into_iter().for_each(|name| catch_up(&mut scenario, name));
+    scenario.heartbeat(1, fence());
+    assert_eq!(INTERNAL_TOPICS.map(|name| led_by(&scenario, name, 2)), [2; 3]);
+}
+
+#[test]
+fn explicit_replication_factor_keys_override_the_number_of_brokers() {
+    let keys = format!("{AUTOMATIC}offsets.topic.replication.factor=1\ndefault.replication.factor=2");
+    let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::LATEST_PRODUCTION, &keys);
+    scenario.create_ok(topic("__consumer_offsets", 1, 1));
+    join(&mut scenario, 3);
+    scenario.create_ok(topic("orders", 1, -1));
+    scenario.create_ok(topic("__transaction_state", 1, -1));
+    let names = ["__consumer_offsets", "orders", "__transaction_state"];
+    assert_eq!(names.map(|name| replica_counts(&scenario, name)), [[1], [2], [3]]);
+}
+
+#[test]
+fn brokers_that_are_down_or_stopping_count_toward_the_replication_factor() {
+    let mut scenario = Scenario::with_config(&[1, 2, 3], MetadataVersion::LATEST_PRODUCTION, AUTOMATIC);
+    scenario.create_ok(assigned("led-by-3", &[&[3, 1]]));
+    scenario.heartbeat(2, fence());
+    let shut_down = || BrokerHeartbeatRequest { want_shut_down: true, ..Default::default() };
+    assert_eq!(scenario.heartbeat(3, shut_down()), (0, false, false));
+    scenario.create_ok(topic("while-stopping", 2, -1));
+    scenario.heartbeat(1, BrokerHeartbeatRequest::default());
+    assert_eq!(scenario.heartbeat(3, shut_down()), (0, true, true));
+    scenario.create_ok(topic("__consumer_offsets", 2, -1));
+    scenario.create_ok(topic("explicit", 2, 3));
+    for name in ["while-stopping", "__consumer_offsets", "explicit"] {
+        assert_eq!((replica_counts(&scenario, name), led_by(&scenario, name, 1)), (vec![3, 3], 2), "{name}");
+    }
 }

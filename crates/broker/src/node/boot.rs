@@ -256,6 +256,8 @@ fn lifecycle_config(config: &BrokerConfig) -> LifecycleConfig {
         heartbeat_interval: millis(config.node.heartbeat_interval_ms),
         session_timeout: millis(config.node.session_timeout_ms),
         registration_timeout: millis(config.node.registration_timeout_ms),
+        request_timeout: config.inter_node.controller_request_timeout,
+        is_controlled_shutdown_enabled: config.node.is_controlled_shutdown_enabled,
     }
 }
 

@@ -23,12 +23,16 @@ use ottla_protocol::messages::broker_registration_response::BrokerRegistrationRe
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, Uuid};
 
+use crate::log_throttle::LogThrottle;
+
 /// While the broker waits for a change of its state, it asks this often.
 const EAGER_INTERVAL: Duration = Duration::from_millis(10);
 /// While it waits for leave to stop. Kafka asks so soon once, and then at its usual interval.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(50);
-/// First wait after a failure; it doubles up to the session timeout.
+/// First wait after a failure; it doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// Longest wait after a failure, before jitter. It bounds how late a broker notices that its controller is back.
+const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How far the broker has come (Kafka `BrokerState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -54,6 +58,10 @@ pub struct LifecycleConfig {
     pub session_timeout: Duration,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout: Duration,
+    /// `controller.socket.timeout.ms`.
+    pub request_timeout: Duration,
+    /// `controlled.shutdown.enable`.
+    pub is_controlled_shutdown_enabled: bool,
 }
 
 /// What the broker has to say to the active controller.
@@ -120,6 +128,7 @@ pub struct Lifecycle {
     /// When to give up the first registration; `NEVER` once it succeeded.
     give_up_at: Monotonic,
     random: Random,
+    rejection_log: LogThrottle,
 }
 
 impl Lifecycle {
@@ -149,6 +158,7 @@ impl Lifecycle {
             last_error: ErrorCode::REQUEST_TIMED_OUT,
             give_up_at: now + config.registration_timeout,
             random: Random::new(seed),
+            rejection_log: LogThrottle::default(),
         }
     }
 
@@ -215,10 +225,11 @@ impl Lifecycle {
         self.registration.log_dirs.iter().any(|directory| !self.offline_dirs.contains_key(directory))
     }
 
-    /// The broker shall stop. If it runs, the controller moves its leaderships away first; else it may stop at once.
+    /// The broker shall stop. If it runs and controlled shutdown is enabled, the controller moves its leaderships away
+    /// first; else it may stop at once.
     pub fn begin_shutdown(&mut self, now: Monotonic) -> Option<LifecycleEvent> {
         match self.state {
-            LifecycleState::Running => {
+            LifecycleState::Running if self.config.is_controlled_shutdown_enabled => {
                 self.state = LifecycleState::PendingControlledShutdown;
                 self.hasten(now);
                 None
@@ -328,7 +339,17 @@ impl Lifecycle {
     ) -> Option<LifecycleEvent> {
         let code = ErrorCode::from(response.error_code);
         if code != ErrorCode::NONE {
-            tracing::info!(%code, "the controller does not register this broker yet");
+            match (self.rejection_log.allow(now), code) {
+                (None, _) => {}
+                (Some(suppressed), ErrorCode::INCONSISTENT_CLUSTER_ID) => tracing::error!(
+                    cluster_id = self.registration.cluster_id,
+                    suppressed,
+                    "cluster id mismatch: the controller belongs to another cluster (INCONSISTENT_CLUSTER_ID)"
+                ),
+                (Some(suppressed), _) => {
+                    tracing::info!(%code, suppressed, "the controller does not register this broker yet");
+                }
+            }
             self.back_off(code, now);
             return None;
         }
@@ -346,7 +367,9 @@ impl Lifecycle {
     ) -> Option<LifecycleEvent> {
         let code = ErrorCode::from(response.error_code);
         if code != ErrorCode::NONE {
-            tracing::warn!(%code, "the controller refuses a heartbeat");
+            if let Some(suppressed) = self.rejection_log.allow(now) {
+                tracing::warn!(%code, suppressed, "the controller refuses a heartbeat");
+            }
             if matches!(code, ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) {
                 // Somebody has unregistered this broker, or a controller knows only its former life.
                 self.broker_epoch = None;
@@ -418,7 +441,10 @@ impl Lifecycle {
     fn back_off(&mut self, code: ErrorCode, now: Monotonic) {
         self.last_error = code;
         self.is_urgent = false;
-        let wait = BACKOFF_MIN.saturating_mul(1 << self.failures.min(16)).min(self.config.session_timeout);
+        let wait = BACKOFF_MIN
+            .saturating_mul(1 << self.failures.min(16))
+            .min(BACKOFF_MAX)
+            .min(self.config.session_timeout);
         self.failures = self.failures.saturating_add(1);
         // A fifth more or less, so that the brokers of a cluster do not all speak at once.
         let percent = 80 + u32::try_from(self.random.below(41)).unwrap_or(0);

@@ -60,6 +60,8 @@ pub(super) struct Member {
     /// How long an answer to the node's own messages may take: half a session, so that a heartbeat that went to a controller who has
     /// fallen silent leaves time for one to the next.
     patience: Duration,
+    /// `controller.socket.timeout.ms`: the timeout of one attempt of a forwarded request.
+    request_timeout: Duration,
     pub(super) forwarder: Forwarder,
     /// Where the active controller listens, if that is known.
     pub(super) active: Option<(BrokerId, PeerAddress)>,
@@ -94,7 +96,8 @@ impl Introduction {
                 is_under_way: false,
                 next_at: Monotonic(0),
             }),
-            patience: lifecycle.session_timeout / 2,
+            patience: (lifecycle.session_timeout / 2).min(lifecycle.request_timeout),
+            request_timeout: lifecycle.request_timeout,
             forwarder: Forwarder::new(),
             active: None,
             is_about_to_serve: false,
@@ -196,7 +199,7 @@ impl Node {
             && let Some(outgoing) = member.forwarder.poll_outgoing(now)
         {
             let body = PeerBody::encoded(outgoing.api_key, outgoing.api_version, outgoing.body);
-            let timeout = outgoing.deadline.since(now);
+            let timeout = outgoing.deadline.since(now).min(member.request_timeout);
             self.effects.push_back(send(PeerChannel::Forwarding, outgoing.id, body, timeout));
         }
     }
@@ -401,8 +404,9 @@ impl Node {
 
     /// Hands a request to the active controller, which is another node's.
     pub(super) fn forward(&mut self, request: NodeRequest) {
-        let deadline = self.now.mono + TIMEOUT_DEFAULT;
         let Some(member) = &mut self.member else { return };
+        // The deadline covers all attempts, so it is at least as long as one.
+        let deadline = self.now.mono + TIMEOUT_DEFAULT.max(member.request_timeout);
         if let Some(request) = member.forwarder.forward(request, deadline) {
             self.forwarded(Forwarded { request, result: Err(ErrorCode::THROTTLING_QUOTA_EXCEEDED) });
         }

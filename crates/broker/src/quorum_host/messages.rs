@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::time::Now;
 use ottla_protocol::wire::{Reader, Writer};
@@ -69,6 +70,7 @@ impl QuorumHost {
             self.events.push_back(QuorumEvent::Respond(envelope::respond(&request, None)));
             return Ok(());
         };
+        self.mismatches.check_request(context, message.cluster_id(), now.mono);
         let listener = context.listener.to_string();
         let id = self.asked.add(request);
         self.quorum
@@ -78,6 +80,7 @@ impl QuorumHost {
 
     /// Takes the answer to a request of the quorum.
     pub(crate) fn peer_answered(&mut self, response: &PeerResponse, now: Now) -> Result<(), QuorumError> {
+        let destination = self.destinations.remove(&response.id);
         if self.stands_still() {
             return Ok(());
         }
@@ -90,6 +93,11 @@ impl QuorumHost {
             Err(PeerError::UnsupportedVersion) => Err(RequestFailure::UnsupportedVersion),
             Err(_) => Err(RequestFailure::Disconnected),
         };
+        if let (Ok(message), Some(destination)) = (&result, destination)
+            && message.error_code() == ErrorCode::INCONSISTENT_CLUSTER_ID
+        {
+            self.mismatches.rejected_by(&destination, now.mono);
+        }
         self.quorum.handle(Input::Response { correlation_id: CorrelationId(response.id), result }, now);
         self.settle(now)
     }
@@ -99,8 +107,10 @@ impl QuorumHost {
                 .any(|partition| partition.pre_vote));
         let api = request.api_key();
         let min = if asks_for_more { PRE_VOTE_VERSION } else { api.min_version() };
+        let to = PeerAddress { host: to.host.into(), port: to.port, listener: Arc::clone(&self.listener) };
+        self.destinations.insert(correlation_id.0, to.clone());
         self.events.push_back(QuorumEvent::Send(PeerRequest {
-            to: PeerAddress { host: to.host.into(), port: to.port, listener: Arc::clone(&self.listener) },
+            to,
             channel: PeerChannel::Quorum,
             id: correlation_id.0,
             body: PeerBody::of(api, min..=api.max_stable_version(), request),

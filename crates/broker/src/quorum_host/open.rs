@@ -120,6 +120,7 @@ impl QuorumHost {
         let state = log_state(&log, &snapshots);
         let next_offset = state.end_offset();
         let listener = options.quorum.listener.as_str().into();
+        let mismatches = crate::cluster_id::MismatchLog::new(options.quorum.cluster_id.clone());
         let request_timeout = options.quorum.limits.request_timeout;
         let mut quorum = Quorum::new(options.quorum, static_voters, durable, state, options.seed);
         if let (Some(snapshot), Some(name)) = (&snapshot, newest) {
@@ -146,6 +147,8 @@ impl QuorumHost {
             asked: Asked::default(),
             listener,
             request_timeout,
+            destinations: Default::default(),
+            mismatches,
             jobs: VecDeque::new(),
             events: VecDeque::new(),
         };

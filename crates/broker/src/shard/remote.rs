@@ -55,8 +55,13 @@ impl Shard {
         body: PeerBody,
         purpose: PeerPurpose,
     ) {
-        let timeout = u64::try_from(self.config.replication.socket_timeout_ms).unwrap_or(0);
-        self.ask_peer_within(Duration::from_millis(timeout), broker, channel, body, purpose);
+        let timeout = match channel {
+            PeerChannel::Fetcher(_) => {
+                Duration::from_millis(u64::try_from(self.config.replication.socket_timeout_ms).unwrap_or(0))
+            }
+            _ => self.config.inter_node.request_timeout,
+        };
+        self.ask_peer_within(timeout, broker, channel, body, purpose);
     }
 
     /// The same, with a time after which the other broker counts as silent.

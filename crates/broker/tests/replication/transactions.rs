@@ -1,5 +1,6 @@
 //! Transactions whose coordinator and partitions are on different brokers.
 
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic,
 };
@@ -181,4 +182,17 @@ fn another_coordinator_ends_what_the_last_one_began() {
         assert_eq!(committed(world, 1), (vec!["a".to_owned()], 0));
         producer.add(world, 3);
     });
+}
+
+#[test]
+fn coordinators_use_the_request_timeout_and_fetchers_the_replica_socket_timeout() {
+    let mut world =
+        World::new(3, 1, &[("request.timeout.ms", "7000"), ("replica.socket.timeout.ms", "8000")]);
+    create(&mut world, &[1, 2, 3], &[]);
+    let mut producer = begin(&mut world);
+    producer.add(&mut world, 2);
+    assert_eq!(producer.write(&mut world, "a"), 0);
+    producer.end(&mut world, 2, true);
+    let apis = [ApiKey::AddPartitionsToTxn, ApiKey::WriteTxnMarkers, ApiKey::Fetch];
+    assert_eq!(apis.map(|api| world.timeouts[&api]), [seconds(7), seconds(7), seconds(8)]);
 }

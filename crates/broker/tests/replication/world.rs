@@ -83,6 +83,8 @@ pub struct World {
     answers: BTreeMap<u64, Vec<u8>>,
     /// Requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
+    /// Timeout of the latest request between brokers, by API.
+    pub timeouts: BTreeMap<ApiKey, Duration>,
     /// Blocks of producer ids that brokers were given.
     blocks: i64,
     shard_count: u16,
@@ -109,6 +111,7 @@ impl World {
             holds_mail: false,
             answers: BTreeMap::new(),
             delivered: BTreeMap::new(),
+            timeouts: BTreeMap::new(),
             blocks: 0,
             shard_count,
             configs: configs.to_vec(),
@@ -443,6 +446,7 @@ impl World {
         self.channels.insert(key, connection);
         let (api_key, version) = (request.body.api_key(), *request.body.versions().end());
         *self.delivered.entry(api_key).or_default() += 1;
+        self.timeouts.insert(api_key, request.timeout);
         let mut writer = Writer::new();
         let start = frame::begin_request(&mut writer, api_key, version, 1, Some("broker"));
         request.body.encode(&mut writer, version);

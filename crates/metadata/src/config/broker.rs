@@ -5,6 +5,8 @@
 
 mod resolve;
 
+use std::time::Duration;
+
 use ottla_protocol::types::BrokerId;
 
 use super::{Listener, TopicConfig};
@@ -16,6 +18,8 @@ pub struct BrokerConfig {
     pub node: NodeConfig,
     /// Limits of connections and requests.
     pub network: NetworkConfig,
+    /// Connections and requests to other nodes.
+    pub inter_node: InterNodeConfig,
     /// How topics are created.
     pub topics: TopicDefaults,
     /// The configs of a topic without any of its own.
@@ -85,6 +89,8 @@ pub struct NodeConfig {
     pub session_timeout_ms: i32,
     /// `initial.broker.registration.timeout.ms`.
     pub registration_timeout_ms: i32,
+    /// `controlled.shutdown.enable`.
+    pub is_controlled_shutdown_enabled: bool,
 }
 
 /// Limits of connections and requests.
@@ -115,6 +121,22 @@ pub struct NetworkConfig {
     pub describe_partitions_max: i32,
 }
 
+/// Timeouts and socket options of the connections that a node opens to other nodes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct InterNodeConfig {
+    /// `request.timeout.ms`: for the requests of coordinators and for automatic topic creation.
+    pub request_timeout: Duration,
+    /// `controller.socket.timeout.ms`: for one attempt of a request to the active controller.
+    pub controller_request_timeout: Duration,
+    /// `socket.connection.setup.timeout.ms`: for the name lookup, the TCP connection and the version negotiation.
+    pub connection_setup_timeout: Duration,
+    /// `socket.connection.setup.timeout.max.ms`: the limit up to which that timeout doubles after failures.
+    pub connection_setup_timeout_max: Duration,
+    /// `replica.socket.receive.buffer.bytes`; `None` if it is -1 or not set. Kafka's default of 64 KiB would turn off the
+    /// kernel's tuning and limit replication to 64 KiB per round trip.
+    pub fetcher_receive_buffer_bytes: Option<u32>,
+}
+
 /// How topics are created and deleted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicDefaults {
@@ -128,8 +150,9 @@ pub struct TopicDefaults {
     pub num_partitions_set: Option<i32>,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// `ottla.replication.factor.max`: whether the controller says how many replicas the brokers' own topics get.
-    pub is_replicated_by_size: bool,
+    /// For each of [`INTERNAL_TOPICS`](crate::topic_name::INTERNAL_TOPICS), whether the controller chooses its replication
+    /// factor (`ottla.replication.factor.max`).
+    pub is_replicated_by_size: [bool; 3],
     /// `default.replication.factor` if the configuration file sets it, which auto creation asks.
     pub replication_factor_set: Option<i16>,
 }

@@ -59,6 +59,18 @@ pub struct ConfigLayers {
 }
 
 impl ConfigLayers {
+    /// `ottla.replication.factor.max` if the replication factor of `topic` follows the number of brokers. `None` if that is
+    /// off, or if Kafka's key for the topic is set.
+    #[must_use]
+    pub fn automatic_replication_factor_max(&self, topic: &str) -> Option<usize> {
+        let Some(ConfigValue::Int(max @ 1..)) = self.value(broker_def("ottla.replication.factor.max")?)
+        else {
+            return None;
+        };
+        let is_set = self.static_config().get(crate::topic_name::replication_factor_key(topic)).is_some();
+        usize::try_from(max).ok().filter(|_| !is_set)
+    }
+
     /// The layers of node `id`: the dynamic ones from the image, over what the node was started with.
     #[must_use]
     pub fn new(static_config: Arc<StaticConfig>, configs: &ConfigsImage, id: BrokerId) -> Self {

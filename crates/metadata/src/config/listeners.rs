@@ -1,6 +1,7 @@
 //! The `NAME://host:port` lists of `listeners` and `advertised.listeners`.
 
 use std::collections::BTreeMap;
+use std::net::IpAddr;
 
 use super::StaticConfigError;
 use crate::image::SecurityProtocol;
@@ -16,6 +17,14 @@ pub struct Listener {
     pub host: String,
     /// TCP port; 0 lets the system choose one.
     pub port: u16,
+}
+
+impl Listener {
+    /// Returns `true` if the host stands for all interfaces: it is empty, `0.0.0.0` or `::`.
+    #[must_use]
+    pub fn is_wildcard(&self) -> bool {
+        self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
+    }
 }
 
 /// Parses a list of listeners.

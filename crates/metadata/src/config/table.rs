@@ -18,11 +18,9 @@ use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode,
 const AUTHORIZATION: &str = "ACLs are kept but not enforced: everybody may do everything";
 const DIRECTORY: &str = "a broker goes on telling the controller, however long it takes";
 const LIMITS: &str = "this limit is not enforced yet";
-const PEERS: &str = "these times between nodes are fixed";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const QUOTAS: &str = "quotas are not enforced yet";
 const SASL: &str = "SASL is not served yet";
-const SHUTDOWN: &str = "a broker always hands over what it leads before it stops";
 const SOCKETS: &str = "sockets have the sizes that the system gives them";
 const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
@@ -91,7 +89,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("connection.failed.authentication.delay.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "wait before closing after failed auth", NotYet(SASL)),
     key("connections.max.idle.ms", Long, Text("600000"), Any, ReadOnly, "close idle connections", Implemented),
     key("connections.max.reauth.ms", Long, Text("0"), Any, ReadOnly, "SASL session lifetime cap; 0 off", NotYet(SASL)),
-    key("controlled.shutdown.enable", Boolean, Text("true"), Any, ReadOnly, "move leaders away before stop", NotYet(SHUTDOWN)),
+    key("controlled.shutdown.enable", Boolean, Text("true"), Any, ReadOnly, "move leaders away before stop", Implemented),
     key("controller.listener.names", List, Required, ListOf(NotEmpty, &[]), ReadOnly, "names of the controller listeners; first is used by brokers", Implemented),
     internal("controller.performance.always.log.threshold.ms", Long, Text("2000"), AtLeast(0.0), ReadOnly, "slow event log limit", NotApplicable(JVM)),
     internal("controller.performance.sample.period.ms", Long, Text("60000"), AtLeast(100.0), ReadOnly, "perf log period", NotApplicable(JVM)),
@@ -108,7 +106,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("controller.quorum.voters", List, Text(""), QuorumVoters, ReadOnly, "static voters id@host:port (kraft.version 0)", Implemented),
     key("controller.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "mutation quota windows", NotYet(QUOTAS)),
     key("controller.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "mutation quota window length", NotYet(QUOTAS)),
-    key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", NotYet(PEERS)),
+    key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", Implemented),
     key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "dirs that get no new replicas; * = all (KIP-1066)", Implemented),
     key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", NotApplicable(PLUGIN)),
     key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "RF of auto-created or -1 topics", Implemented),
@@ -312,11 +310,11 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("replica.high.watermark.checkpoint.interval.ms", Long, Text("5000"), Any, ReadOnly, "HW checkpoint period", Implemented),
     key("replica.lag.time.max.ms", Long, Text("30000"), Any, ReadOnly, "follower leaves ISR after this lag time", Implemented),
     key("replica.selector.class", String, Null, Any, ReadOnly, "follower-fetch selector; RackAwareReplicaSelector", Implemented),
-    key("replica.socket.receive.buffer.bytes", Int, Text("65536"), Any, ReadOnly, "fetcher SO_RCVBUF", NotYet(SOCKETS)),
+    key("replica.socket.receive.buffer.bytes", Int, Text("65536"), Any, ReadOnly, "fetcher SO_RCVBUF; -1 or not set: the kernel tunes it", Implemented),
     key("replica.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "fetcher socket timeout", Implemented),
     key("replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "replication quota windows", NotYet(QUOTAS)),
     key("replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "replication quota window length", NotYet(QUOTAS)),
-    key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of the server's own client requests", NotYet(PEERS)),
+    key("request.timeout.ms", Int, Text("30000"), Any, ReadOnly, "timeout of the server's own client requests", Implemented),
     key("sasl.client.callback.handler.class", Class, Null, Any, ReadOnly, "client callback class", NotApplicable(PLUGIN)),
     key("sasl.enabled.mechanisms", List, Text("GSSAPI"), ListOf(AllowEmpty, &[]), PerBroker, "mechanisms offered", NotYet(SASL)),
     key("sasl.jaas.config", Password, Null, Any, PerBroker, "JAAS of one listener+mechanism", NotYet(SASL)),
@@ -383,8 +381,8 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("share.coordinator.threads", Int, Text("1"), AtLeast(1.0), ReadOnly, "event threads", NotApplicable(SHARDS)),
     key("share.coordinator.write.timeout.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "write timeout", Implemented),
     key("share.fetch.purgatory.purge.interval.requests", Int, Text("1000"), Any, ReadOnly, "purge threshold", NotApplicable(PURGATORY)),
-    key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "longest connect wait", NotYet(PEERS)),
-    key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "first connect wait of inter-node clients", NotYet(PEERS)),
+    key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "longest connect wait", Implemented),
+    key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "first connect wait of inter-node clients", Implemented),
     key("socket.listen.backlog.size", Int, Text("50"), AtLeast(1.0), ReadOnly, "accept backlog", Implemented),
     key("socket.receive.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_RCVBUF; -1 OS", NotYet(SOCKETS)),
     key("socket.request.max.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "largest request frame", Implemented),
@@ -513,7 +511,7 @@ pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 5] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "what an acknowledged acks=all record has survived: synced = an fdatasync on the leader too, replicated = the in-sync replicas only, auto = synced while min.insync.replicas is 1, else replicated", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "room on a log directory's file system that clients' records leave alone, so that the broker itself can go on; at most a twentieth of the file system", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "bytes that connections may hold for their clients; 0 = a quarter of the memory", Implemented),
-    key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "topics of brokers' own, and topics without a replication factor, get as many replicas as there are brokers, up to so many; 0 = Kafka's keys say how many", Implemented),
+    key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
     key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "data-plane shards; 0 = one for each core but one", Implemented),
 ];
 

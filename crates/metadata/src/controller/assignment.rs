@@ -78,14 +78,24 @@ impl Controller {
         }
     }
 
-    /// Brokers that may get new replicas.
+    /// Brokers that may get new replicas. A broker is excluded during its controlled shutdown; once it has stopped, it is a
+    /// fenced broker like any other. Source: Kafka `BrokerHeartbeatManager.usableBrokers`, `touch`.
     pub(super) fn usable_brokers(&self) -> impl Iterator<Item = UsableBroker> {
+        self.uncordoned_brokers().filter(|usable| {
+            self.latest.cluster.broker(usable.id).is_some_and(|it| it.fenced || !it.in_controlled_shutdown)
+        })
+    }
+
+    /// Registered brokers with a log directory that is not cordoned. Those that are shutting down count as fenced.
+    pub(super) fn uncordoned_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         let with_cordoned = self.metadata_version().is_cordoned_log_dirs_supported();
         let brokers = self.latest.cluster.brokers.values();
-        brokers
-            .filter(move |broker| {
-                !broker.in_controlled_shutdown && (!with_cordoned || broker.has_uncordoned_dir())
-            })
-            .map(|broker| UsableBroker { id: broker.id, rack: broker.rack.clone(), is_fenced: broker.fenced })
+        brokers.filter(move |broker| !with_cordoned || broker.has_uncordoned_dir()).map(|broker| {
+            UsableBroker {
+                id: broker.id,
+                rack: broker.rack.clone(),
+                is_fenced: broker.fenced || broker.in_controlled_shutdown,
+            }
+        })
     }
 }

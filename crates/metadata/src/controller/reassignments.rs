@@ -86,7 +86,7 @@ impl Controller {
         }
     }
 
-    fn change_reassignment(
+    pub(super) fn change_reassignment(
         &self,
         topic: &TopicImage,
         index: i32,

@@ -253,15 +253,12 @@ impl Creation<'_> {
         }
     }
 
-    fn default_replication_factor(&self) -> i16 {
-        let factor = |key| i16::try_from(self.default_int(key)).unwrap_or(i16::MAX);
-        match factor("ottla.replication.factor.max") {
-            0 => factor("default.replication.factor"),
-            max => {
-                let up = self.controller.usable_brokers().filter(|broker| !broker.is_fenced);
-                i16::try_from(up.count()).unwrap_or(i16::MAX).clamp(1, max)
-            }
-        }
+    fn default_replication_factor(&self, topic: &str) -> i16 {
+        let factor = match self.controller.automatic_replication_factor(topic, self.layers) {
+            Some(factor) => i16::try_from(factor),
+            None => i16::try_from(self.default_int("default.replication.factor")),
+        };
+        factor.unwrap_or(i16::MAX)
     }
 
     fn assigned(&self, topic: &CreatableTopic) -> Result<Vec<PartitionRegistration>, ApiError> {
@@ -318,16 +315,22 @@ impl Creation<'_> {
         let count =
             if topic.num_partitions == -1 { self.default_num_partitions() } else { topic.num_partitions };
         let factor = match topic.replication_factor {
-            -1 => self.default_replication_factor(),
+            -1 => self.default_replication_factor(&topic.name),
             factor => factor,
         };
         let unable = |reason: &str| {
             invalid_factor(format!("Unable to replicate the partition {factor} time(s): {reason}"))
         };
-        let brokers = self.controller.usable_brokers();
+        let mut brokers: Vec<_> = self.controller.usable_brokers().collect();
+        if topic.replication_factor == -1
+            && self.layers.automatic_replication_factor_max(&topic.name).is_some()
+        {
+            // The factor counts brokers that are shutting down, so they must be candidates too.
+            brokers = self.controller.uncordoned_brokers().collect();
+        }
         let count = usize::try_from(count).unwrap_or(0);
-        let placed =
-            placement::place(brokers, count, factor, &mut self.random).map_err(|reason| unable(&reason))?;
+        let placed = placement::place(brokers.into_iter(), count, factor, &mut self.random)
+            .map_err(|reason| unable(&reason))?;
         let partitions = placed.into_iter().map(|replicas| self.controller.new_partition(replicas));
         let partitions: Option<Vec<_>> = partitions.collect();
         partitions.ok_or_else(|| unable("All brokers are currently fenced or in controlled shutdown."))

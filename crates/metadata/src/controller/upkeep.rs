@@ -13,10 +13,15 @@ use super::leadership::Election;
 use super::{Controller, Outcome};
 use crate::config::{ConfigValue, broker_def};
 use crate::image::{PartitionRegistration, TopicImage};
+use crate::topic_name::INTERNAL_TOPICS;
 
 /// Most elections of one round, so that a round does not keep requests waiting. Source: Kafka
 /// `QuorumController.DEFAULT_MAX_ELECTIONS_PER_IMBALANCE` (1000).
 pub const ELECTIONS_PER_ROUND_MAX: usize = 1000;
+
+/// Delay before a new controller grows internal topics. A controller is rebuilt after each write to a full disk, and would
+/// otherwise retry in a busy loop.
+const GROWTH_DELAY: Duration = Duration::from_secs(1);
 
 /// Something that the controller looks at now and then, as long as there is something to look at.
 #[derive(Clone, Copy, Debug)]
@@ -40,16 +45,23 @@ pub(super) struct Rounds {
     preferred: Round,
     /// Partitions that nobody leads.
     unclean: Round,
+    /// Partitions of internal topics that have too few replicas.
+    growth: Round,
 }
 
 impl Rounds {
     /// Nothing is due before [`Controller::begin_rounds`].
-    pub(super) const NONE: Self = Self { preferred: Round::NONE, unclean: Round::NONE };
+    pub(super) const NONE: Self = Self { preferred: Round::NONE, unclean: Round::NONE, growth: Round::NONE };
 
     /// A partition has changed, or is new.
     pub(super) fn partition_changed(&mut self, partition: &PartitionRegistration) {
         self.preferred.is_needed |= partition.leader != partition.preferred_leader();
         self.unclean.is_needed |= !partition.has_leader();
+    }
+
+    /// A broker or an internal topic has changed.
+    pub(super) fn check_internal_topics(&mut self) {
+        self.growth.is_needed = true;
     }
 
     /// Unclean elections have just been allowed somewhere: leaderless partitions need not wait for the next round.
@@ -89,6 +101,10 @@ impl Controller {
             }
             return Outcome::in_order(records, true);
         }
+        if self.rounds.growth.due() <= now {
+            self.rounds.growth.is_needed = false;
+            return Outcome::in_order(self.grow_internal_topics(), true);
+        }
         Outcome::unchanged(false)
     }
 
@@ -101,13 +117,14 @@ impl Controller {
     /// When the controller looks after leaderships again.
     #[must_use]
     pub fn next_round(&self) -> Monotonic {
-        self.rounds.preferred.due().min(self.rounds.unclean.due())
+        self.rounds.preferred.due().min(self.rounds.unclean.due()).min(self.rounds.growth.due())
     }
 
     pub(super) fn begin_rounds(&mut self, now: Monotonic) {
         self.rounds = Rounds {
             preferred: Round { is_needed: false, not_before: self.next_preferred_round(now) },
             unclean: Round { is_needed: false, not_before: self.next_unclean_round(now) },
+            growth: Round { is_needed: true, not_before: self.first_growth_round(now) },
         };
         for partition in self.latest.topics.iter().flat_map(|topic| topic.partitions.values()) {
             self.rounds.partition_changed(partition);
@@ -116,6 +133,13 @@ impl Controller {
 
     fn has_partition(&self, predicate: impl Fn(&PartitionRegistration) -> bool) -> bool {
         self.latest.topics.iter().any(|topic| topic.partitions.values().any(|partition| predicate(partition)))
+    }
+
+    fn first_growth_round(&self, now: Monotonic) -> Monotonic {
+        let layers = self.layers();
+        let is_on =
+            INTERNAL_TOPICS.iter().any(|name| layers.automatic_replication_factor_max(name).is_some());
+        if is_on { now + GROWTH_DELAY } else { Monotonic::NEVER }
     }
 
     fn next_unclean_round(&self, now: Monotonic) -> Monotonic {

@@ -168,7 +168,42 @@ pub enum Attachment {
     },
 }
 
+impl Request {
+    /// The sender's cluster id, if the request contains one.
+    #[must_use]
+    pub fn cluster_id(&self) -> Option<&str> {
+        match self {
+            Self::Vote(request) => request.cluster_id.as_deref(),
+            Self::BeginQuorumEpoch(request) => request.cluster_id.as_deref(),
+            Self::EndQuorumEpoch(request) => request.cluster_id.as_deref(),
+            Self::Fetch(request) => request.cluster_id.as_deref(),
+            Self::FetchSnapshot(request) => request.cluster_id.as_deref(),
+            Self::AddRaftVoter(request) => request.cluster_id.as_deref(),
+            Self::RemoveRaftVoter(request) => request.cluster_id.as_deref(),
+            Self::UpdateRaftVoter(request) => request.cluster_id.as_deref(),
+            Self::DescribeQuorum(_) | Self::ApiVersions(_) => None,
+        }
+    }
+}
+
 impl Response {
+    /// The top-level error code.
+    #[must_use]
+    pub fn error_code(&self) -> ErrorCode {
+        ErrorCode::from(match self {
+            Self::Vote(response) => response.error_code,
+            Self::BeginQuorumEpoch(response) => response.error_code,
+            Self::EndQuorumEpoch(response) => response.error_code,
+            Self::Fetch(response) => response.error_code,
+            Self::FetchSnapshot(response) => response.error_code,
+            Self::DescribeQuorum(response) => response.error_code,
+            Self::AddRaftVoter(response) => response.error_code,
+            Self::RemoveRaftVoter(response) => response.error_code,
+            Self::UpdateRaftVoter(response) => response.error_code,
+            Self::ApiVersions(response) => response.error_code,
+        })
+    }
+
     /// Puts the bytes of an [`Attachment`] where they belong. Responses without room for any are left as they are.
     pub fn attach(&mut self, bytes: &Bytes) {
         match self {

@@ -5,7 +5,6 @@
 //! Source: Kafka `GroupCoordinatorService.describeShareGroupOffsets`, `describeShareGroupAllOffsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse};
 use ottla_coordinator::share_state::{
@@ -33,8 +32,6 @@ use crate::shard::{OwnRequest, PeerPurpose, RequestOrigin, Shard, Waiting};
 use crate::share::ShareMessage;
 use crate::share::persister::{self, Purpose};
 
-/// How long all of it may take.
-const TIMEOUT: Duration = Duration::from_secs(30);
 /// `ListOffsetsRequest.LATEST_TIMESTAMP`.
 const LATEST: i64 = -1;
 
@@ -133,7 +130,7 @@ pub(super) fn describe(
     }
     let connection = Some(origin.request.connection);
     let parked = Waiting::ShareOffsets(Box::new(Parked { origin: origin.clone(), groups, missing: 0 }));
-    let waiter = shard.purgatory.park(parked, now.mono + TIMEOUT, connection);
+    let waiter = shard.purgatory.park(parked, now.mono + shard.config.inter_node.request_timeout, connection);
     if questions.is_empty() {
         return read_summaries(shard, waiter, now);
     }

@@ -5,7 +5,6 @@
 //! Source: Kafka `KafkaApis.handleWriteTxnMarkersRequest`.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, TxnMarker};
 use ottla_protocol::error::ErrorCode;
@@ -23,9 +22,6 @@ use crate::api::groups;
 use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::purgatory::ParkedId;
 use crate::shard::{RequestOrigin, Shard, Waiting};
-
-/// How long markers wait to be durable: Kafka's default of `request.timeout.ms`.
-const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request whose markers are not all written.
 pub(crate) struct Parked {
@@ -119,7 +115,8 @@ fn park(shard: &mut Shard, parked: Parked, now: Now) {
         }
     }
     let origin = parked.origin.clone();
-    let (deadline, connection) = (now.mono + TIMEOUT, Some(origin.request.connection));
+    let (deadline, connection) =
+        (now.mono + shard.config.inter_node.request_timeout, Some(origin.request.connection));
     let waiter = shard.purgatory.park(Waiting::Markers(Box::new(parked)), deadline, connection);
     for (id, end) in ends {
         match shard.partitions.get_mut(&id) {

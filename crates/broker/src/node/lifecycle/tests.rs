@@ -18,6 +18,8 @@ const CONFIG: LifecycleConfig = LifecycleConfig {
     heartbeat_interval: Duration::from_secs(2),
     session_timeout: Duration::from_secs(9),
     registration_timeout: Duration::from_secs(60),
+    request_timeout: Duration::from_secs(30),
+    is_controlled_shutdown_enabled: true,
 };
 
 fn registration(id: i32, incarnation: u128) -> BrokerRegistrationRequest {
@@ -355,4 +357,17 @@ fn a_broker_is_unfenced_when_the_controller_knows_which_directories_failed() {
         broker.answered(&LifecycleResponse::Heartbeat(caught_up), now);
     }
     assert_eq!(wishes, [(1, true), (1, false)], "one at once after the other");
+}
+
+#[test]
+fn backoff_after_many_failures_stays_near_half_a_second() {
+    let mut now = Monotonic(0);
+    let mut broker = Lifecycle::new(CONFIG, registration(1, 1), now, 1);
+    for _ in 0..20 {
+        assert!(broker.poll_request(Offset::ZERO, now).is_some());
+        broker.failed(now);
+        let wait = broker.poll_deadline().since(now);
+        assert!(wait <= Duration::from_millis(600), "{wait:?}");
+        now = now + wait;
+    }
 }

@@ -44,9 +44,11 @@ impl Node {
     fn register_broker(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let now = self.now.mono;
         let mut registered = None;
+        let (origin, mut cluster_id) = (request.context.clone(), None);
         let suspicions = std::mem::take(&mut self.suspicions);
         let changed = self.change(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
             let id = BrokerId(body.broker_id);
+            cluster_id = Some(body.cluster_id.clone());
             if !suspicions.is_connected(id) && controller.succeeds_itself(body) {
                 tracing::info!(broker = %id, "the broker's former life is over: it has its directories again");
                 controller.end_session(id);
@@ -57,6 +59,7 @@ impl Node {
         });
         self.suspicions = suspicions;
         changed?;
+        self.control().quorum.mismatches.check_request(&origin, cluster_id.as_deref(), now);
         if let Some(id) = registered {
             self.control().controller.broker_registered(id, now);
         }

@@ -659,3 +659,40 @@ fn an_active_controller_that_stops_decides_nothing_more() {
     cluster.drain(leader);
     assert_ne!(cluster.leader(), Some(leader));
 }
+
+#[test]
+fn broker_without_controlled_shutdown_stops_its_shards_at_once() {
+    let mut cluster = Cluster::start(&[1, 2, 3], |id| {
+        let enable = format!("controlled.shutdown.enable={}\n", id == 1);
+        member_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{enable}"))
+    });
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    cluster.tell(1, NodeInput::Stop);
+    cluster.tell(2, NodeInput::Stop);
+    assert!(matches!(cluster.members[&1].node.phase, Phase::Departing(_)));
+    assert_eq!(cluster.members[&2].node.phase, Phase::StoppingShards);
+}
+
+#[test]
+fn requests_to_controllers_have_the_configured_timeouts() {
+    let mut cluster = Cluster::start(&[1, 2], |id| {
+        let keys = "controller.quorum.voters=1@localhost:2001\ncontroller.socket.timeout.ms=1234\n\
+                    controller.quorum.request.timeout.ms=2345\n";
+        member_setup(id, if id == 1 { "controller" } else { "broker" }, keys)
+    });
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    let (id, body) = (cluster.request_id(), create_topics(&[("a", 1)]).to_vec(7));
+    cluster.tell(2, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
+    let timeouts = std::cell::RefCell::new(BTreeMap::new());
+    cluster.run_until("each channel is used", |cluster| {
+        for event in cluster.events.values() {
+            if let Event::Ask(2, _, request) = event {
+                timeouts.borrow_mut().insert(request.channel, request.timeout.as_millis());
+            }
+        }
+        timeouts.borrow().len() == 3
+    });
+    let expected =
+        [(PeerChannel::Quorum, 2345), (PeerChannel::Lifecycle, 1234), (PeerChannel::Forwarding, 1234)];
+    assert_eq!(timeouts.into_inner(), expected.into());
+}

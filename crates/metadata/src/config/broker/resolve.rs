@@ -1,16 +1,19 @@
 //! From the layers of configuration to the typed structs.
 
+use std::time::Duration;
+
 use ottla_protocol::types::BrokerId;
 
 use super::{
-    Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, LogManagerConfig, MetadataLogConfig,
-    NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, ReplicationConfig,
+    Bounded, BrokerConfig, ConsumerGroupConfig, GroupCoordinatorConfig, InterNodeConfig, LogManagerConfig,
+    MetadataLogConfig, NetworkConfig, NodeConfig, ProcessRoles, QuorumConfig, QuorumVoter, ReplicationConfig,
     ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
 use crate::config::{
     ConfigLayers, ConfigValue, Listener, StaticConfigError, TopicConfig, broker_def, parse_listeners,
 };
+use crate::topic_name::INTERNAL_TOPICS;
 
 impl BrokerConfig {
     /// Resolves the layers. Values that their key does not admit are passed over for those of the next layer.
@@ -23,6 +26,7 @@ impl BrokerConfig {
         Ok(Self {
             node,
             network: keys.network(),
+            inter_node: keys.inter_node(),
             topics: keys.topics(),
             topic_config: TopicConfig::defaults(layers),
             log_manager: keys.log_manager(),
@@ -121,6 +125,7 @@ impl Keys<'_> {
         {
             Some(items) => {
                 let advertised = parse_listeners("advertised.listeners", &items, &protocols)?;
+                check_routable(&advertised)?;
                 advertised.into_iter().partition(is_controllers)
             }
             None => {
@@ -135,8 +140,8 @@ impl Keys<'_> {
                 return said.clone();
             }
             let is_default = controller_listener_names.first() == Some(&listener.name);
-            let is_anywhere = listener.host.is_empty() || listener.host == "0.0.0.0";
-            match voters.iter().find(|voter| voter.id == id).filter(|_| is_default && is_anywhere) {
+            match voters.iter().find(|voter| voter.id == id).filter(|_| is_default && listener.is_wildcard())
+            {
                 Some(voter) => Listener { host: voter.host.clone(), port: voter.port, ..listener.clone() },
                 None => listener.clone(),
             }
@@ -161,6 +166,7 @@ impl Keys<'_> {
             heartbeat_interval_ms: self.int("broker.heartbeat.interval.ms"),
             session_timeout_ms: self.int("broker.session.timeout.ms"),
             registration_timeout_ms: self.int("initial.broker.registration.timeout.ms"),
+            is_controlled_shutdown_enabled: self.boolean("controlled.shutdown.enable"),
         })
     }
 
@@ -218,6 +224,20 @@ impl Keys<'_> {
         }
     }
 
+    fn inter_node(&self) -> InterNodeConfig {
+        let millis = |ms: i64| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+        let buffer = "replica.socket.receive.buffer.bytes";
+        InterNodeConfig {
+            request_timeout: millis(self.int("request.timeout.ms").into()),
+            controller_request_timeout: millis(self.int("controller.socket.timeout.ms").into()),
+            connection_setup_timeout: millis(self.long("socket.connection.setup.timeout.ms")),
+            connection_setup_timeout_max: millis(self.long("socket.connection.setup.timeout.max.ms")),
+            fetcher_receive_buffer_bytes: u32::try_from(self.int(buffer))
+                .ok()
+                .filter(|_| self.is_set(buffer)),
+        }
+    }
+
     fn topics(&self) -> TopicDefaults {
         let num_partitions = self.int("num.partitions");
         let factor = i16::try_from(self.int("default.replication.factor")).unwrap_or(i16::MAX);
@@ -227,7 +247,8 @@ impl Keys<'_> {
             num_partitions,
             num_partitions_set: self.is_set("num.partitions").then_some(num_partitions),
             replication_factor: factor,
-            is_replicated_by_size: self.int("ottla.replication.factor.max") > 0,
+            is_replicated_by_size: INTERNAL_TOPICS
+                .map(|topic| self.0.automatic_replication_factor_max(topic).is_some()),
             replication_factor_set: self.is_set("default.replication.factor").then_some(factor),
         }
     }
@@ -490,6 +511,17 @@ fn check_quorum(node: &NodeConfig, quorum: &QuorumConfig) -> Result<(), StaticCo
     Ok(())
 }
 
+/// An empty host stands for this machine's name, but an unspecified address is a mistake. Source: Kafka
+/// `KafkaConfig.validateValues`.
+fn check_routable(advertised: &[Listener]) -> Result<(), StaticConfigError> {
+    match advertised.iter().find(|listener| listener.is_wildcard() && !listener.host.is_empty()) {
+        Some(Listener { host, .. }) => Err(StaticConfigError::InvalidValue(format!(
+            "advertised.listeners cannot use the nonroutable meta-address {host}. Use a routable IP address."
+        ))),
+        None => Ok(()),
+    }
+}
+
 fn check_advertised_listeners(
     roles: ProcessRoles,
     advertised: &[Listener],
@@ -570,6 +602,7 @@ mod tests {
                 heartbeat_interval_ms: 2000,
                 session_timeout_ms: 9000,
                 registration_timeout_ms: 60_000,
+                is_controlled_shutdown_enabled: true,
             }
         );
         let voter = QuorumVoter { id: BrokerId(1), host: "localhost".into(), port: 9093 };
@@ -630,6 +663,34 @@ mod tests {
         assert_eq!(places(&node.advertised_controller_listeners), ["CONTROLLER://:9093"]);
         let node = resolve("controller.quorum.voters=1@10.0.0.1:19093").unwrap().node;
         assert_eq!(places(&node.advertised_controller_listeners), ["CONTROLLER://10.0.0.1:19093"]);
+    }
+
+    #[test]
+    fn wildcard_addresses_are_bound_but_never_advertised() {
+        for host in ["0.0.0.0", "[::]", "[0:0:0:0:0:0:0:0]"] {
+            let listeners = format!("listeners=PLAINTEXT://{host}:1,CONTROLLER://{host}:2");
+            let node = resolve(&format!("{listeners}\ncontroller.quorum.voters=1@[fd00::1]:2")).unwrap().node;
+            assert_eq!(node.advertised_controller_listeners[0].host, "fd00::1");
+            let error = resolve(&format!("advertised.listeners=PLAINTEXT://{host}:1")).unwrap_err();
+            assert!(error.contains("nonroutable meta-address"), "{error}");
+        }
+    }
+
+    #[test]
+    fn inter_node_keys_are_read_and_the_receive_buffer_is_only_fixed_on_request() {
+        let keys = "request.timeout.ms=1\ncontroller.socket.timeout.ms=2\nsocket.connection.setup.timeout.ms=3\n\
+                    socket.connection.setup.timeout.max.ms=4\nreplica.socket.receive.buffer.bytes=5";
+        let expected = InterNodeConfig {
+            request_timeout: Duration::from_millis(1),
+            controller_request_timeout: Duration::from_millis(2),
+            connection_setup_timeout: Duration::from_millis(3),
+            connection_setup_timeout_max: Duration::from_millis(4),
+            fetcher_receive_buffer_bytes: Some(5),
+        };
+        assert_eq!(resolve(keys).unwrap().inter_node, expected);
+        for keys in ["", "replica.socket.receive.buffer.bytes=-1"] {
+            assert_eq!(resolve(keys).unwrap().inter_node.fetcher_receive_buffer_bytes, None);
+        }
     }
 
     #[test]

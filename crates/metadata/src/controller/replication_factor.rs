@@ -1,0 +1,67 @@
+//! Replication factors that follow the number of brokers (`ottla.replication.factor.max`, docs/decisions/0030).
+
+use std::collections::BTreeMap;
+
+use ottla_protocol::messages::metadata_record::MetadataRecord;
+use ottla_protocol::types::BrokerId;
+
+use super::Controller;
+use super::placement::UsableBroker;
+use super::upkeep::ELECTIONS_PER_ROUND_MAX;
+use crate::config::ConfigLayers;
+use crate::image::TopicImage;
+use crate::topic_name::INTERNAL_TOPICS;
+
+impl Controller {
+    /// The replication factor of `topic`, or `None` if Kafka's keys set it. Brokers that are down count, so that an outage
+    /// leaves no topic with too few replicas.
+    pub(super) fn automatic_replication_factor(&self, topic: &str, layers: &ConfigLayers) -> Option<usize> {
+        let max = layers.automatic_replication_factor_max(topic)?;
+        Some(self.uncordoned_brokers().count().clamp(1, max))
+    }
+
+    /// Reassignments that add active brokers to the partitions of internal topics that have too few replicas.
+    /// O(partitions of internal topics).
+    pub(super) fn grow_internal_topics(&self) -> Vec<MetadataRecord> {
+        let layers = self.layers();
+        let mut records = Vec::new();
+        for name in INTERNAL_TOPICS {
+            if let Some(topic) = self.latest.topics.by_name(name)
+                && let Some(factor) = self.automatic_replication_factor(name, &layers)
+            {
+                self.grow_topic(topic, factor, &mut records);
+            }
+        }
+        records
+    }
+
+    fn grow_topic(&self, topic: &TopicImage, factor: usize, records: &mut Vec<MetadataRecord>) {
+        let active: Vec<UsableBroker> =
+            self.uncordoned_brokers().filter(|broker| !broker.is_fenced).collect();
+        let mut replica_counts: BTreeMap<BrokerId, usize> = BTreeMap::new();
+        for id in topic.partitions.values().flat_map(|partition| &partition.replicas) {
+            *replica_counts.entry(*id).or_default() += 1;
+        }
+        // A move that an operator has started completes first.
+        let partitions = topic.partitions.iter().filter(|(_, it)| it.removing_replicas.is_empty());
+        for (index, partition) in partitions {
+            let mut replicas = partition.replicas.clone();
+            while replicas.len() < factor {
+                let shares_rack = |broker: &UsableBroker| {
+                    let mut holders = replicas.iter().filter_map(|id| self.latest.cluster.broker(*id));
+                    holders.any(|holder| holder.rack == broker.rack)
+                };
+                let candidates = active.iter().filter(|broker| !replicas.contains(&broker.id));
+                let best = candidates.min_by_key(|it| (shares_rack(it), replica_counts.get(&it.id).copied()));
+                let Some(best) = best else { break };
+                *replica_counts.entry(best.id).or_default() += 1;
+                replicas.push(best.id);
+            }
+            // Replaying the records schedules another round, which continues with the remaining partitions.
+            if replicas.len() > partition.replicas.len() && records.len() < ELECTIONS_PER_ROUND_MAX {
+                let target: Vec<i32> = replicas.iter().map(|id| id.0).collect();
+                records.extend(self.change_reassignment(topic, *index, partition, &target));
+            }
+        }
+    }
+}
