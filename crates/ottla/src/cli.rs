@@ -74,7 +74,7 @@ Later ones win: Kafka's defaults, the file, the options above, --set.
 Examples:
   ottla serve
   ottla serve --data-dir /var/lib/ottla --listen 0.0.0.0:9092 --set log.retention.hours=48
-  ottla serve --join localhost:9092 --listen localhost:9192 --data-dir node-2
+  ottla serve --listen 0.0.0.0:9092 --join node-1:9092,node-2:9092,node-3:9092
   ottla serve --config server.properties")]
 pub struct ServeOptions {
     /// Directory of the logs and the metadata [default: ./ottla-data]
@@ -89,8 +89,8 @@ pub struct ServeOptions {
     /// Id of this node in its cluster [default: 1, or the next free one with --join]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
-    /// Become part of the cluster of this broker
-    #[arg(long, short = 'j', value_name = "HOST:PORT", conflicts_with = "config")]
+    /// Join the cluster of these seed nodes; if all of them are new, they form one. The list may include this node
+    #[arg(long, short = 'j', value_name = "HOST:PORT,...", conflicts_with = "config")]
     pub join: Option<String>,
     /// A server.properties with Kafka's keys
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]

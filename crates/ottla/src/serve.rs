@@ -34,6 +34,7 @@ use anyhow::{Context, anyhow, bail};
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener};
 use ottla_broker::image::SecurityProtocol;
 use ottla_broker::node::{AutoFormat, Node, NodeInput, NodeSetup};
+use ottla_client::Address;
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use tokio::signal::unix::{SignalKind, signal};
@@ -55,16 +56,24 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     let clock = Clock::start();
     let is_auto = options.config.is_none();
     let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
-    let (seed, node_id) = (options.join.clone(), options.node_id);
+    let seeds = options.join.as_deref().map(Address::parse_list).transpose().context("invalid --join")?;
+    let is_node_id_set = options.is_node_id_set();
     let mut static_config = options.into_config()?;
-    if let Some(seed) = seed {
-        join::join(&seed, &mut static_config, node_id, &disk, random_seed)?;
-    }
-    let static_config = Arc::new(static_config);
-    let layers = ConfigLayers::of_static(Arc::clone(&static_config));
-    let config = BrokerConfig::resolve(&layers)?;
+    let mut config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
     check_security(&config)?;
     let listeners = Listeners::bind(&config)?;
+    if let Some(seeds) = seeds {
+        let local = join::LocalNode {
+            node_id: is_node_id_set.then_some(config.node.id),
+            sockets: listeners.clients.iter().flat_map(|listener| &listener.sockets).collect(),
+            listeners: listeners.advertised(&config),
+            controller_listeners: &listeners.controller,
+            disk: &disk,
+        };
+        join::join(&seeds, &mut static_config, &local)?;
+        config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+    }
+    let static_config = Arc::new(static_config);
     let shard_count = if config.node.roles.broker { threads::shard_count(&config) } else { 0 };
     let setup = NodeSetup {
         static_config: Arc::clone(&static_config),
@@ -144,8 +153,7 @@ impl Listeners {
 }
 
 fn advertised(listener: &Listener, port: u16) -> Listener {
-    let is_any = matches!(listener.host.as_str(), "" | "0.0.0.0" | "::");
-    let host = if is_any { host_name() } else { listener.host.clone() };
+    let host = if listener.is_wildcard() { host_name() } else { listener.host.clone() };
     Listener { host, port, ..listener.clone() }
 }
 
@@ -191,7 +199,7 @@ async fn supervise(
     let to_node = threads.to_node.clone();
     // If the control plane is gone its event has said so.
     let answers: Answers = Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
-    let mut peers = Peers::new(threads.client_id.clone(), Rc::clone(&answers));
+    let mut peers = Peers::new(threads.peers.clone(), Rc::clone(&answers));
     if threads.serves_nodes_apart() {
         // Other nodes must be heard before this one knows the cluster's state.
         for listener in &mut controllers {

@@ -1,5 +1,7 @@
 //! Which connections are taken: the broker's count of them, shared by the listeners, the shards and the control plane.
 
+use std::cell::Cell;
+use std::collections::BTreeMap;
 use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -11,6 +13,20 @@ use tokio::sync::Notify;
 pub(super) struct Admission {
     quota: Mutex<ConnectionQuota>,
     slot_is_free: Notify,
+    names: Mutex<Names>,
+    lookup: Box<Lookup>,
+}
+
+type Lookup = dyn Fn(&str) -> Option<IpAddr> + Send + Sync;
+
+/// The host names in `max.connections.per.ip.overrides`.
+#[derive(Default)]
+struct Names {
+    /// Results of the latest lookups.
+    resolved: BTreeMap<String, IpAddr>,
+    /// The configuration whose names are to be resolved next.
+    pending: Option<(BrokerConfig, ConfigLayers)>,
+    is_resolving: bool,
 }
 
 /// A connection that is counted in. Counted out when it is dropped.
@@ -21,16 +37,67 @@ pub(super) struct Admitted {
 }
 
 impl Admission {
+    /// Blocks while host names are resolved, so that the limits hold from the first connection on.
     pub(super) fn new(config: &BrokerConfig, layers: &ConfigLayers) -> Arc<Self> {
-        let quota = Mutex::new(ConnectionQuota::new(limits(config, layers)));
-        Arc::new(Self { quota, slot_is_free: Notify::new() })
+        let lookup = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
+        Self::with_lookup(config, layers, Box::new(lookup))
     }
 
-    /// The configuration has changed.
-    pub(super) fn configure(&self, config: &BrokerConfig, layers: &ConfigLayers) {
-        let limits = limits(config, layers);
+    fn with_lookup(config: &BrokerConfig, layers: &ConfigLayers, lookup: Box<Lookup>) -> Arc<Self> {
+        let (limits, resolved) = resolve_limits(config, layers, &lookup);
+        let (quota, names) = (ConnectionQuota::new(limits), Names { resolved, ..Names::default() });
+        Arc::new(Self {
+            quota: Mutex::new(quota),
+            slot_is_free: Notify::new(),
+            names: Mutex::new(names),
+            lookup,
+        })
+    }
+
+    /// Applies a changed configuration without blocking: the caller is the control plane. Host names keep their previous
+    /// addresses until another thread has resolved them.
+    pub(super) fn configure(self: &Arc<Self>, config: &BrokerConfig, layers: &ConfigLayers) {
+        let mut names = self.names();
+        let has_names = Cell::new(false);
+        self.set_limits(ConnectionLimits::new(config, layers, |host| {
+            has_names.set(true);
+            names.resolved.get(host).copied()
+        }));
+        // A lookup in progress must learn that its configuration is outdated, even if this one has no names.
+        if has_names.get() || names.is_resolving {
+            names.pending = Some((config.clone(), layers.clone()));
+        }
+        if has_names.get() && !names.is_resolving {
+            let admission = Arc::clone(self);
+            let builder = std::thread::Builder::new().name("name lookup".to_owned());
+            match builder.spawn(move || admission.resolve_pending()) {
+                Ok(_) => names.is_resolving = true,
+                Err(error) => tracing::error!(%error, "cannot resolve max.connections.per.ip.overrides"),
+            }
+        }
+    }
+
+    fn resolve_pending(&self) {
+        let mut names = self.names();
+        while let Some((config, layers)) = names.pending.take() {
+            drop(names);
+            let (limits, resolved) = resolve_limits(&config, &layers, &self.lookup);
+            names = self.names();
+            names.resolved = resolved;
+            if names.pending.is_none() {
+                self.set_limits(limits);
+            }
+        }
+        names.is_resolving = false;
+    }
+
+    fn set_limits(&self, limits: ConnectionLimits) {
         self.quota().set_limits(limits);
         self.slot_is_free.notify_waiters();
+    }
+
+    fn names(&self) -> MutexGuard<'_, Names> {
+        self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Counts a connection in. Waits for a slot while the broker or the listener has none; `None` if there are too many from this
@@ -80,14 +147,22 @@ impl Drop for Admitted {
     }
 }
 
-fn limits(config: &BrokerConfig, layers: &ConfigLayers) -> ConnectionLimits {
-    ConnectionLimits::new(config, layers, |host| {
-        (host, 0)
-            .to_socket_addrs()
-            .ok()
-            .and_then(|mut addresses| addresses.next())
-            .map(|address| address.ip())
-    })
+/// The limits, and the addresses of the host names in them. Blocks.
+fn resolve_limits(
+    config: &BrokerConfig,
+    layers: &ConfigLayers,
+    lookup: &Lookup,
+) -> (ConnectionLimits, BTreeMap<String, IpAddr>) {
+    let resolved = std::cell::RefCell::new(BTreeMap::new());
+    let limits = ConnectionLimits::new(config, layers, |host| {
+        let ip = lookup(host);
+        match ip {
+            Some(ip) => drop(resolved.borrow_mut().insert(host.to_owned(), ip)),
+            None => tracing::warn!(host, "cannot resolve a host of max.connections.per.ip.overrides"),
+        }
+        ip
+    });
+    (limits, resolved.into_inner())
 }
 
 #[cfg(test)]
@@ -100,6 +175,11 @@ mod tests {
     use super::*;
 
     fn admission(extra: &[(&str, &str)]) -> Arc<Admission> {
+        let (config, layers) = config(extra);
+        Admission::new(&config, &layers)
+    }
+
+    fn config(extra: &[(&str, &str)]) -> (BrokerConfig, ConfigLayers) {
         let mut configs = vec![
             ("node.id", "1"),
             ("process.roles", "broker,controller"),
@@ -109,7 +189,7 @@ mod tests {
         ];
         configs.extend(extra);
         let layers = ConfigLayers::of_static(Arc::new(StaticConfig::from_iter(configs)));
-        Admission::new(&BrokerConfig::resolve(&layers).unwrap(), &layers)
+        (BrokerConfig::resolve(&layers).unwrap(), layers)
     }
 
     fn poll<T>(future: std::pin::Pin<&mut impl Future<Output = T>>) -> Poll<T> {
@@ -126,6 +206,27 @@ mod tests {
         assert!(poll(second.as_mut()).is_pending());
         drop(admitted);
         assert!(poll(second.as_mut()).is_ready());
+    }
+
+    #[test]
+    fn configuration_change_does_not_wait_for_a_name_lookup() {
+        let ip = IpAddr::from([10, 0, 0, 1]);
+        let (finish_lookup, finished) = std::sync::mpsc::channel();
+        let finished = Mutex::new(finished);
+        let timeout = std::time::Duration::from_secs(30);
+        let lookup = move |_: &str| finished.lock().unwrap().recv_timeout(timeout).ok();
+        let (initial, layers) = config(&[]);
+        let admission = Admission::with_lookup(&initial, &layers, Box::new(lookup));
+        let (changed, layers) = config(&[("max.connections.per.ip.overrides", "client:0")]);
+        admission.configure(&changed, &layers);
+        finish_lookup.send(ip).unwrap();
+        while admission.names().is_resolving {
+            std::thread::yield_now();
+        }
+        assert_eq!(
+            admission.quota().admit("PLAINTEXT", ip),
+            Err(ConnectionRefusal::TooManyFromIp { ip, max: 0 })
+        );
     }
 
     #[test]

@@ -1,141 +1,351 @@
-//! `--join`: a node becomes part of a running cluster and needs no file for it.
+//! `--join`: a node finds its cluster through a list of seeds, or forms one with them, and needs no file for it.
 //!
-//! A broker of the cluster says which one it is, where its controllers are and which node ids are taken. The new node formats its
+//! A broker of the cluster reports its id, its controllers and the node ids that are taken. The new node formats its
 //! directory with the next free id, and claims the id by a first registration: if another new node was faster it takes the next
-//! one. From then on the directory knows all that, and the cluster need not answer when the node is started again.
+//! one. From then on the directory has all that, and the cluster need not respond when the node is started again.
 
-use std::collections::BTreeSet;
-use std::net::IpAddr;
+mod responder;
+mod seeds;
+
+use std::cell::RefCell;
+use std::net::{IpAddr, TcpListener};
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::bail;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::node::format::{self, FormatOptions, Formatted, InitialQuorum, StoredIdentity};
 use ottla_broker::node::{Claimant, claim};
-use ottla_client::{Address, Client, Connection, ConnectionOptions, Timestamp};
+use ottla_client::{Address, Connection, ConnectionOptions, Timestamp};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::describe_quorum_request::{DescribeQuorumRequest, PartitionData, TopicData};
+use ottla_protocol::messages::metadata_request::MetadataRequest;
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use ottla_storage::io::Disk;
-use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, META_PROPERTIES};
+use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PROPERTIES};
+use tokio::time::{Instant, sleep};
 
-/// How long a new node asks for a cluster that does not answer, or has no controller.
-const PATIENCE: Duration = Duration::from_secs(60);
-/// How long a node that knows its cluster asks it for news.
+use super::random_seed;
+use responder::{Greeting, Responder};
+use seeds::{Decision, Prober, Running, SeedState};
+
+/// Timeout of one probe of a new node. A probe that times out is repeated.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time to wait for a seed whose response is useful but not required.
 const BRIEFLY: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 /// Nodes join as voters until there are so many: a majority is left when one dies.
 const VOTERS_WANTED: usize = 3;
 
-/// What a cluster says of itself.
-struct Running {
-    cluster_id: String,
-    /// Where the voters listen, as `host:port`.
-    controllers: Vec<String>,
-    active_controller: Address,
-    voters: BTreeSet<BrokerId>,
-    taken: BTreeSet<BrokerId>,
+/// The node that is started with `--join`.
+pub(super) struct LocalNode<'a> {
+    /// `node.id`, if the command line sets it.
+    pub(super) node_id: Option<BrokerId>,
+    /// The bound sockets of the client listeners.
+    pub(super) sockets: Vec<&'a TcpListener>,
+    /// The client listeners, as they are advertised.
+    pub(super) listeners: Vec<Listener>,
+    /// The controller listeners, as they are advertised.
+    pub(super) controller_listeners: &'a [Listener],
+    pub(super) disk: &'a Arc<dyn Disk>,
 }
 
-/// Completes the configuration of a node that belongs to the cluster at `seed`. Waits for the cluster if the node is new.
+/// Completes the configuration of a node that belongs to the cluster at `seeds`. A new node waits for that cluster, and its
+/// directories are formatted, unless it is the node that forms the cluster: then booting formats them.
 pub(super) fn join(
-    seed: &str,
+    seeds: &[Address],
     config: &mut StaticConfig,
-    node_id: Option<i32>,
-    disk: &Arc<dyn Disk>,
-    random: impl Fn() -> anyhow::Result<u64>,
+    local: &LocalNode<'_>,
 ) -> anyhow::Result<()> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let resolved = resolve(config)?;
-    let stored = format::stored_identity(&**disk, Path::new(&resolved.node.metadata_log_dir))?;
-    let Some(StoredIdentity { cluster_id, node_id }) = stored else {
-        return runtime.block_on(settle(seed, config, node_id, disk, random));
-    };
-    config.set("node.id", node_id.to_string());
-    // Its metadata log says who votes; the cluster may have changed since.
-    if let Ok(running) = runtime.block_on(find(seed, BRIEFLY)) {
-        if running.cluster_id != cluster_id {
-            let dir = &resolved.node.metadata_log_dir;
-            bail!(
-                "{dir} belongs to the cluster {cluster_id}, and {seed} to {}: use another --data-dir",
-                running.cluster_id
-            );
+    let stored = format::stored_identity(&**local.disk, Path::new(&resolved.node.metadata_log_dir))?;
+    let bootstrap_seed = seeds.iter().min().expect("the seed list is not empty").clone();
+    let responder = Rc::new(Responder {
+        greeting: Greeting { token: random_seed()?, bootstrap_seed },
+        cluster_id: RefCell::new(stored.as_ref().map(|stored| stored.cluster_id.clone()).unwrap_or_default()),
+    });
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    tokio::task::LocalSet::new().block_on(&runtime, async {
+        let _tasks = responder.serve(&local.sockets)?;
+        let mut joiner = Joiner {
+            seeds,
+            local,
+            responder: &responder,
+            is_timeout_set: config.get("initial.broker.registration.timeout.ms").is_some(),
+            config: resolved,
+            started_at: Instant::now(),
+            log_origin: Instant::now(),
+            wait_log: LogThrottle::default(),
+        };
+        match stored {
+            Some(stored) => joiner.rejoin(&stored, config).await,
+            None => joiner.join_as_new(config).await,
         }
-        configure(config, &running, node_id);
-    }
-    Ok(())
+    })
 }
 
-/// Gives a new node its id and its directories.
-async fn settle(
-    seed: &str,
-    config: &mut StaticConfig,
-    wanted: Option<i32>,
-    disk: &Arc<dyn Disk>,
-    random: impl Fn() -> anyhow::Result<u64>,
-) -> anyhow::Result<()> {
-    loop {
-        let running = find(seed, PATIENCE).await?;
-        let node_id = wanted.map_or_else(|| running.next_id(), BrokerId);
-        configure(config, &running, node_id);
-        let resolved = resolve(config)?;
-        check_reachable(&resolved, &running)?;
-        let options = format_options(&resolved, &running.cluster_id);
-        let formatted = format::format(disk, &options, now(), random()?)?;
-        let incarnation = Uuid::from_u128(u128::from(random()?) << 64 | u128::from(random()?));
-        match running.claim(&resolved, &formatted, incarnation).await {
-            Ok(ErrorCode::NONE) => {
-                tracing::info!(cluster_id = running.cluster_id, %node_id, "joined a cluster");
-                return Ok(());
+struct Joiner<'a> {
+    seeds: &'a [Address],
+    local: &'a LocalNode<'a>,
+    responder: &'a Responder,
+    /// The configuration before the join has completed it.
+    config: BrokerConfig,
+    is_timeout_set: bool,
+    /// Start of the time that `initial.broker.registration.timeout.ms` limits.
+    started_at: Instant,
+    log_origin: Instant,
+    wait_log: LogThrottle,
+}
+
+impl Joiner<'_> {
+    /// Starts a node whose directories are formatted. Its metadata log names the voters, so the seeds need not respond.
+    async fn rejoin(&mut self, stored: &StoredIdentity, config: &mut StaticConfig) -> anyhow::Result<()> {
+        let StoredIdentity { cluster_id, node_id } = stored;
+        // Booting rejects an explicit id that differs from the stored one.
+        let node_id = self.local.node_id.unwrap_or(*node_id);
+        config.set("node.id", node_id.to_string());
+        let has_metadata = has_metadata(Path::new(&self.config.node.metadata_log_dir));
+        let timeout = if has_metadata { BRIEFLY } else { PROBE_TIMEOUT };
+        let mut prober = Prober::start(self.seeds, self.responder.greeting.token, timeout);
+        let own_cluster = |prober: &Prober| {
+            prober.states.values().find_map(|state| match state {
+                Some(SeedState::Running(running)) if running.cluster_id == *cluster_id => {
+                    Some(running.clone())
+                }
+                _ => None,
+            })
+        };
+        let lookup_timeout = self.config.inter_node.connection_setup_timeout;
+        while !prober.is_complete()
+            && own_cluster(&prober).is_none()
+            && self.started_at.elapsed() < lookup_timeout
+        {
+            prober.update(Instant::now() + RETRY_INTERVAL).await;
+        }
+        self.check_cluster_ids(&prober, cluster_id, node_id).await?;
+        // A node that stopped before its first fetch of the metadata log can only learn the voters from a seed. The node
+        // that formed the cluster is never one of these: its directory has a bootstrap snapshot.
+        while !has_metadata && own_cluster(&prober).is_none() {
+            self.keep_waiting("no seed reports the controllers of this node's cluster")?;
+            prober.update(Instant::now() + RETRY_INTERVAL).await;
+        }
+        if let Some(running) = own_cluster(&prober) {
+            configure(config, &running, node_id);
+        }
+        Ok(())
+    }
+
+    /// Logs the seeds that belong to another cluster, here and there. Errors: all of them do.
+    async fn check_cluster_ids(
+        &self,
+        prober: &Prober,
+        cluster_id: &str,
+        node_id: BrokerId,
+    ) -> anyhow::Result<()> {
+        let mut foreign = Vec::new();
+        for (seed, state) in &prober.states {
+            let Some(other) = state.as_ref().and_then(SeedState::cluster_id) else { continue };
+            if other == cluster_id {
+                continue;
             }
-            Ok(ErrorCode::DUPLICATE_BROKER_REGISTRATION) if wanted.is_some() => {
-                forget(&**disk, &formatted)?;
-                bail!("another node of the cluster at {seed} is running with the id {node_id}");
+            tracing::error!(%seed, cluster_id, other_cluster_id = other, "cluster id mismatch: a seed belongs to another cluster");
+            if let Some(SeedState::Running(running)) = state {
+                // The controller rejects this registration, and logs the mismatch on its side.
+                let registration = self.register(running, cluster_id, node_id, Vec::new());
+                let _ =
+                    tokio::time::timeout(self.config.inter_node.connection_setup_timeout, registration).await;
+            }
+            foreign.push((seed, other));
+        }
+        if let Some((seed, other)) = foreign.first().filter(|_| foreign.len() == prober.states.len()) {
+            let dir = &self.config.node.metadata_log_dir;
+            bail!("{dir} belongs to the cluster {cluster_id}, and {seed} to {other}: use another --data-dir");
+        }
+        Ok(())
+    }
+
+    /// Gives a new node its id and its directories, or leaves it to form the cluster.
+    async fn join_as_new(&mut self, config: &mut StaticConfig) -> anyhow::Result<()> {
+        loop {
+            self.responder.cluster_id.take();
+            let Some(running) = self.find_cluster().await? else {
+                tracing::info!("all seeds are new: forming a new cluster");
+                return Ok(());
+            };
+            self.responder.cluster_id.replace(running.cluster_id.clone());
+            check_reachable(self.local, &running)?;
+            match self.try_join(&running, config).await? {
+                Ok(()) => return Ok(()),
+                Err(reason) => self.keep_waiting(&reason)?,
+            }
+            sleep(RETRY_INTERVAL).await;
+        }
+    }
+
+    /// Probes the seeds until one belongs to a running cluster. Returns `None` if this node is to form the cluster.
+    async fn find_cluster(&mut self) -> anyhow::Result<Option<Running>> {
+        let mut prober = Prober::start(self.seeds, self.responder.greeting.token, PROBE_TIMEOUT);
+        let mut found_at = None;
+        loop {
+            prober.update(Instant::now() + RETRY_INTERVAL).await;
+            match seeds::decide(&prober.states) {
+                Decision::Bootstrap => return Ok(None),
+                // The other seeds get a moment to reveal a second cluster.
+                Decision::Join(running) => {
+                    if prober.is_complete() || found_at.get_or_insert_with(Instant::now).elapsed() >= BRIEFLY
+                    {
+                        return Ok(Some(running.clone()));
+                    }
+                }
+                Decision::Conflict(members) => bail!("cluster id mismatch among the seeds: {members}"),
+                // Seeds wait for each other without a default limit, so that they can be started in any order, however far
+                // apart.
+                Decision::Wait(reason) if prober.includes_local() && !self.is_timeout_set => {
+                    // The time for the registration counts from the end of this wait.
+                    self.log_wait(&reason);
+                    self.started_at = Instant::now();
+                }
+                Decision::Wait(reason) => self.keep_waiting(&reason)?,
+            }
+        }
+    }
+
+    /// Formats the directories and claims a node id. The inner error is the reason for another attempt.
+    async fn try_join(
+        &self,
+        running: &Running,
+        config: &mut StaticConfig,
+    ) -> anyhow::Result<Result<(), String>> {
+        let is_at_own_address = |host: &str, port: i32| {
+            self.local
+                .listeners
+                .iter()
+                .any(|listener| listener.host == host && i32::from(listener.port) == port)
+        };
+        let predecessors =
+            running.brokers.iter().filter(|broker| is_at_own_address(&broker.host, broker.port));
+        if let Some(broker) = predecessors.clone().find(|broker| !broker.is_fenced) {
+            return Ok(Err(format!(
+                "the session of node {} at this address has not expired",
+                broker.broker_id
+            )));
+        }
+        let predecessor = predecessors.map(|broker| BrokerId(broker.broker_id)).max();
+        let node_id = match (self.local.node_id, predecessor) {
+            (Some(id), _) => id,
+            (None, None) => next_id(running),
+            (None, Some(id)) => match has_offline_partitions(running, id).await {
+                Ok(false) => id,
+                Ok(true) => {
+                    tracing::warn!(
+                        previous_node_id = %id,
+                        "the previous node at this address has the only current replica of some partitions: joining with \
+                         a new node id, so that they stay offline and do not restart empty"
+                    );
+                    next_id(running)
+                }
+                Err(error) => return Ok(Err(format!("{error:#}"))),
+            },
+        };
+        configure(config, running, node_id);
+        let options = format_options(&resolve(config)?, &running.cluster_id);
+        let formatted = format::format(self.local.disk, &options, now(), random_seed()?)?;
+        let directories = formatted.directories.iter().map(|(_, _, id)| *id).collect();
+        let registered = self.register(running, &running.cluster_id, node_id, directories).await;
+        if matches!(registered, Ok(ErrorCode::NONE)) {
+            tracing::info!(cluster_id = running.cluster_id, %node_id, "joined a cluster");
+            return Ok(Ok(()));
+        }
+        forget(&**self.local.disk, &formatted)?;
+        let is_id_fixed = self.local.node_id.is_some() && predecessor != Some(node_id);
+        match registered {
+            Ok(ErrorCode::DUPLICATE_BROKER_REGISTRATION) if is_id_fixed => {
+                bail!("another node of the cluster at {} is running with the id {node_id}", running.source)
             }
             // Another node was faster, or there is another controller: everything may be different.
-            Ok(ErrorCode::DUPLICATE_BROKER_REGISTRATION | ErrorCode::NOT_CONTROLLER) | Err(_) => {
-                forget(&**disk, &formatted)?;
-                tokio::time::sleep(RETRY_INTERVAL).await;
-            }
+            Ok(
+                code @ (ErrorCode::DUPLICATE_BROKER_REGISTRATION
+                | ErrorCode::NOT_CONTROLLER
+                | ErrorCode::REQUEST_TIMED_OUT),
+            ) => Ok(Err(format!("the registration as node {node_id} failed with {code}"))),
             Ok(code) => {
-                forget(&**disk, &formatted)?;
-                bail!("the cluster at {seed} does not take this node: {}", code.message());
+                bail!("the cluster at {} does not take this node: {}", running.source, code.message())
             }
+            Err(error) => Ok(Err(format!("{error:#}"))),
         }
     }
-}
 
-impl Running {
-    fn next_id(&self) -> BrokerId {
-        let free = (1..).map(BrokerId).find(|id| !self.taken.contains(id));
-        free.expect("there are fewer nodes than numbers")
-    }
-
-    /// Registers the id for these directories; nobody else gets it while the node starts.
-    async fn claim(
+    /// Registers the id for these directories, so that no other node gets it while this one starts.
+    async fn register(
         &self,
-        config: &BrokerConfig,
-        formatted: &Formatted,
-        incarnation: Uuid,
+        running: &Running,
+        cluster_id: &str,
+        node_id: BrokerId,
+        directories: Vec<DirectoryId>,
     ) -> anyhow::Result<ErrorCode> {
-        let directories = formatted.directories.iter().map(|(_, _, id)| *id).collect::<Vec<DirectoryId>>();
-        let listeners: &[Listener] = &config.node.advertised_listeners;
-        let cluster_id = &self.cluster_id;
-        let request =
-            claim(&Claimant { cluster_id, node_id: config.node.id, incarnation, directories, listeners });
-        let connection = Connection::connect(&self.active_controller, ConnectionOptions::default()).await?;
+        let incarnation = Uuid::from_u128(u128::from(random_seed()?) << 64 | u128::from(random_seed()?));
+        let listeners = &self.local.listeners;
+        let request = claim(&Claimant { cluster_id, node_id, incarnation, directories, listeners });
+        let options = ConnectionOptions {
+            connect_timeout: self.config.inter_node.connection_setup_timeout,
+            request_timeout: self.config.inter_node.controller_request_timeout,
+            ..ConnectionOptions::default()
+        };
+        let connection = Connection::connect(&running.active_controller, options).await?;
         let response = connection.send(&request).await?;
         connection.close().await;
         Ok(ErrorCode::from(response.error_code))
     }
+
+    /// Errors: `initial.broker.registration.timeout.ms` has passed.
+    fn keep_waiting(&mut self, reason: &str) -> anyhow::Result<()> {
+        let timeout_ms = self.config.node.registration_timeout_ms;
+        if self.started_at.elapsed() >= Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)) {
+            bail!(
+                "no cluster to join within {timeout_ms} ms (initial.broker.registration.timeout.ms): {reason}"
+            );
+        }
+        self.log_wait(reason);
+        Ok(())
+    }
+
+    fn log_wait(&mut self, reason: &str) {
+        // The first probes of a healthy start complete within a moment, and are not worth a message.
+        let waited = self.log_origin.elapsed();
+        if waited >= RETRY_INTERVAL && self.wait_log.allow(Monotonic(0) + waited).is_some() {
+            tracing::warn!(reason, "waiting for the cluster");
+        }
+    }
+}
+
+fn next_id(running: &Running) -> BrokerId {
+    let free = (1..).map(BrokerId).find(|id| !running.taken.contains(id));
+    free.expect("there are fewer nodes than numbers")
+}
+
+/// Returns `true` if a partition without a leader has a replica on `broker`.
+async fn has_offline_partitions(running: &Running, broker: BrokerId) -> anyhow::Result<bool> {
+    let connection = Connection::connect(&running.source, ConnectionOptions::default()).await?;
+    let metadata = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
+    let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
+    Ok(partitions.any(|partition| partition.leader_id < 0 && partition.replica_nodes.contains(&broker.0)))
+}
+
+/// Returns `true` if the metadata directory has a snapshot or a segment with data.
+fn has_metadata(metadata_log_dir: &Path) -> bool {
+    let Ok(entries) = std::fs::read_dir(metadata_log_dir.join(CLUSTER_METADATA_DIR)) else { return false };
+    entries.flatten().any(|entry| {
+        entry.path().extension().is_some_and(|extension| extension == "log" || extension == "checkpoint")
+            && entry.metadata().is_ok_and(|file| file.len() > 0)
+    })
 }
 
 /// Whatever the others are told of this node they must reach from where they are.
-fn check_reachable(config: &BrokerConfig, running: &Running) -> anyhow::Result<()> {
-    let node = &config.node;
-    let own = node.advertised_listeners.iter().chain(&node.advertised_controller_listeners);
+fn check_reachable(local: &LocalNode<'_>, running: &Running) -> anyhow::Result<()> {
+    let own = local.listeners.iter().chain(local.controller_listeners);
     let there = &running.active_controller.host;
     match unreachable(own.map(|listener| &*listener.host), there, &super::host_name()) {
         Some(host) => bail!(
@@ -151,58 +361,6 @@ fn unreachable<'a>(mut own: impl Iterator<Item = &'a str>, there: &str, here: &s
         |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
     let is_elsewhere = !is_loopback(there) && there != here;
     own.find(|host| is_elsewhere && is_loopback(host))
-}
-
-/// Asks the cluster until it answers and has a controller.
-async fn find(seed: &str, patience: Duration) -> anyhow::Result<Running> {
-    let deadline = tokio::time::Instant::now() + patience;
-    let mut is_first = true;
-    loop {
-        let asked = tokio::time::timeout_at(deadline, ask(seed)).await;
-        let error = match asked {
-            Ok(Ok(running)) => return Ok(running),
-            Ok(Err(error)) => error,
-            Err(_) => anyhow!("no answer in time"),
-        };
-        if tokio::time::Instant::now() + RETRY_INTERVAL >= deadline {
-            return Err(error).with_context(|| format!("no cluster to join at {seed}"));
-        }
-        if std::mem::take(&mut is_first) {
-            tracing::info!(seed, reason = format!("{error:#}"), "waiting for the cluster");
-        }
-        tokio::time::sleep(RETRY_INTERVAL).await;
-    }
-}
-
-async fn ask(seed: &str) -> anyhow::Result<Running> {
-    let client = Client::connect(seed).await?;
-    let cluster = client.admin().describe_cluster().await?;
-    let partitions = vec![PartitionData { partition_index: 0 }];
-    let topics = vec![TopicData { topic_name: "__cluster_metadata".into(), partitions }];
-    let quorum = client.send_to_any(&DescribeQuorumRequest { topics }).await?;
-    client.close().await;
-    let partition = quorum.topics.iter().flat_map(|topic| &topic.partitions).next();
-    let partition = partition.filter(|partition| partition.error_code == 0);
-    let partition = partition.context("the cluster has no active controller")?;
-    let mut controllers = Vec::new();
-    let mut active_controller = None;
-    for node in &quorum.nodes {
-        let Some(listener) = node.listeners.first() else { continue };
-        let address = Address::new(listener.host.clone(), listener.port);
-        controllers.push(address.to_string());
-        if node.node_id == partition.leader_id {
-            active_controller = Some(address);
-        }
-    }
-    let replicas = partition.current_voters.iter().chain(&partition.observers);
-    let brokers = cluster.brokers.iter().map(|broker| broker.id);
-    Ok(Running {
-        cluster_id: cluster.cluster_id,
-        controllers,
-        active_controller: active_controller.context("the cluster does not say where its controllers are")?,
-        voters: partition.current_voters.iter().map(|voter| BrokerId(voter.replica_id)).collect(),
-        taken: replicas.map(|replica| BrokerId(replica.replica_id)).chain(brokers).collect(),
-    })
 }
 
 fn configure(config: &mut StaticConfig, running: &Running, node_id: BrokerId) {

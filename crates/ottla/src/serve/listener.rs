@@ -19,9 +19,12 @@ pub(super) struct BoundListener {
 /// (such as `localhost`) is bound on all of them that work; no host is every interface, by IPv6 too.
 pub(super) fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
-    let shown = format!("{host}:{}", listener.port);
+    let shown = ottla_client::Address::new(host, listener.port);
     let addresses =
         (host, listener.port).to_socket_addrs().with_context(|| format!("cannot resolve {shown}"))?;
+    // A name that is listed twice in `/etc/hosts` resolves to the same address twice, which cannot be bound twice.
+    let mut seen = std::collections::BTreeSet::new();
+    let addresses = addresses.filter(|address| seen.insert(*address));
     let mut sockets = Vec::new();
     let mut port = listener.port;
     let mut failure = None;

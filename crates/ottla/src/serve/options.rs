@@ -18,23 +18,20 @@ pub struct Options {
     pub controller_listen: Option<String>,
     /// `node.id`.
     pub node_id: Option<i32>,
-    /// A broker of the cluster that the node shall be part of, as `HOST:PORT`.
+    /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
     pub join: Option<String>,
     /// Further keys, as `key=value`.
     pub set: Vec<String>,
 }
 
 /// What a node without any configuration is: on localhost, and content with as many replicas as there are nodes.
-const DEFAULTS: [(&str, &str); 11] = [
+const DEFAULTS: [(&str, &str); 8] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
     ("controller.listener.names", "CONTROLLER"),
     ("log.dirs", "ottla-data"),
     ("ottla.replication.factor.max", "3"),
-    ("offsets.topic.replication.factor", "1"),
-    ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
-    ("share.coordinator.state.topic.replication.factor", "1"),
     ("share.coordinator.state.topic.min.isr", "1"),
     ("group.initial.rebalance.delay.ms", "0"),
 ];
@@ -75,6 +72,12 @@ impl Options {
             }
         }
         Ok(config)
+    }
+
+    /// Returns `true` if the command line chooses the node id.
+    pub(super) fn is_node_id_set(&self) -> bool {
+        let mut keys = self.set.iter().filter_map(|item| item.split_once('='));
+        self.node_id.is_some() || keys.any(|(key, _)| key.trim() == "node.id")
     }
 
     fn set_listeners(&self, config: &mut StaticConfig) {

@@ -9,22 +9,29 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
+use std::convert::Infallible;
+use std::fmt::Display;
 use std::future::poll_fn;
 use std::io::ErrorKind;
 use std::pin::{Pin, pin};
 use std::rc::Rc;
-use std::sync::Arc;
+use std::sync::{Mutex, PoisonError};
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use bytes::Bytes;
+use ottla_broker::config::{BrokerConfig, InterNodeConfig};
+use ottla_broker::log_throttle::LogThrottle;
 use ottla_broker::peer::{PeerAddress, PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
-use ottla_client::{Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError};
+use ottla_client::{
+    Address, ConnectError, ConnectFailure, ConnectionOptions, Pipeline, RequestError, Resolver,
+};
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::time::Monotonic;
 use tokio::task::JoinSet;
-use tokio::time::{Instant, Sleep, sleep_until, timeout_at};
+use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::peer_transport::PeerTransport;
+use super::peer_transport::notice_silence;
 
 /// Requests of one channel that may wait for their connection.
 const QUEUE_MAX: usize = 1024;
@@ -34,26 +41,58 @@ const IN_FLIGHT_MAX: usize = 256;
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 /// The longest time between two tries: how late a node that came back is noticed.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(250);
-/// How long a peer may take to accept a connection: while a wire is cut, nobody says that it is.
-const CONNECT_TIMEOUT: Duration = Duration::from_secs(1);
+/// Maximum time that a request waits for its connection. The sender can then turn to another node, for example a new
+/// controller. The connection attempt continues until `socket.connection.setup.timeout.ms`, and serves the retry.
+const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
+/// Maximum number of addresses whose failures are logged separately.
+const LOGGED_ADDRESSES_MAX: usize = 1024;
 /// A connection that nobody has needed for so long is closed, before the peer does it (`connections.max.idle.ms`).
 const IDLE_MAX: Duration = Duration::from_secs(240);
 
 /// Where responses go: called once for every request that was taken, and never from within [`Peers::send`], which it may call.
 pub(super) type Answers = Rc<dyn Fn(PeerResponse)>;
 
+/// Configuration of the connections to other nodes.
+#[derive(Clone, Debug)]
+pub(super) struct PeerOptions {
+    client_id: String,
+    config: InterNodeConfig,
+    resolver: Resolver,
+}
+
+impl PeerOptions {
+    pub(super) fn new(config: &BrokerConfig) -> Self {
+        let client_id = format!("ottla-{}", config.node.id);
+        Self { client_id, config: config.inter_node, resolver: Resolver::default() }
+    }
+
+    /// Options of a connection attempt that follows `failures` failed ones. The setup timeout doubles with each (KIP-601).
+    fn connection(&self, channel: PeerChannel, failures: u32) -> ConnectionOptions {
+        let InterNodeConfig { connection_setup_timeout: first, connection_setup_timeout_max, .. } =
+            self.config;
+        let is_fetcher = matches!(channel, PeerChannel::Fetcher(_));
+        ConnectionOptions {
+            client_id: self.client_id.clone(),
+            connect_timeout: first.saturating_mul(1 << failures.min(16)).min(connection_setup_timeout_max),
+            resolver: self.resolver.clone(),
+            receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
+            configure_socket: Some(notice_silence),
+            ..ConnectionOptions::default()
+        }
+    }
+}
+
 /// The connections of one thread of the broker. Dropping it closes them.
 pub(super) struct Peers {
-    client_id: String,
+    options: PeerOptions,
     answers: Answers,
     queues: BTreeMap<(PeerChannel, PeerAddress), Rc<Queue>>,
     tasks: JoinSet<()>,
 }
 
 impl Peers {
-    /// `client_id` is the name that peers see.
-    pub(super) fn new(client_id: String, answers: Answers) -> Self {
-        Self { client_id, answers, queues: BTreeMap::new(), tasks: JoinSet::new() }
+    pub(super) fn new(options: PeerOptions, answers: Answers) -> Self {
+        Self { options, answers, queues: BTreeMap::new(), tasks: JoinSet::new() }
     }
 
     /// Sends a request behind those of its channel. Never waits. Must be called where local tasks can be spawned.
@@ -61,7 +100,7 @@ impl Peers {
     /// Errors: too many wait already; this is the response.
     pub(super) fn send(&mut self, request: PeerRequest) -> Result<(), PeerResponse> {
         let queue = self.queues.entry((request.channel, request.to.clone())).or_insert_with(|| {
-            let channel = Channel::new(&request, &self.client_id, Rc::clone(&self.answers));
+            let channel = Channel::new(&request, self.options.clone(), Rc::clone(&self.answers));
             let queue = Rc::clone(&channel.queue);
             self.tasks.spawn_local(channel.run());
             queue
@@ -70,7 +109,8 @@ impl Peers {
         if requests.len() == QUEUE_MAX {
             return Err(PeerResponse::to(&request, Err(PeerError::Overloaded)));
         }
-        requests.push_back(Waiting { deadline: Instant::now() + request.timeout, request });
+        let now = Instant::now();
+        requests.push_back(Waiting { queued_at: now, deadline: now + request.timeout, request });
         if let Some(task) = queue.resting.take() {
             task.wake();
         }
@@ -91,17 +131,25 @@ impl Queue {
         self.requests.borrow_mut().pop_front()
     }
 
-    /// The deadline of the first request, once there is one.
-    fn poll_first(&self, cx: &Context<'_>) -> Poll<Instant> {
+    /// Ready while a request is queued.
+    fn poll_first(&self, cx: &Context<'_>) -> Poll<()> {
         self.resting.set(Some(cx.waker().clone()));
-        self.requests.borrow().front().map_or(Poll::Pending, |first| Poll::Ready(first.deadline))
+        if self.requests.borrow().is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 }
 
 /// A request with its deadline.
 struct Waiting {
     request: PeerRequest,
+    queued_at: Instant,
     deadline: Instant,
+}
+
+impl Waiting {
+    /// The time at which the request fails if its channel has no connection.
+    fn connect_by(&self) -> Instant {
+        self.deadline.min(self.queued_at + CONNECTION_WAIT_MAX)
+    }
 }
 
 /// A request that waits for its response.
@@ -116,7 +164,7 @@ struct Sent {
 struct Channel {
     purpose: PeerChannel,
     address: Address,
-    options: ConnectionOptions,
+    options: PeerOptions,
     answers: Answers,
     queue: Rc<Queue>,
     in_flight: VecDeque<Sent>,
@@ -129,12 +177,7 @@ struct Channel {
 }
 
 impl Channel {
-    fn new(first: &PeerRequest, client_id: &str, answers: Answers) -> Self {
-        let options = ConnectionOptions {
-            client_id: client_id.to_owned(),
-            transport: Some(Arc::new(PeerTransport)),
-            ..ConnectionOptions::default()
-        };
+    fn new(first: &PeerRequest, options: PeerOptions, answers: Answers) -> Self {
         Self {
             purpose: first.channel,
             address: Address::new(&*first.to.host, first.to.port),
@@ -150,9 +193,9 @@ impl Channel {
 
     async fn run(mut self) {
         loop {
-            let deadline = poll_fn(|cx| self.queue.poll_first(cx)).await;
-            match self.connect(deadline).await {
-                Ok(pipeline) => self.exchange(pipeline, deadline).await,
+            poll_fn(|cx| self.queue.poll_first(cx)).await;
+            match self.connect().await {
+                Ok(pipeline) => self.exchange(pipeline).await,
                 // Whoever has waited for the same connection learns of its failure at once.
                 Err(error) => {
                     for waiting in self.queue.requests.take() {
@@ -164,11 +207,17 @@ impl Channel {
     }
 
     /// Uses a connection until it ends, a response is overdue, or nobody needs it any more.
-    async fn exchange(&mut self, mut pipeline: Pipeline, first_deadline: Instant) {
-        let mut timer = pin!(sleep_until(first_deadline));
+    async fn exchange(&mut self, mut pipeline: Pipeline) {
+        // Every request may have failed while the connection was set up.
+        self.idle_at = Instant::now() + IDLE_MAX;
+        let mut timer = pin!(sleep_until(self.idle_at));
         // Those who have asked for the connection share its fate, however soon it ends.
         self.send_waiting(&mut pipeline, timer.as_mut());
         let ended = poll_fn(|cx| self.poll_exchange(&mut pipeline, timer.as_mut(), cx)).await;
+        if let Some(oldest) = self.in_flight.front() {
+            let cause = ended.as_ref().map_or_else(ToString::to_string, |()| "timed out".to_owned());
+            self.log_failure(&format_args!("no response to {}: {cause}", oldest.api_key));
+        }
         let error = ended.map_or_else(|error| reason(&error), |()| PeerError::Disconnected);
         let now = Instant::now();
         while let Some(sent) = self.in_flight.pop_front() {
@@ -211,7 +260,7 @@ impl Channel {
         let before = self.in_flight.len();
         let mut refused = Vec::new();
         while self.in_flight.len() < IN_FLIGHT_MAX
-            && let Some(Waiting { request: PeerRequest { id, body, .. }, deadline }) = self.queue.pop()
+            && let Some(Waiting { request: PeerRequest { id, body, .. }, deadline, .. }) = self.queue.pop()
         {
             let api_key = body.api_key();
             let pushed = pipeline.versions().pick_of(api_key, body.versions()).and_then(|version| {
@@ -240,19 +289,65 @@ impl Channel {
         (self.answers)(PeerResponse { channel: self.purpose, id, result });
     }
 
-    async fn connect(&mut self, deadline: Instant) -> Result<Pipeline, PeerError> {
-        timeout_at(deadline, sleep_until(self.retry_at)).await.map_err(|_| PeerError::Unreachable)?;
-        self.options.connect_timeout =
-            deadline.saturating_duration_since(Instant::now()).min(CONNECT_TIMEOUT);
-        let connected = Pipeline::connect(&self.address, &self.options).await;
+    async fn connect(&mut self) -> Result<Pipeline, PeerError> {
+        let options = self.options.connection(self.purpose, self.failures);
+        let attempt = async {
+            if self.retry_at > Instant::now() {
+                sleep_until(self.retry_at).await;
+            }
+            Pipeline::connect(&self.address, &options).await
+        };
+        let connected = tokio::select! {
+            biased;
+            connected = attempt => connected,
+            never = self.expire_queued() => match never {},
+        };
         connected.inspect(|_| self.failures = 0).map_err(|error| self.connect_failed(&error))
     }
 
-    fn connect_failed(&mut self, error: &ConnectError) -> PeerError {
-        // A peer that is down for long is no news.
-        if self.failures == 0 {
-            tracing::debug!(%error, "a peer cannot be reached");
+    /// Fails the queued requests that have waited too long for the connection. Runs until it is dropped.
+    async fn expire_queued(&self) -> Infallible {
+        let mut timer = pin!(sleep_until(Instant::now()));
+        loop {
+            poll_fn(|cx| {
+                ready!(self.queue.poll_first(cx));
+                let due = self.queue.requests.borrow().iter().map(Waiting::connect_by).min();
+                timer.as_mut().reset(due.expect("a request is queued"));
+                timer.as_mut().poll(cx)
+            })
+            .await;
+            let now = Instant::now();
+            let (expired, left): (VecDeque<_>, _) =
+                self.queue.requests.take().into_iter().partition(|waiting| waiting.connect_by() <= now);
+            self.queue.requests.replace(left);
+            self.log_failure(&"the name lookup or the connection setup is slow");
+            for waiting in expired {
+                self.answer(waiting.request.id, Err(PeerError::Unreachable));
+            }
         }
+    }
+
+    /// Logs a failure, at a limited rate for each address: all channels of all threads fail together when a node is down.
+    fn log_failure(&self, cause: &dyn Display) {
+        static THROTTLES: Mutex<BTreeMap<Address, (std::time::Instant, LogThrottle)>> =
+            Mutex::new(BTreeMap::new());
+        let mut throttles = THROTTLES.lock().unwrap_or_else(PoisonError::into_inner);
+        if throttles.len() >= LOGGED_ADDRESSES_MAX && !throttles.contains_key(&self.address) {
+            throttles.pop_first();
+        }
+        let (origin, throttle) = throttles
+            .entry(self.address.clone())
+            .or_insert_with(|| (std::time::Instant::now(), LogThrottle::default()));
+        let allowed = throttle.allow(Monotonic(0) + origin.elapsed());
+        drop(throttles);
+        if let Some(suppressed) = allowed {
+            let (address, channel) = (&self.address, self.purpose);
+            tracing::warn!(%address, ?channel, %cause, suppressed, "connection to another node failed");
+        }
+    }
+
+    fn connect_failed(&mut self, error: &ConnectError) -> PeerError {
+        self.log_failure(&error.failure);
         let backoff = RETRY_BACKOFF * 2u32.pow(self.failures.min(8));
         self.retry_at = Instant::now() + backoff.min(RETRY_BACKOFF_MAX);
         self.failures = self.failures.saturating_add(1);

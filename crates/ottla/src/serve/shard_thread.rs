@@ -26,7 +26,7 @@ use super::budget::{Budget, Claim};
 use super::buffers::Buffers;
 use super::clock::Clock;
 use super::connection::{self, Limits, Mailbox};
-use super::peer::{Answers, Peers};
+use super::peer::{Answers, PeerOptions, Peers};
 use super::sync_threads::SyncThreads;
 
 /// Size of the buffer through which a shard reads small frames.
@@ -63,8 +63,7 @@ pub(super) struct ThreadSetup {
 /// What serves the connections of a shard.
 pub(super) struct HostSetup {
     pub clock: Clock,
-    /// The broker's name for peers.
-    pub client_id: String,
+    pub peers: PeerOptions,
     pub limits: Limits,
     /// Bytes that all connections of the shard may hold together.
     pub memory_max: u64,
@@ -112,7 +111,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
         buffers: Buffers::default(),
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
-        peers: RefCell::new(Peers::new(setup.client_id, answers_to(Weak::clone(host)))),
+        peers: RefCell::new(Peers::new(setup.peers, answers_to(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
         timer: Notify::new(),

@@ -22,6 +22,7 @@ use super::admission::Admission;
 use super::clock::Clock;
 use super::connection::Limits;
 use super::node_thread::{self, NodeEvent};
+use super::peer::PeerOptions;
 use super::random_seed;
 use super::shard_thread::{self, ShardMessage};
 
@@ -40,8 +41,7 @@ const RESPONSE_BYTES: u64 = 64 << 20;
 pub(super) struct Threads {
     pub(super) to_node: std::sync::mpsc::Sender<NodeInput>,
     pub(super) admission: Arc<Admission>,
-    /// The broker's name for peers.
-    pub(super) client_id: String,
+    pub(super) peers: PeerOptions,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_main: mpsc::UnboundedSender<NodeEvent>,
     running: Vec<thread::JoinHandle<()>>,
@@ -100,7 +100,7 @@ impl Threads {
         let mut threads = Self {
             to_node,
             admission,
-            client_id: format!("ottla-{}", config.node.id),
+            peers: PeerOptions::new(&config),
             to_shards,
             to_main,
             running: Vec::new(),
@@ -166,7 +166,7 @@ impl Threads {
         let idle_max = u64::try_from(config.network.connection_idle_ms_max).ok();
         let host = shard_thread::HostSetup {
             clock: self.clock,
-            client_id: self.client_id.clone(),
+            peers: self.peers.clone(),
             limits: limits(config),
             memory_max: memory_max(config) / u64::from(share),
             idle_max: idle_max.map(Duration::from_millis),

@@ -2,5 +2,6 @@
 
 mod harness;
 
+mod formation;
 mod restart;
 mod shards;

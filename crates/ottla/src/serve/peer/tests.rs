@@ -74,9 +74,24 @@ fn request(port: u16, id: u64, body: PeerBody) -> PeerRequest {
     PeerRequest { to, channel: PeerChannel::Lifecycle, id, body, timeout: Duration::from_secs(20) }
 }
 
+fn options() -> PeerOptions {
+    let config = InterNodeConfig {
+        request_timeout: Duration::from_secs(30),
+        controller_request_timeout: Duration::from_secs(30),
+        connection_setup_timeout: Duration::from_secs(10),
+        connection_setup_timeout_max: Duration::from_secs(30),
+        fetcher_receive_buffer_bytes: Some(1 << 20),
+    };
+    PeerOptions { client_id: "ottla-1".into(), config, resolver: Resolver::default() }
+}
+
 fn peers() -> (Peers, mpsc::UnboundedReceiver<PeerResponse>) {
+    peers_with(options())
+}
+
+fn peers_with(options: PeerOptions) -> (Peers, mpsc::UnboundedReceiver<PeerResponse>) {
     let (to_test, responses) = mpsc::unbounded_channel();
-    (Peers::new("ottla-1".into(), Rc::new(move |response| drop(to_test.send(response)))), responses)
+    (Peers::new(options, Rc::new(move |response| drop(to_test.send(response)))), responses)
 }
 
 fn on_one_thread(test: impl Future<Output = ()>) {
@@ -193,9 +208,64 @@ fn whoever_is_answered_or_refused_may_ask_again_at_once() {
                     _ => to_test.send(response).unwrap(),
                 }
             };
-            RefCell::new(Peers::new("ottla-1".into(), Rc::new(ask_next)))
+            RefCell::new(Peers::new(options(), Rc::new(ask_next)))
         });
         peers.borrow_mut().send(heartbeat(port, 1)).unwrap();
         assert_eq!(next(&mut responses).await, (4, Ok(4)));
     });
+}
+
+#[test]
+fn lookup_slower_than_the_request_timeout_serves_the_retry() {
+    on_one_thread(async {
+        let (port, _) = node(&[1]);
+        let (finish_lookup, finished) = std::sync::mpsc::channel();
+        let finished = Mutex::new(finished);
+        let resolver = Resolver::new(move |_| {
+            finished.lock().unwrap().recv().map_err(std::io::Error::other)?;
+            Ok(vec![(Ipv4Addr::LOCALHOST, 0).into()])
+        });
+        let (mut peers, mut responses) = peers_with(PeerOptions { resolver, ..options() });
+        let by_name = |id, timeout| {
+            let request = heartbeat(port, id);
+            PeerRequest { to: PeerAddress { host: "node".into(), ..request.to }, timeout, ..request }
+        };
+        // The second request expires first, and the first does not wait for its whole timeout.
+        peers.send(by_name(1, Duration::from_secs(3600))).unwrap();
+        peers.send(by_name(2, Duration::from_millis(10))).unwrap();
+        let mut failed = [next(&mut responses).await, next(&mut responses).await];
+        failed.sort_by_key(|(id, _)| *id);
+        assert_eq!(failed, [(1, Err(PeerError::Unreachable)), (2, Err(PeerError::Unreachable))]);
+        // Only this one lookup ever completes.
+        finish_lookup.send(()).unwrap();
+        loop {
+            peers.send(by_name(3, Duration::from_secs(20))).unwrap();
+            if next(&mut responses).await == (3, Ok(3)) {
+                break;
+            }
+        }
+    });
+}
+
+#[test]
+fn setup_timeout_closes_a_connection_to_a_silent_peer() {
+    on_one_thread(async {
+        let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
+        let mut options = options();
+        options.config.connection_setup_timeout = Duration::from_millis(200);
+        let (mut peers, _responses) = peers_with(options);
+        peers.send(heartbeat(listener.local_addr().unwrap().port(), 1)).unwrap();
+        let (mut stream, _) = listener.accept().await.unwrap();
+        let mut received = Vec::new();
+        let closed = tokio::io::AsyncReadExt::read_to_end(&mut stream, &mut received);
+        assert!(tokio::time::timeout(Duration::from_secs(8), closed).await.is_ok());
+    });
+}
+
+#[test]
+fn setup_timeout_doubles_up_to_its_maximum_and_only_fetchers_set_a_receive_buffer() {
+    let timeout = |failures| options().connection(PeerChannel::Quorum, failures).connect_timeout.as_secs();
+    assert_eq!([0, 1, 2, u32::MAX].map(timeout), [10, 20, 30, 30]);
+    let buffer = |channel| options().connection(channel, 0).receive_buffer_bytes;
+    assert_eq!([PeerChannel::Fetcher(3), PeerChannel::Quorum].map(buffer), [Some(1 << 20), None]);
 }

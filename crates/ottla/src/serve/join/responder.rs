@@ -1,0 +1,131 @@
+//! Responds to the probes of other seeds on the client listeners, before the node has started.
+//!
+//! A probe is an ApiVersions and a DescribeCluster request with the client id [`CLIENT_ID`]. Every other connection is
+//! closed, so that clients retry as they do while a broker is down.
+
+use std::cell::RefCell;
+use std::io;
+use std::rc::Rc;
+use std::time::Duration;
+
+use ottla_client::Address;
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::frame::{begin_response, decode_request_head, end_frame};
+use ottla_protocol::message::Message;
+use ottla_protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse};
+use ottla_protocol::messages::describe_cluster_response::DescribeClusterResponse;
+use ottla_protocol::wire::Writer;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
+
+use super::RETRY_INTERVAL;
+
+/// The client id of probes.
+pub(super) const CLIENT_ID: &str = "ottla-join";
+/// Maximum size of a probe's request, in bytes.
+const REQUEST_SIZE_MAX: u32 = 1024;
+/// Maximum number of connections that are served at a time on one socket.
+const CONNECTIONS_MAX: usize = 256;
+/// Maximum lifetime of a connection.
+const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Identity of a node that has not started. It travels as the error message of a DescribeCluster response.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Greeting {
+    /// A random number, by which a process recognizes itself behind any name, wildcard address or port mapping.
+    pub(super) token: u64,
+    /// The seed that the node expects to form the cluster.
+    pub(super) bootstrap_seed: Address,
+}
+
+impl Greeting {
+    const PREFIX: &str = "joining ";
+
+    /// Returns `None` for the response of a node that has started.
+    pub(super) fn from_response(response: &DescribeClusterResponse) -> Option<Self> {
+        let (token, seed) = response.error_message.as_ref()?.strip_prefix(Self::PREFIX)?.split_once(' ')?;
+        Some(Self { token: token.parse().ok()?, bootstrap_seed: seed.parse().ok()? })
+    }
+
+    fn to_response(&self, cluster_id: String) -> DescribeClusterResponse {
+        DescribeClusterResponse {
+            error_code: ErrorCode::BROKER_NOT_AVAILABLE.into(),
+            error_message: Some(format!("{}{} {}", Self::PREFIX, self.token, self.bootstrap_seed)),
+            cluster_id,
+            ..DescribeClusterResponse::default()
+        }
+    }
+}
+
+/// The state that probes are answered from.
+pub(super) struct Responder {
+    pub(super) greeting: Greeting,
+    /// The cluster that the node belongs to or is joining; empty while the node is new.
+    pub(super) cluster_id: RefCell<String>,
+}
+
+impl Responder {
+    /// Serves probes on duplicates of `sockets` until the returned tasks are dropped.
+    pub(super) fn serve(self: &Rc<Self>, sockets: &[&std::net::TcpListener]) -> io::Result<JoinSet<()>> {
+        let mut tasks = JoinSet::new();
+        for socket in sockets {
+            let socket = socket.try_clone()?;
+            socket.set_nonblocking(true)?;
+            tasks.spawn_local(Rc::clone(self).accept(TcpListener::from_std(socket)?));
+        }
+        Ok(tasks)
+    }
+
+    async fn accept(self: Rc<Self>, socket: TcpListener) {
+        let mut connections = JoinSet::new();
+        loop {
+            let Ok((stream, _)) = socket.accept().await else {
+                sleep(RETRY_INTERVAL).await;
+                continue;
+            };
+            while connections.try_join_next().is_some() {}
+            if connections.len() < CONNECTIONS_MAX {
+                connections.spawn_local(timeout(CONNECTION_TIMEOUT, Rc::clone(&self).converse(stream)));
+            }
+        }
+    }
+
+    async fn converse(self: Rc<Self>, mut stream: TcpStream) -> Option<()> {
+        loop {
+            let size = stream.read_u32().await.ok().filter(|size| *size <= REQUEST_SIZE_MAX)?;
+            let mut frame = vec![0; size as usize];
+            stream.read_exact(&mut frame).await.ok()?;
+            let response = self.respond(&frame)?;
+            stream.write_all(&response).await.ok()?;
+        }
+    }
+
+    /// The response frame, or `None` if the request is not part of a probe.
+    fn respond(&self, frame: &[u8]) -> Option<Vec<u8>> {
+        let head = decode_request_head(frame).ok()?;
+        let (api, version) = (head.api_key, head.api_version);
+        let is_supported = (api.min_version()..=api.max_version()).contains(&version);
+        if !is_supported || head.client_id.as_deref() != Some(CLIENT_ID) {
+            return None;
+        }
+        let mut writer = Writer::new();
+        let start = begin_response(&mut writer, api, version, head.correlation_id);
+        match api {
+            ApiKey::ApiVersions => {
+                let key = ApiKey::DescribeCluster;
+                let (min_version, max_version) = (key.min_version(), key.max_stable_version());
+                let api_keys = vec![ApiVersion { api_key: key.into(), min_version, max_version }];
+                ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, version);
+            }
+            ApiKey::DescribeCluster => {
+                self.greeting.to_response(self.cluster_id.borrow().clone()).encode(&mut writer, version);
+            }
+            _ => return None,
+        }
+        end_frame(&mut writer, start, 0).ok()?;
+        Some(writer.into_vec())
+    }
+}
