@@ -7,13 +7,22 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use crate::replication_quota::ReplicationQuotas;
+use crate::cleaner_threads::CleanerThreads;
+use crate::replication_quota::{ReplicationQuota, ReplicationQuotas};
 
 /// The budgets of one broker. Clones share their counters: create one value and give a clone to every shard.
 #[derive(Clone, Debug, Default)]
 pub struct BrokerBudgets {
     /// Byte rates of throttled replication.
     pub replication: ReplicationQuotas,
+    /// Rounds of compaction (`log.cleaner.threads`).
+    pub(crate) cleaner_threads: CleanerThreads,
+    /// Byte rate of compaction (`log.cleaner.io.max.bytes.per.second`).
+    pub(crate) cleaner_io: ReplicationQuota,
+    /// Byte rate of moves between log directories (`replica.alter.log.dirs.io.max.bytes.per.second`).
+    pub(crate) move_io: ReplicationQuota,
+    /// Number of share sessions (`group.share.max.share.sessions`).
+    pub(crate) share_sessions: Budget,
 }
 
 /// Usage counter of one resource, in the resource's own unit (bytes, sessions, file descriptors). Clones share the counter.

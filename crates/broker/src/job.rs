@@ -1,6 +1,6 @@
 //! Work that waits for the disk, or takes long, handed out so that no shard does.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_coordinator::group::{RegexJob, ResolvedRegexes};
@@ -104,6 +104,21 @@ pub enum Job {
     },
 }
 
+/// The threads that a job should run on. A path is inside the log directory whose disk the job waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobQueue<'a> {
+    /// Syncs. Acknowledgements wait for them, so they must not queue behind other work.
+    Sync(&'a Path),
+    /// Reads and rewrites of a bounded size.
+    Read(&'a Path),
+    /// Work that can take arbitrarily long on a healthy disk.
+    Bulk(&'a Path),
+    /// Syncs of the metadata log.
+    Metadata,
+    /// Work that belongs to no log directory.
+    General,
+}
+
 /// What to do with a round of compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanTask {
@@ -191,6 +206,26 @@ impl Job {
     #[must_use]
     pub const fn is_waited_for(&self) -> bool {
         matches!(self, Self::Flush { .. })
+    }
+
+    /// The threads that it should run on.
+    #[must_use]
+    pub fn queue(&self) -> JobQueue<'_> {
+        match self {
+            Self::Flush { ticket, .. } => JobQueue::Sync(ticket.dir()),
+            Self::SyncDir { path, .. } => JobQueue::Sync(path),
+            Self::Warm { read, .. } | Self::Load { read: LoadRead::Index(read), .. } => {
+                JobQueue::Read(read.path())
+            }
+            Self::Load { read: LoadRead::Records { file, .. }, .. } => JobQueue::Read(file.path()),
+            Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
+            Self::Copy { task, .. } => JobQueue::Read(task.path()),
+            // A search may visit every segment of a log.
+            Self::Search { lookup, .. } | Self::ReadTimestamps(lookup) => JobQueue::Bulk(lookup.dir()),
+            Self::Close { path, .. } => JobQueue::Bulk(path),
+            Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
+            Self::ResolveRegexes { .. } => JobQueue::General,
+        }
     }
 
     /// Does the work. Blocks for as long as the disk takes.

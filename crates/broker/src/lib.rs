@@ -8,6 +8,7 @@
 mod api;
 mod authorized;
 pub mod budget;
+mod cleaner_threads;
 mod cluster_id;
 pub mod connection;
 pub mod connection_quota;

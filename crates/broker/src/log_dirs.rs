@@ -24,6 +24,8 @@ pub struct LogDirState {
     pub directory_id: DirectoryId,
     /// Whether it failed, and serves nothing until the broker starts again.
     pub is_offline: bool,
+    /// Whether a job in it is overdue. Unlike a failure, a stall can end.
+    pub is_stalled: bool,
     /// Whether it gets no new replicas (`cordoned.log.dirs`).
     pub is_cordoned: bool,
     /// Whether the broker stopped cleanly before this start.
@@ -86,6 +88,7 @@ impl LogDirs {
                 path: dir.path.clone(),
                 directory_id: dir.directory_id,
                 is_offline: dir.is_offline,
+                is_stalled: false,
                 is_cordoned: false,
                 clean_shutdown: dir.clean_shutdown,
                 replica_count: 0,
@@ -175,7 +178,7 @@ impl LogDirs {
         let distance =
             |at: usize| (at + self.dirs.len() - usize::from(shard.0) % self.dirs.len()) % self.dirs.len();
         let open = online().filter(|(_, dir)| !dir.is_cordoned);
-        let best = open.min_by_key(|(at, dir)| (dir.replica_count, distance(*at)));
+        let best = open.min_by_key(|(at, dir)| (dir.is_stalled, dir.replica_count, distance(*at)));
         Place::Online(best.or_else(|| online().next()).map_or(0, |(at, _)| at))
     }
 
@@ -205,6 +208,11 @@ impl LogDirs {
     /// Marks a directory as failed.
     pub fn take_offline(&mut self, at: usize) {
         self.dirs[at].is_offline = true;
+    }
+
+    /// Marks a directory as stalled, or as responding again.
+    pub fn set_stalled(&mut self, at: usize, is_stalled: bool) {
+        self.dirs[at].is_stalled = is_stalled;
     }
 
     /// The folder of a replica.

@@ -137,6 +137,8 @@ pub struct Node {
     shards_stopped: BTreeSet<ShardId>,
     /// Every shard that has stopped closed its logs properly.
     is_stop_clean: bool,
+    /// See [`NodeInput::Stalled`].
+    is_stalled: bool,
     snapshots: SnapshotSchedule,
     suspicions: Suspicions,
     acquaintances: Acquaintances,
@@ -174,6 +176,7 @@ impl Node {
             shards_ready: BTreeSet::new(),
             shards_stopped: BTreeSet::new(),
             is_stop_clean: true,
+            is_stalled: false,
             snapshots: SnapshotSchedule {
                 config: config.metadata_log,
                 bytes_since: behind_snapshot,
@@ -291,6 +294,17 @@ impl Node {
                 Ok(())
             }
             NodeInput::LogDirFailed { log_dir } => self.log_dir_failed(log_dir),
+            NodeInput::Stalled { is_stalled } => {
+                if is_stalled {
+                    tracing::error!(
+                        "a shard or the metadata log is blocked: the broker stops its heartbeats"
+                    );
+                } else {
+                    tracing::info!("the broker is no longer blocked");
+                }
+                self.is_stalled = is_stalled;
+                Ok(())
+            }
             NodeInput::ShardStopped { shard, is_clean } => {
                 self.shards_stopped.insert(shard);
                 self.is_stop_clean &= is_clean;

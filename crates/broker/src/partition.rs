@@ -87,6 +87,8 @@ pub(crate) struct Partition {
     pub verifications: Verifications,
     /// The replica moves to another log directory, and its copy has everything up to here: nothing behind it is acknowledged.
     pub copied_up_to: Option<Offset>,
+    /// After a resignation, the replica does not fetch before this time unless its disk has free space again.
+    pub fetch_paused_until: Monotonic,
 }
 
 /// Who reads.
@@ -138,6 +140,7 @@ impl Partition {
             has_lost_log: false,
             verifications: Verifications::default(),
             copied_up_to: None,
+            fetch_paused_until: Monotonic(0),
         }
     }
 

@@ -76,6 +76,15 @@ pub enum CopyError {
 }
 
 impl CopyTask {
+    /// A path on the disk that the step mainly waits for: the source if it must be read, else the target.
+    pub(crate) fn path(&self) -> &Path {
+        match (&self.step.warm, &self.log) {
+            (Some(read), _) => read.path(),
+            (None, CopyLog::Open(log)) => log.dir(),
+            (None, CopyLog::Closed { folder, .. }) => folder,
+        }
+    }
+
     /// Does the step. Waits for both disks. After an error the copy is closed; its files stay.
     pub(crate) fn run(self) -> Result<Copied, CopyError> {
         let Self { disk, log, start, step, now } = self;

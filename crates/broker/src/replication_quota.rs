@@ -30,6 +30,10 @@ impl ReplicationQuota {
         const WAIT_MAX_S: f64 = 3600.0;
         let seconds = (bytes as f64 / (per_second as f64).max(1.0)).min(WAIT_MAX_S);
         let price = Duration::from_secs_f64(seconds);
+        if price.is_zero() {
+            // There is no limit. Another shard, whose `now` is a little older, must not see a debt.
+            return;
+        }
         let pay = |paid_at| Some((Monotonic(paid_at).max(now) + price).0);
         // It never fails: `pay` always has an answer.
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);

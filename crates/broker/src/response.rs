@@ -50,6 +50,12 @@ impl ResponseSink {
         self.bytes.len() as u64 + self.splices.iter().map(|splice| splice.size).sum::<u64>()
     }
 
+    /// Bytes held in memory, including records that were copied because their files could not stay open.
+    #[must_use]
+    pub fn memory_size(&self) -> usize {
+        self.bytes.len() + self.splices.iter().map(|splice| splice.file.memory_size()).sum::<usize>()
+    }
+
     /// Puts `later` behind what is here.
     pub fn append(&mut self, mut later: Self) {
         later.is_broken |= self.is_broken;

@@ -53,7 +53,6 @@ use crate::share::reading::{self, Reading};
 
 mod cleaning;
 mod creations;
-mod files;
 mod following;
 mod leading;
 mod moves;
@@ -63,6 +62,7 @@ mod publish;
 mod recovering;
 mod remote;
 mod report;
+mod resigning;
 mod room;
 mod standing;
 mod turns;
@@ -102,6 +102,14 @@ pub enum ShardInput {
     LogDirFailed {
         /// Index in `log.dirs`.
         log_dir: usize,
+    },
+    /// A job in a log directory has been running for too long, or no longer is. The host repeats this input
+    /// for as long as the directory is stalled.
+    LogDirStalled {
+        /// Index in `log.dirs`.
+        log_dir: usize,
+        /// `false` if the directory has recovered.
+        is_stalled: bool,
     },
     /// Another shard of this broker says something.
     FromShard(PeerMessage),
@@ -170,8 +178,6 @@ pub struct ShardSetup {
     pub image: Arc<MetadataImage>,
     /// Resource budgets, shared with the other shards of the broker.
     pub budgets: BrokerBudgets,
-    /// Most files that its logs may hold open.
-    pub files_max: usize,
     /// Where random ids come from.
     pub seed: u64,
 }
@@ -226,7 +232,6 @@ pub struct Shard {
     pub(crate) config: Arc<BrokerConfig>,
     pub(crate) image: Arc<MetadataImage>,
     pub(crate) partitions: FxHashMap<PartitionId, Partition>,
-    files: files::OpenFiles,
     /// What is known of the room in each log directory.
     rooms: Vec<room::Room>,
     pub(crate) purgatory: Purgatory<Waiting>,
@@ -310,7 +315,6 @@ impl Shard {
             log_dirs: setup.log_dirs,
             source: setup.settings,
             partitions: FxHashMap::default(),
-            files: files::OpenFiles::new(setup.files_max),
             rooms: Vec::new(),
             purgatory: Purgatory::default(),
             sessions: FetchSessions::new(slots, setup.seed),
@@ -387,6 +391,11 @@ impl Shard {
                     self.lose_directory(at, now);
                 }
             }
+            ShardInput::LogDirStalled { log_dir, is_stalled } => {
+                if let Some(at) = self.log_dirs.at(log_dir) {
+                    self.set_stalled(at, is_stalled, now);
+                }
+            }
             ShardInput::FromShard(message) => self.told(message, now),
             ShardInput::ConnectionClosed(connection) => {
                 self.purgatory.forget(connection);
@@ -412,6 +421,7 @@ impl Shard {
             self.settle(id, now);
         }
         self.start_turns(now);
+        self.release_cleaner_threads();
         self.ask_isr_changes(now);
         self.run_fetchers(now);
     }
@@ -640,9 +650,9 @@ impl Shard {
     pub(crate) fn append_failed(&mut self, id: PartitionId, error: &StorageError, now: Now) {
         if error.is_full() {
             tracing::warn!(partition = %id, %error, "append refused: the disk is full");
+            self.resign(id);
         } else if error.is_out_of_files() {
             tracing::warn!(partition = %id, %error, "append refused: too many files are open");
-            self.spare_files();
         } else {
             self.fail_directory(id, error, now);
         }
@@ -657,7 +667,7 @@ impl Shard {
         if let Err(error) = result {
             tracing::error!(%error, "read failed");
             if let Some(Waiting::Fetch(parked)) = self.purgatory.take(waiter) {
-                api::fetch::finish(self, *parked, now);
+                api::fetch::warming_failed(self, *parked, now);
             }
             return;
         }

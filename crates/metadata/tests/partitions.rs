@@ -94,6 +94,17 @@ fn wishes_that_do_not_fit_are_refused() {
 }
 
 #[test]
+fn a_leader_resigns_by_proposing_the_rest_of_its_isr() {
+    const NEW_LEADER_ELECTED: i16 = 108;
+    let mut scenario = three_brokers();
+    let rest = wish(&scenario, &[2, 3]);
+    assert_eq!(alter(&mut scenario, 1, rest), NEW_LEADER_ELECTED);
+    assert_eq!(scenario.partition("a", 0), "2 / 2,3 /  /  / 1.1");
+    let out_of_sync = wish(&scenario, &[1]);
+    assert_eq!(alter(&mut scenario, 2, out_of_sync), 42);
+}
+
+#[test]
 fn only_active_brokers_join_an_isr_and_epochs_may_be_left_out() {
     let mut scenario = three_brokers();
     scenario.heartbeat(3, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });

@@ -2,8 +2,9 @@
 //!
 //! ```text
 //! main thread     listeners, signals
-//! node thread     control plane: metadata log, controller, image        (two more for its syncs)
-//! shard threads   data plane: connections, partitions, coordinators     (a few more each for syncs and cold reads)
+//! node thread     control plane: metadata log, controller, image        
+//! shard threads   data plane: connections, partitions, coordinators
+//! job threads     syncs, cold reads, compaction: pools for each log directory, shared by all of the above
 //! ```
 //!
 //! A node that is one of several has one shard more, without partitions: it serves the controller's listeners from the first
@@ -14,6 +15,8 @@ mod budget;
 mod buffers;
 mod clock;
 mod connection;
+mod descriptors;
+mod job_pools;
 mod join;
 mod listener;
 mod node_thread;
@@ -22,8 +25,8 @@ mod output;
 mod peer;
 mod peer_transport;
 mod shard_thread;
-mod sync_threads;
 mod threads;
+mod watchdog;
 
 use std::io::Write;
 use std::rc::Rc;
@@ -44,6 +47,7 @@ use tokio::task::JoinSet;
 use crate::log_filter;
 use admission::Admission;
 use clock::Clock;
+use descriptors::Descriptors;
 use listener::BoundListener;
 use node_thread::NodeEvent;
 pub use options::Options;
@@ -75,6 +79,8 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     }
     let static_config = Arc::new(static_config);
     let shard_count = if config.node.roles.broker { threads::shard_count(&config) } else { 0 };
+    let descriptors = Descriptors::of_process(&config, shard_count)?;
+    disk.files().set_limit(descriptors.log_files);
     let setup = NodeSetup {
         static_config: Arc::clone(&static_config),
         advertised_listeners: listeners.advertised(&config),
@@ -86,7 +92,8 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     if let Some(level) = log_filter::level_at_start() {
         booted.log_levels.start_with(&level);
     }
-    let (threads, inboxes) = Threads::start(booted, disk, static_config, config, clock, shard_count)?;
+    let (threads, inboxes) =
+        Threads::start(booted, disk, static_config, config, clock, shard_count, descriptors)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // After a failure nobody can be waited for: the process ends, and the next start recovers the logs.
     let threads =
@@ -196,6 +203,7 @@ async fn supervise(
     let mut acceptors = Acceptors::default();
     let Listeners { clients, mut controllers, controller: _ } = listeners;
     let mut clients = Some(clients);
+    let mut is_stopping = false;
     let to_node = threads.to_node.clone();
     // If the control plane is gone its event has said so.
     let answers: Answers = Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
@@ -206,8 +214,16 @@ async fn supervise(
             acceptors.open(listener, threads.for_nodes(), &threads.admission)?;
         }
     }
+    let mut checks = tokio::time::interval(watchdog::CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
+            // Before the broker is ready, a shard may recover logs for any length of time.
+            _ = checks.tick(), if clients.is_none() => {
+                if threads.watchdog.check() && is_stopping {
+                    bail!("a disk does not respond: stopping without it; the next start recovers the logs");
+                }
+            }
             event = inboxes.events.recv() => match event {
                 Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
                 Some(NodeEvent::Ready) => {
@@ -220,6 +236,7 @@ async fn supervise(
                         acceptors.open(listener, threads.for_nodes(), &threads.admission)?;
                     }
                 }
+                Some(NodeEvent::Stopping) => is_stopping = true,
                 Some(NodeEvent::Stopped) => return Ok(threads),
                 Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
                 None => bail!("the control plane is gone"),

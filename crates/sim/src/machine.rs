@@ -27,7 +27,7 @@ use crate::process::{Message, Process};
 /// Wall-clock time at which every world begins.
 const EPOCH: i64 = 1_700_000_000_000;
 /// Files that the logs of a broker may hold open: few, so that they are closed and opened again.
-const FILES_MAX: usize = 60;
+const FILES_MAX: usize = 24;
 
 const CLUSTER_ID: &str = "simulated-cluster-0001";
 
@@ -180,6 +180,7 @@ impl Machine {
             auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.to_owned()) },
         };
         let seed = || sim.random(crate::random::Random::next_u64);
+        self.disk.shared().files().set_limit(FILES_MAX);
         let booted =
             Node::boot(self.disk.shared(), &setup, now, seed()).map_err(|error| error.to_string())?;
         let maker = ShardMaker {
@@ -383,7 +384,6 @@ impl ShardMaker {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
-            files_max: FILES_MAX / usize::from(self.shard_count),
             seed: sim.random(crate::random::Random::next_u64),
         };
         Shard::new(setup, now).map_err(|error| error.to_string())

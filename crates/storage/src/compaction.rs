@@ -258,6 +258,12 @@ impl Cleaning {
         self.plan.generation
     }
 
+    /// The log's directory.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.plan.dir
+    }
+
     /// What has been done so far.
     #[must_use]
     pub const fn stats(&self) -> &CleaningStats {

@@ -106,8 +106,9 @@ impl StorageError {
     /// A sync that fails for want of room has lost what it was to save.
     #[must_use]
     pub fn is_passing(&self) -> bool {
-        (self.is_full() || self.is_out_of_files())
-            && !matches!(self.operation, Operation::Sync | Operation::SyncDir)
+        // A directory sync that finds no descriptor has not started, so it has lost nothing.
+        self.is_out_of_files()
+            || (self.is_full() && !matches!(self.operation, Operation::Sync | Operation::SyncDir))
     }
 
     /// Whether a file holds what it must not: the disk works, what is on it is damaged. Only what lies there is lost.

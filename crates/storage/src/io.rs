@@ -12,7 +12,12 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 
 pub use crate::error::{Operation, StorageError};
+pub(crate) use copied::CopiedRange;
+pub(crate) use open_files::CachedFile;
+pub use open_files::OpenFiles;
 
+mod copied;
+mod open_files;
 pub mod overlay;
 pub mod posix;
 pub mod simulated;
@@ -103,6 +108,9 @@ pub trait Disk: Send + Sync + fmt::Debug {
     /// started and the file system was mounted. `None` if that cannot be known.
     fn lifetime(&self, dir: &Path) -> Option<String>;
 
+    /// The count and the cache of open files.
+    fn files(&self) -> &OpenFiles;
+
     /// Whether anything is at `path` that [`Self::stat`] finds.
     fn exists(&self, path: &Path) -> Result<bool, StorageError> {
         Ok(self.stat(path)?.is_some())
@@ -134,6 +142,11 @@ pub trait DiskFile: Send + Sync + fmt::Debug {
     fn allocate(&self, position: u64, size: u64) -> Result<(), StorageError>;
     /// The file's descriptor, for `sendfile`; `None` if it has none (it is simulated).
     fn as_fd(&self) -> Option<BorrowedFd<'_>>;
+
+    /// Bytes of heap memory that hold the file's content; 0 for a real file.
+    fn memory_size(&self) -> usize {
+        0
+    }
 
     /// Whether the file holds nothing.
     fn is_empty(&self) -> Result<bool, StorageError> {

@@ -16,7 +16,7 @@ use crate::index::offset::OffsetEntry;
 use crate::index::time::TimeEntry;
 use crate::index::transaction::TransactionIndex;
 use crate::index::{IndexEntry, SparseIndex};
-use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
+use crate::io::{CachedFile, Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName};
 use crate::log::check::Checked;
 
@@ -52,7 +52,7 @@ pub(crate) struct Segment {
     max_timestamp: Option<MaxTimestamp>,
     /// What a search by timestamp has read in the time index, while the indexes are not open.
     pub searched: Option<MaxTimestamp>,
-    file: Option<Arc<dyn DiskFile>>,
+    file: Option<CachedFile>,
     indexes: Option<Box<Indexes>>,
     pub transactions: TransactionIndex,
     bytes_since_index_entry: u32,
@@ -116,20 +116,21 @@ impl Segment {
     }
 
     /// The file of batches, opened if need be.
-    pub(crate) fn file(&mut self, disk: &dyn Disk, dir: &Path) -> Result<&Arc<dyn DiskFile>, StorageError> {
-        if self.file.is_none() {
-            let path = self.path(dir, FileKind::Log);
-            self.file = Some(disk.open(&path, OpenMode::Existing)?);
+    pub(crate) fn file(&mut self, disk: &dyn Disk, dir: &Path) -> Result<Arc<dyn DiskFile>, StorageError> {
+        if let Some(file) = self.open_file() {
+            return Ok(file);
         }
-        Ok(self.file.as_ref().expect("opened above"))
+        let file = disk.open(&self.path(dir, FileKind::Log), OpenMode::Existing)?;
+        self.set_file(disk, Arc::clone(&file));
+        Ok(file)
     }
 
-    pub(crate) const fn open_file(&self) -> Option<&Arc<dyn DiskFile>> {
-        self.file.as_ref()
+    pub(crate) fn open_file(&self) -> Option<Arc<dyn DiskFile>> {
+        self.file.as_ref()?.get()
     }
 
-    pub(crate) fn set_file(&mut self, file: Arc<dyn DiskFile>) {
-        self.file = Some(file);
+    pub(crate) fn set_file(&mut self, disk: &dyn Disk, file: Arc<dyn DiskFile>) {
+        self.file = Some(disk.files().cache(file));
     }
 
     /// Opens the indexes if they are not open. `false` if they are missing, or cannot be those of a segment that ends before

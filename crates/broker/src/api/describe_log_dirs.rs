@@ -53,7 +53,7 @@ pub(crate) fn answer(
             return DescribeLogDirsResult { error_code, log_dir, ..DescribeLogDirsResult::default() };
         }
         let in_dir = topics.range((at, "")..(at + 1, ""));
-        let space = shard.log_dirs.space(&shard.disk, at).ok();
+        let space = (!dir.is_stalled).then(|| shard.log_dirs.space(&shard.disk, at).ok()).flatten();
         let bytes = |value: Option<u64>| value.map_or(-1, |bytes| i64::try_from(bytes).unwrap_or(i64::MAX));
         DescribeLogDirsResult {
             error_code: ErrorCode::NONE.into(),

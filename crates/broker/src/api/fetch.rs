@@ -51,6 +51,8 @@ enum Asker {
     Shard(ShardId, ParkedId),
 }
 
+/// Maximum bytes that one shard copies into memory for a response while file descriptors are scarce.
+const COPIED_BYTES_MAX: u64 = 1 << 20;
 /// How long a fetch waits for the disk at most, whatever its client wants.
 const DISK_WAIT: Duration = Duration::from_secs(30);
 /// How long it waits for another shard, which waits for the disk.
@@ -263,8 +265,16 @@ pub(crate) fn conclude(shard: &mut Shard, waiter: ParkedId, now: Now) {
 
 /// Answers with what there is: the time is up. Waits for the disk if need be.
 pub(crate) fn finish(shard: &mut Shard, mut parked: Parked, now: Now) {
-    let read = read_all(shard, &mut parked, Access::Wait, now);
+    // A read that hangs on a disk thread would hang here too, and with it all other log directories.
+    let access = if parked.is_warming { Access::Overdue } else { Access::Wait };
+    let read = read_all(shard, &mut parked, access, now);
     respond(shard, parked, read, now);
+}
+
+/// Responds after a failed read. The read is repeated here, so that its partition gets the error.
+pub(crate) fn warming_failed(shard: &mut Shard, mut parked: Parked, now: Now) {
+    parked.is_warming = false;
+    finish(shard, parked, now);
 }
 
 fn respond(shard: &mut Shard, parked: Parked, read: ReadAll, now: Now) {
@@ -297,6 +307,7 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
     let mut by_peers = peers::take_fetched(shard, parked);
     // Partitions that do not exist end nobody's wait for those that do: the client would ask again at once.
     let mut exists_any = false;
+    let mut copied = 0;
     for (place, target) in parked.targets.iter().enumerate() {
         let is_first = all.bytes == 0;
         let fetched = if let Some(mut fetched) = by_peers.get_mut(place).and_then(Option::take) {
@@ -309,6 +320,8 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
             all.is_urgent |= fetched.is_special() || fetched.is_at_border;
             fetched
         } else {
+            let copy_max = COPIED_BYTES_MAX.saturating_sub(copied);
+            let room = if shard.disk.files().is_scarce() { room.min(copy_max) } else { room };
             let reader = Reader { params: &parked.params, room, is_first, access, now };
             let id = resolve(shard, target);
             exists_any |= id.is_ok();
@@ -321,6 +334,9 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
                 }
                 Err(error) => failed(shard, parked.params.version, target, error),
             };
+            copied += fetched.region.as_ref().map_or(0, |region| region.file.memory_size() as u64);
+            // Waiting for `min_bytes` would bring no more.
+            all.is_urgent |= copied > COPIED_BYTES_MAX / 2;
             all.is_urgent |= id.is_ok() && (fetched.is_special() || fetched.is_at_border);
             fetched
         };

@@ -112,7 +112,6 @@ impl World {
             settings: SettingsSource::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
             image: Arc::clone(&image),
             budgets: budgets.clone(),
-            files_max: 1000,
             seed: 7 + u64::from(id),
         };
         let shards =

@@ -258,6 +258,9 @@ fn lifecycle_config(config: &BrokerConfig) -> LifecycleConfig {
         registration_timeout: millis(config.node.registration_timeout_ms),
         request_timeout: config.inter_node.controller_request_timeout,
         is_controlled_shutdown_enabled: config.node.is_controlled_shutdown_enabled,
+        directory_failure_timeout: Duration::from_millis(
+            config.node.log_dir_failure_timeout_ms.unsigned_abs(),
+        ),
     }
 }
 

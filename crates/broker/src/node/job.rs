@@ -11,6 +11,7 @@ use ottla_storage::layout::TopicPartition;
 use ottla_storage::log::FlushTicket;
 use ottla_storage::log_dir::{CheckpointKind, LogDir};
 
+use crate::job::JobQueue;
 use crate::quorum_host::{QuorumJob, QuorumJobDone};
 
 /// Work that waits for the disk: run it on another thread.
@@ -67,6 +68,17 @@ pub(super) struct CloseLogDir {
 }
 
 impl NodeJob {
+    /// The threads that it should run on.
+    #[must_use]
+    pub fn queue(&self) -> JobQueue<'_> {
+        match &self.0 {
+            Work::Quorum(QuorumJob::Persist(_) | QuorumJob::Sync(..)) => JobQueue::Metadata,
+            Work::Quorum(_) | Work::RemoveFolders { .. } => JobQueue::General,
+            Work::Checkpoints { dir, .. } => JobQueue::Sync(dir.path()),
+            Work::Close(close) => JobQueue::Bulk(close.dir.path()),
+        }
+    }
+
     /// Does the work. Waits for the disk.
     #[must_use]
     pub fn run(self) -> NodeJobDone {

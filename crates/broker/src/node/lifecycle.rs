@@ -62,6 +62,8 @@ pub struct LifecycleConfig {
     pub request_timeout: Duration,
     /// `controlled.shutdown.enable`.
     pub is_controlled_shutdown_enabled: bool,
+    /// `log.dir.failure.timeout.ms`.
+    pub directory_failure_timeout: Duration,
 }
 
 /// What the broker has to say to the active controller.
@@ -100,6 +102,9 @@ pub enum LifecycleEvent {
     ShutDown,
     /// No controller has registered it in time.
     RegistrationTimedOut(ErrorCode),
+    /// No controller has acknowledged a failed directory in time: the broker must shut down, so that the
+    /// partitions in it get new leaders.
+    DirectoryFailureTimedOut,
 }
 
 /// One broker's life, as its controller shall see it.
@@ -114,6 +119,8 @@ pub struct Lifecycle {
     is_fenced: bool,
     /// Directories that failed, and whether the controller knows.
     offline_dirs: BTreeMap<Uuid, bool>,
+    /// Deadlines by which the controller must acknowledge failed directories.
+    failure_deadlines: BTreeMap<Uuid, Monotonic>,
     cordoned_dirs: Option<Vec<Uuid>>,
     /// Directories in the heartbeat that is under way.
     reported_dirs: BTreeSet<Uuid>,
@@ -148,6 +155,7 @@ impl Lifecycle {
             is_ready: false,
             is_fenced: true,
             offline_dirs: BTreeMap::new(),
+            failure_deadlines: BTreeMap::new(),
             cordoned_dirs: None,
             reported_dirs: BTreeSet::new(),
             is_under_way: false,
@@ -201,7 +209,10 @@ impl Lifecycle {
 
     /// A directory failed: the controller must know before it chooses leaders.
     pub fn directory_failed(&mut self, directory: Uuid, now: Monotonic) {
-        self.offline_dirs.entry(directory).or_insert(false);
+        self.offline_dirs.entry(directory).or_insert_with(|| {
+            self.failure_deadlines.insert(directory, now + self.config.directory_failure_timeout);
+            false
+        });
         self.hasten(now);
     }
 
@@ -315,6 +326,10 @@ impl Lifecycle {
 
     /// The time has come that [`Self::poll_deadline`] gave.
     pub fn tick(&mut self, now: Monotonic) -> Option<LifecycleEvent> {
+        if self.failure_deadline() <= now {
+            self.failure_deadlines.clear();
+            return Some(LifecycleEvent::DirectoryFailureTimedOut);
+        }
         if self.give_up_at > now {
             return None;
         }
@@ -326,10 +341,15 @@ impl Lifecycle {
     /// When to call [`Self::tick`] and [`Self::poll_request`] at the latest.
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
+        let timeout = self.give_up_at.min(self.failure_deadline());
         if self.is_under_way || self.state == LifecycleState::ShuttingDown {
-            return self.give_up_at;
+            return timeout;
         }
-        self.next_at.min(self.give_up_at)
+        self.next_at.min(timeout)
+    }
+
+    fn failure_deadline(&self) -> Monotonic {
+        self.failure_deadlines.values().copied().min().unwrap_or(Monotonic::NEVER)
     }
 
     fn registered(
@@ -379,6 +399,7 @@ impl Lifecycle {
         }
         self.failures = 0;
         for directory in std::mem::take(&mut self.reported_dirs) {
+            self.failure_deadlines.remove(&directory);
             let is_news = self.offline_dirs.insert(directory, true) == Some(false);
             self.is_urgent |= self.is_ready && is_news;
         }

@@ -205,9 +205,10 @@ impl Node {
     }
 
     /// Whether the controller shall take this node for dead: it has no room for the metadata log, and does not hear what it is to lead.
+    /// The same applies while it is stalled.
     fn is_mute(&self) -> bool {
         matches!(self.phase, Phase::Joining | Phase::Starting | Phase::Running)
-            && self.control.as_ref().is_some_and(|control| control.quorum.lacks_room())
+            && (self.is_stalled || self.control.as_ref().is_some_and(|control| control.quorum.lacks_room()))
     }
 
     /// When this node has something to say, or to give up.
@@ -309,6 +310,13 @@ impl Node {
             }
             LifecycleEvent::ShutDown => {
                 self.stop_shards();
+                Ok(())
+            }
+            LifecycleEvent::DirectoryFailureTimedOut => {
+                tracing::error!(
+                    "shutting down: no controller has acknowledged a failed log directory within log.dir.failure.timeout.ms"
+                );
+                self.stop();
                 Ok(())
             }
             LifecycleEvent::RegistrationTimedOut(code) => Err(NodeFailure::NotRegistered(code)),

@@ -63,6 +63,12 @@ pub enum NodeInput {
         /// Index in `log.dirs`.
         log_dir: usize,
     },
+    /// A shard's thread or a sync of the metadata log has been blocked for too long, or no longer is. Meanwhile
+    /// the broker sends no heartbeats, so that the controller fences it and moves its leaderships.
+    Stalled {
+        /// `false` if the node has recovered.
+        is_stalled: bool,
+    },
     /// A shard has synced and closed its logs after [`NodeEffect::StopShards`]. Its last `Checkpoints` came before.
     ShardStopped {
         /// The shard that has stopped.

@@ -5,7 +5,8 @@
 //!                                         └ Job::Clean ┘ └ a pause for the throttle
 //! ```
 //! A round is done in slices on other threads, so that it holds up neither a shard nor the syncs of others for long, keeps to its
-//! rate, and ends soon when its log is deleted. Memory and rate of the cleaner are shared out evenly among the shards.
+//! rate, and ends soon when its log is deleted. The threads, the key map and the rate belong to the broker: a shard needs one
+//! of the [permits](crate::cleaner_threads) for a round, which then has a whole thread's part of the key map.
 //!
 //! Source: Kafka `LogCleaner.CleanerThread`, `LogCleanerManager.grabFilthiestCompactedLog`.
 
@@ -21,7 +22,8 @@ use ottla_storage::compaction::{
 use ottla_storage::io::{Operation, StorageError};
 use ottla_storage::log::SwapError;
 
-use super::{Shard, ShardEffect, millis};
+use super::{Peer, Shard, ShardEffect, millis};
+use crate::cleaner_threads::CleanerPermit;
 use crate::job::{CleanTask, Job};
 
 /// Bytes of a slice: some milliseconds of work.
@@ -39,14 +41,14 @@ pub(super) struct LogCleaner {
     /// When to look for the dirtiest log next.
     next_look: Monotonic,
     rounds: BTreeMap<PartitionId, Round>,
-    /// Logs that were deleted during their round. The round must not touch a new log of the partition.
+    /// Cancelled rounds whose slice is still running. Its result must not touch a new log of the partition.
     cancelled: BTreeSet<PartitionId>,
     /// Logs of which a round has failed: they stay as they are until the broker starts again.
     uncleanable: BTreeSet<PartitionId>,
     /// Transaction indexes that were made anew because a round wanted more of them: once.
     recovered: BTreeSet<(PartitionId, Offset)>,
-    /// When the rate allows more.
-    free_at: Monotonic,
+    /// One for each round that is not cancelled.
+    permits: BTreeMap<PartitionId, CleanerPermit>,
 }
 
 /// A round under way.
@@ -72,12 +74,18 @@ impl LogCleaner {
         paused.min().unwrap_or(Monotonic::NEVER).min(self.next_look)
     }
 
+    /// Makes the next tick look for a dirty log.
+    pub(super) fn wake(&mut self) {
+        self.next_look = Monotonic(0);
+    }
+
     /// Whether the log is being compacted: retention waits.
     pub(super) fn is_cleaning(&self, id: PartitionId) -> bool {
         self.rounds.contains_key(&id)
     }
 
-    /// Ends the round of a deleted log. Its files are removed with the log's directory.
+    /// Ends the round of a log that is deleted or whose disk is unusable. The files that it leaves are removed
+    /// with the directory, or by the next round.
     pub(super) fn cancel(&mut self, id: PartitionId) {
         match self.rounds.get(&id) {
             Some(Round::Running { .. }) => drop(self.cancelled.insert(id)),
@@ -89,13 +97,6 @@ impl LogCleaner {
     /// Whether anything is being done elsewhere.
     pub(super) fn is_running(&self) -> bool {
         self.rounds.values().any(|round| matches!(round, Round::Running { .. }))
-    }
-
-    /// Takes note that a slice has cost so much of the rate.
-    fn pay(&mut self, bytes: u64, rate: f64, now: Monotonic) {
-        let seconds = bytes as f64 / rate.max(1.0);
-        let pause = Duration::try_from_secs_f64(seconds).unwrap_or(Duration::MAX);
-        self.free_at = self.free_at.max(now) + pause;
     }
 }
 
@@ -112,7 +113,7 @@ impl Shard {
         }
         while self.cleaner.next_look <= now.mono {
             self.cleaner.next_look = now.mono + backoff(&self.config.log_manager);
-            if self.can_clean_more() && self.clean_dirtiest(now) && self.can_clean_more() {
+            if self.clean_dirtiest(now) && self.cleaner.rounds.len() < self.cleaner_threads() {
                 self.cleaner.next_look = now.mono;
             } else {
                 break;
@@ -120,19 +121,52 @@ impl Shard {
         }
     }
 
-    fn can_clean_more(&self) -> bool {
-        let config = &self.config.log_manager;
-        config.cleaner_enable && !self.stopping && self.cleaner.rounds.len() < self.rounds_max()
+    /// Number of logs that the broker may compact at once.
+    fn cleaner_threads(&self) -> usize {
+        usize::try_from(self.config.log_manager.cleaner_threads).unwrap_or(0)
     }
 
-    /// How many logs may be compacted at once: this shard's part of `log.cleaner.threads`.
-    fn rounds_max(&self) -> usize {
-        let threads = usize::try_from(self.config.log_manager.cleaner_threads).unwrap_or(0);
-        threads.div_ceil(usize::from(self.shard_count))
+    /// Returns the permits of rounds that have ended or were cancelled.
+    pub(super) fn release_cleaner_threads(&mut self) {
+        let LogCleaner { permits, rounds, cancelled, .. } = &mut self.cleaner;
+        let held = permits.len();
+        permits.retain(|id, _| rounds.contains_key(id) && !cancelled.contains(id));
+        if permits.len() < held {
+            self.wake_cleaners();
+        }
+    }
+
+    /// Notifies the shards that are next in line for a free permit.
+    fn wake_cleaners(&mut self) {
+        for shard in self.budgets.cleaner_threads.admitted(self.cleaner_threads()) {
+            if shard == self.id {
+                self.cleaner.wake();
+            } else {
+                self.tell(shard, Peer::CleanerThreadFree);
+            }
+        }
     }
 
     /// Begins a round on the log that is dirtiest. Whether there is one.
     fn clean_dirtiest(&mut self, now: Now) -> bool {
+        let config = &self.config.log_manager;
+        let is_enabled = config.cleaner_enable && !self.stopping;
+        let Some((id, dirt)) = is_enabled.then(|| self.find_dirtiest(now)).flatten() else {
+            if self.budgets.cleaner_threads.withdraw(self.id) {
+                self.wake_cleaners();
+            }
+            return false;
+        };
+        self.release_cleaner_threads();
+        let Some(permit) = self.budgets.cleaner_threads.acquire(self.id, self.cleaner_threads()) else {
+            return false;
+        };
+        self.cleaner.permits.insert(id, permit);
+        tracing::debug!(partition = self.name_of(id), ?dirt, "compaction begins");
+        self.begin_cleaning(id, &dirt, now)
+    }
+
+    fn find_dirtiest(&mut self, now: Now) -> Option<(PartitionId, Dirt)> {
         self.forget_uncleanable();
         let mut dirtiest: Option<(f64, PartitionId, Dirt)> = None;
         let mut failed = Vec::new();
@@ -140,7 +174,8 @@ impl Shard {
             let settings = &partition.settings.log;
             let (compaction, compacts) = (settings.compaction, settings.cleanup_policy.compact);
             let is_taken = self.cleaner.is_cleaning(*id) || self.moves.is_moving(*id);
-            if !compacts || is_taken || self.cleaner.uncleanable.contains(id) {
+            let is_stalled = self.log_dirs.get(partition.log_dir).is_stalled;
+            if !compacts || is_taken || is_stalled || self.cleaner.uncleanable.contains(id) {
                 continue;
             }
             let high_watermark = partition.high_watermark;
@@ -165,9 +200,7 @@ impl Shard {
         for (id, error) in failed {
             self.cleaning_failed(id, &error.into(), now);
         }
-        let Some((ratio, id, dirt)) = dirtiest else { return false };
-        tracing::debug!(partition = self.name_of(id), ratio, ?dirt, "compaction begins");
-        self.begin_cleaning(id, &dirt, now)
+        dirtiest.map(|(_, id, dirt)| (id, dirt))
     }
 
     fn begin_cleaning(&mut self, id: PartitionId, dirt: &Dirt, now: Now) -> bool {
@@ -192,7 +225,7 @@ impl Shard {
         let is_complete = registration.is_some_and(|it| it.replicas.iter().all(|id| it.isr.contains(id)));
         let hash_secret = HashSecret([self.next_seed(), self.next_seed()]);
         let config = &self.config.log_manager;
-        let rounds = self.rounds_max().max(1) * usize::from(self.shard_count);
+        let rounds = self.cleaner_threads().max(1);
         CleanerOptions {
             dedupe_buffer_size: u64::try_from(config.cleaner_dedupe_buffer_bytes).unwrap_or(0)
                 / rounds as u64,
@@ -203,9 +236,9 @@ impl Shard {
         }
     }
 
-    /// Bytes that this shard may read and write in a second.
+    /// Bytes that the broker's cleaner may read and write in a second.
     fn cleaner_rate(&self) -> f64 {
-        self.config.log_manager.cleaner_bytes_per_second_max / f64::from(self.shard_count)
+        self.config.log_manager.cleaner_bytes_per_second_max
     }
 
     /// Does the next thing of a round: a slice elsewhere, or the swap of a group here.
@@ -213,8 +246,7 @@ impl Shard {
         match step {
             CleaningStep::Done(cleaned) => self.cleaned(id, &cleaned, now),
             CleaningStep::More(cleaning) if self.has_log_to_clean(id) => {
-                if self.cleaner.free_at > now.mono {
-                    let until = self.cleaner.free_at;
+                if let Some(until) = self.budgets.cleaner_io.exceeded_until(now.mono) {
                     let step = CleaningStep::More(cleaning);
                     self.cleaner.rounds.insert(id, Round::Paused { until, step });
                 } else {
@@ -274,8 +306,7 @@ impl Shard {
         now: Now,
     ) {
         let round = self.cleaner.rounds.remove(&id);
-        let rate = self.cleaner_rate();
-        self.cleaner.pay(bytes, rate, now.mono);
+        self.budgets.cleaner_io.record(bytes, self.cleaner_rate() as i64, now.mono);
         let is_cancelled = self.cleaner.cancelled.remove(&id);
         match result.filter(|_| !is_cancelled) {
             Some(Ok(step)) => self.go_on_cleaning(id, step, now),

@@ -26,6 +26,8 @@ use crate::peer::{PeerAnswer, PeerBody, PeerChannel};
 /// Fetchers of one shard from one leader, at most: who is new is not to wait until a request is answered that waits for
 /// records of others.
 const FETCHERS_MAX: u16 = 4;
+/// Fetchers, and so connections, of the whole broker to one leader. Every shard may have one in any case.
+const BROKER_FETCHERS_MAX: u16 = 8;
 /// First version of Fetch that names topics by id.
 const FETCH_VERSION_MIN: i16 = 13;
 /// Newest version of Fetch that brokers speak among themselves; the next one is of the metadata log alone.
@@ -60,13 +62,14 @@ impl Shard {
     /// Begins to fetch a partition from its leader.
     pub(super) fn follow(&mut self, id: PartitionId, leader: BrokerId, leader_epoch: LeaderEpoch) {
         self.unfollow(id);
+        let fetchers_max = (BROKER_FETCHERS_MAX / self.shard_count).clamp(1, FETCHERS_MAX);
         let of_leader = (leader, 0)..=(leader, FETCHERS_MAX - 1);
         let idle = self.fetchers.range(of_leader.clone()).find(|(_, fetcher)| !fetcher.is_busy());
         let count = u16::try_from(self.fetchers.range(of_leader).count()).unwrap_or(FETCHERS_MAX);
         let at = match idle {
             Some((key, _)) => key.1,
-            None if count < FETCHERS_MAX => count,
-            None => id.partition.unsigned_abs() as u16 % FETCHERS_MAX,
+            None if count < fetchers_max => count,
+            None => id.partition.unsigned_abs() as u16 % fetchers_max,
         };
         self.fetchers.entry((leader, at)).or_insert_with(Fetcher::new).follow(id, leader_epoch);
     }
@@ -111,6 +114,9 @@ impl Shard {
     }
 
     fn fetch_readiness(&mut self, id: PartitionId, now: Now) -> Readiness {
+        if self.is_fetch_paused(id, now) {
+            return Readiness::Unusable;
+        }
         match self.budgets.replication.arriving.exceeded_until(now.mono) {
             Some(until) if self.is_throttled(id) => Readiness::Throttled(until),
             _ => self.fetch_position(id, now).map_or(Readiness::Unusable, Readiness::At),
@@ -135,7 +141,7 @@ impl Shard {
         }) && !self.is_in_sync(id, follower)
     }
 
-    fn is_in_sync(&self, id: PartitionId, broker: BrokerId) -> bool {
+    pub(super) fn is_in_sync(&self, id: PartitionId, broker: BrokerId) -> bool {
         self.image.topics.partition(id).is_some_and(|partition| partition.isr.contains(&broker))
     }
 
@@ -195,6 +201,8 @@ impl Shard {
 
     /// Takes what a leader says of a partition whose log ended `at` when it was asked.
     fn take_fetched(&mut self, id: PartitionId, at: Position, data: &PartitionData, now: Now) -> Next {
+        let records = data.records.as_deref().filter(|records| !records.is_empty());
+        let is_rejected = records.is_some() && !self.follower_may_append(id, now);
         let Some(partition) = self.partitions.get_mut(&id).filter(|partition| !partition.is_leader) else {
             return Next::Forget;
         };
@@ -224,8 +232,8 @@ impl Shard {
             tracing::info!(partition = name(), from = %at.offset, to = %cut, %high_watermark, "the log parts from the leader's and is cut");
             return if self.truncate(id, cut, now).is_some() { Next::Fetch } else { Next::Wait };
         }
-        let mut next = Next::Fetch;
-        if let Some(records) = data.records.as_deref().filter(|records| !records.is_empty()) {
+        let mut next = if is_rejected { Next::Wait } else { Next::Fetch };
+        if let Some(records) = records.filter(|_| !is_rejected) {
             let segment = log.active_segment_base_offset();
             let appended = log.append_as_follower(records, &FollowerContext { leader_epoch, now });
             let complete = log.active_segment_base_offset();

@@ -3,7 +3,7 @@
 //! One AlterPartition is under way at a time, with the changes of all partitions that want one.
 //! Source: Kafka `DefaultAlterPartitionManager`, `ReplicaManager.maybeShrinkIsr`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ottla_protocol::api::ApiKey;
@@ -21,6 +21,7 @@ use ottla_replication::partition::IsrChange;
 use ottla_replication::partition::leader::RECONNECT_PATIENCE;
 
 use super::Shard;
+use super::resigning::Resignations;
 use crate::effect::ConnectionId;
 use crate::internal_topics;
 
@@ -33,6 +34,7 @@ const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(super) struct IsrChanges {
     wanted: BTreeSet<PartitionId>,
+    pub resignations: Resignations,
     /// The request under way, by its sequence number, with its partitions and the time when it is given up.
     asked: Option<(u64, Vec<PartitionId>, Monotonic)>,
     not_before: Monotonic,
@@ -46,6 +48,7 @@ impl IsrChanges {
     pub fn new() -> Self {
         Self {
             wanted: BTreeSet::new(),
+            resignations: Resignations::default(),
             asked: None,
             not_before: Monotonic(0),
             next_lag_check: Monotonic::NEVER,
@@ -57,7 +60,7 @@ impl IsrChanges {
     pub fn deadline(&self) -> Monotonic {
         let next = match &self.asked {
             Some((.., deadline)) => *deadline,
-            None if self.wanted.is_empty() => Monotonic::NEVER,
+            None if self.wanted.is_empty() => self.resignations.deadline().max(self.not_before),
             None => self.not_before,
         };
         next.min(self.next_lag_check)
@@ -105,6 +108,12 @@ impl Shard {
         self.isr_changes.followers.insert(connection);
     }
 
+    /// Returns `true` if another broker has replicated or sent heartbeats over this connection.
+    #[must_use]
+    pub fn is_inter_broker(&self, connection: ConnectionId) -> bool {
+        self.isr_changes.followers.contains(&connection) || self.heartbeat_connections.contains(&connection)
+    }
+
     /// A connection has closed.
     pub(super) fn follower_closed(&mut self, connection: ConnectionId, now: Now) {
         if self.isr_changes.followers.remove(&connection) {
@@ -129,25 +138,31 @@ impl Shard {
         if self.isr_changes.asked.as_ref().is_some_and(|(.., deadline)| *deadline <= now.mono) {
             self.isr_answered(None, now);
         }
-        let changes = &mut self.isr_changes;
-        if changes.wanted.is_empty() || changes.asked.is_some() || changes.not_before > now.mono {
+        let changes = &self.isr_changes;
+        let is_due = !changes.wanted.is_empty() || changes.resignations.deadline() <= now.mono;
+        if !is_due || changes.asked.is_some() || changes.not_before > now.mono {
             return;
         }
         let node_id = self.identity.node_id;
         let own_epoch =
             self.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
+        // The response to a resignation is not needed: the metadata log brings the new leader.
+        let mut changes: BTreeMap<_, _> = self.take_resignations(now.mono).into_iter().collect();
         let (mut topics, mut asked) = (Vec::<TopicData>::new(), Vec::new());
-        for id in std::mem::take(&mut changes.wanted) {
+        for id in std::mem::take(&mut self.isr_changes.wanted) {
             let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas.as_mut());
             let Some(change) = replicas.and_then(|replicas| replicas.poll_change()) else { continue };
             asked.push(id);
+            changes.insert(id, change);
+        }
+        for (id, change) in changes {
             let data = partition_data(id.partition, &change, (node_id, own_epoch));
             match topics.last_mut().filter(|topic| topic.topic_id == id.topic_id.0) {
                 Some(topic) => topic.partitions.push(data),
                 None => topics.push(TopicData { topic_id: id.topic_id.0, partitions: vec![data] }),
             }
         }
-        if asked.is_empty() {
+        if topics.is_empty() {
             return;
         }
         let request = AlterPartitionRequest { broker_id: node_id.0, broker_epoch: own_epoch.0, topics };

@@ -48,8 +48,6 @@ pub(super) struct ReplicaMoves {
     abandoned: BTreeMap<u64, PathBuf>,
     /// How many moves there have been.
     count: u64,
-    /// When the throttle allows more.
-    free_at: Monotonic,
 }
 
 /// One replica on its way.
@@ -277,11 +275,16 @@ impl Shard {
     }
 
     fn go_on_copying(&mut self, id: PartitionId, now: Now) {
+        // The copy must neither use up the target's reserve, nor take over where no record can be produced.
+        let target = self.moves.moves.get(&id).map(|it| it.log_dir);
+        if target.is_some_and(|target| !self.has_room(target, 0, now.mono)) {
+            return self.suspend_move(id, now);
+        }
         let next = match self.next_step(id, now) {
             Ok(next) => next,
             Err(error) => {
                 tracing::warn!(partition = self.name_of(id), %error, "replica cannot be copied now");
-                return self.pause_move(id, now.mono + LONG_PAUSE);
+                return self.suspend_move(id, now);
             }
         };
         match next {
@@ -371,11 +374,16 @@ impl Shard {
     }
 
     fn run_copy(&mut self, id: PartitionId, step: Step, now: Now) {
-        let free_at = self.moves.free_at;
+        let free_at = self.budgets.move_io.exceeded_until(now.mono);
         let is_far = self.moves.moves.get(&id).is_some_and(|it| matches!(it.phase, Phase::Copying));
         // Acknowledgements wait for the last of it, and not for the throttle.
-        if free_at > now.mono && step.region.is_some() && is_far {
+        if let Some(free_at) = free_at.filter(|_| step.region.is_some() && is_far) {
             return self.pause_move(id, free_at);
+        }
+        let size = step.region.as_ref().map_or(0, |region| region.size as usize);
+        let target = self.moves.moves.get(&id).map(|it| it.log_dir);
+        if target.is_some_and(|target| !self.has_room(target, size, now.mono)) {
+            return self.suspend_move(id, now);
         }
         let start =
             self.partitions.get_mut(&id).and_then(Partition::open_log).map(|log| log.log_start_offset());
@@ -419,10 +427,8 @@ impl Shard {
                     partition.copied_up_to = Some(synced);
                     self.touch(id);
                 }
-                let rate =
-                    self.config.log_manager.move_bytes_per_second_max as f64 / f64::from(self.shard_count);
-                let pause = Duration::try_from_secs_f64(bytes as f64 / rate.max(1.0));
-                self.moves.free_at = self.moves.free_at.max(now.mono) + pause.unwrap_or(LONG_PAUSE);
+                let rate = self.config.log_manager.move_bytes_per_second_max;
+                self.budgets.move_io.record(bytes, rate, now.mono);
                 self.go_on_moving(id, now);
             }
             Err(error) => self.copy_failed(id, &error, now),
@@ -451,21 +457,36 @@ impl Shard {
             CopyError::Storage(error) if !error.is_passing() => {
                 self.fail_log_dir(at, error, now);
             }
-            _ => {
-                self.promise_less(id);
-                self.pause_move(id, now.mono + LONG_PAUSE);
-            }
+            _ => self.suspend_move(id, now),
         }
     }
 
-    /// A copy that does not get on must not hold up acknowledgements, as long as the original counts.
-    fn promise_less(&mut self, id: PartitionId) {
-        if let Some(it) = self.moves.moves.get_mut(&id).filter(|it| matches!(it.phase, Phase::Closing(_))) {
-            it.phase = Phase::Copying;
-            if let Some(partition) = self.partitions.get_mut(&id) {
-                partition.copied_up_to = None;
-            }
+    /// Pauses a copy that cannot make progress, and stops acknowledgements from waiting for it.
+    fn suspend_move(&mut self, id: PartitionId, now: Now) {
+        self.pause_move(id, now.mono + LONG_PAUSE);
+        let is_assigned = self.is_assigned_to_copy(id);
+        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
+        else {
+            return;
+        };
+        let was_assigning = matches!(it.phase, Phase::Assigning(_));
+        it.phase = Phase::Copying;
+        let source = self.log_dirs.get(partition.log_dir).directory_id;
+        if partition.copied_up_to.take().is_some() {
             self.touch(id);
+        }
+        if was_assigning || is_assigned {
+            // The source gets ahead of the copy, so the metadata must name it again.
+            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas: vec![(id, source)] }));
+        }
+    }
+
+    /// Suspends the copies in a stalled directory, including those whose step hangs.
+    pub(super) fn suspend_moves_to(&mut self, at: usize, now: Now) {
+        let is_awaited = |it: &ReplicaMove| matches!(it.phase, Phase::Closing(_) | Phase::Assigning(_));
+        let awaited = self.moves.moves.iter().filter(|(_, it)| it.log_dir == at && is_awaited(it));
+        for id in awaited.map(|(id, _)| *id).collect::<Vec<_>>() {
+            self.suspend_move(id, now);
         }
     }
 
@@ -584,7 +605,10 @@ impl Shard {
                 tracing::info!(partition = self.name_of(id), to = %folder.display(), "replica has moved");
                 self.report_checkpoints();
             }
-            Err(error) => self.fail_log_dir(at, &error, now),
+            Err(error) => {
+                self.pause_move(id, now.mono + LONG_PAUSE);
+                self.fail_log_dir(at, &error, now);
+            }
         }
     }
 

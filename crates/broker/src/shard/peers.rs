@@ -77,6 +77,8 @@ pub(crate) enum Peer {
     DirectoryFailed { at: usize },
     /// A connection has closed on which a follower fetched.
     FollowerClosed(ConnectionId),
+    /// The cleaner permit that the receiver waits for is free.
+    CleanerThreadFree,
 }
 
 impl Shard {
@@ -142,6 +144,7 @@ impl Shard {
             }
             Peer::Share(message) => self.told_share(message, now),
             Peer::DirectoryFailed { at } => self.lose_directory(at, now),
+            Peer::CleanerThreadFree => self.cleaner.wake(),
             Peer::FollowerClosed(connection) => self.follower_gone(connection, now),
         }
     }

@@ -30,6 +30,8 @@ use crate::settings::TopicSettings;
 
 /// How long checkpoints of recovered logs wait for each other.
 const CHECKPOINT_AFTER_RECOVERY: Duration = Duration::from_millis(500);
+/// Delay before a flush that found no file descriptor is retried.
+const SYNC_RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 impl Shard {
     /// Takes the first image.
@@ -461,6 +463,10 @@ impl Shard {
                 }
             }
             Err(error) => {
+                if error.is_out_of_files() {
+                    // Descriptors come free at once, and acknowledgements wait for the retry.
+                    self.next_checkpoint = self.next_checkpoint.min(now.mono + SYNC_RETRY_BACKOFF);
+                }
                 self.fail_directory(id, &error, now);
                 if let Some(partition) = self.partitions.get_mut(&id) {
                     partition.abandon_sync();
@@ -482,6 +488,9 @@ impl Shard {
     /// A log directory failed: every replica in it is offline until the broker starts again. A full disk is no failure: whatever it
     /// did not take is tried again.
     pub(crate) fn fail_directory(&mut self, id: PartitionId, error: &StorageError, now: Now) {
+        if error.is_full() {
+            self.resign(id);
+        }
         if let Some(at) = self.partitions.get(&id).map(|partition| partition.log_dir) {
             self.fail_log_dir(at, error, now);
         }
@@ -526,6 +535,7 @@ impl Shard {
             self.release_waiters(id, waiters, ErrorCode::KAFKA_STORAGE_ERROR, now);
             // Each fetch would tell the leader that the replica is in sync, as long as nothing is written.
             self.unfollow(id);
+            self.cleaner.cancel(id);
             self.unload_coordinators(id);
             self.drop_share_partition(id);
         }
@@ -554,7 +564,9 @@ impl Shard {
     pub(super) fn retain(&mut self, now: Now) {
         let ids: Vec<PartitionId> = self.partitions.keys().copied().collect();
         for id in ids {
-            if self.cleaner.is_cleaning(id) {
+            let is_stalled =
+                self.partitions.get(&id).is_some_and(|it| self.log_dirs.get(it.log_dir).is_stalled);
+            if self.cleaner.is_cleaning(id) || is_stalled {
                 continue;
             }
             let Some(partition) = self.partitions.get_mut(&id) else { continue };

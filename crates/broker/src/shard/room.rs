@@ -29,6 +29,10 @@ pub(super) struct Room {
 impl Shard {
     /// Whether `size` bytes of a client's records may go to the log directory at `at`. O(1); now and then one `statvfs`.
     pub(crate) fn has_room(&mut self, at: usize, size: usize, now: Monotonic) -> bool {
+        if self.log_dirs.get(at).is_stalled {
+            // A write, and even `statvfs`, could hang the shard.
+            return false;
+        }
         let size = size as u64;
         let room = self.rooms.get(at).copied().unwrap_or_default();
         let is_known = room.left >= size && now < room.due;
@@ -48,7 +52,7 @@ impl Shard {
         let reserve = self.config.log_manager.disk_reserve_bytes.min(space.total / RESERVE_PART);
         // A little more than the reserve must be free again, so that it does not come and go with every file.
         let needed = if before.is_short { reserve + reserve / 8 } else { reserve };
-        let is_short = space.usable < needed.saturating_add(size);
+        let is_short = space.usable < needed.saturating_add(size.max(1));
         if is_short != before.is_short {
             let (path, usable) = (self.log_dirs.get(at).path.display(), space.usable);
             if is_short {

@@ -3,7 +3,7 @@
 //! Thousands of groups that commit keep all their logs in want of a sync. If each had one at once, a producer's would stand in line
 //! behind them: so many run at a time and no more, and what is written meanwhile shares the next.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ottla_metadata::topic_name::is_internal;
 use ottla_protocol::time::Now;
@@ -12,13 +12,16 @@ use ottla_protocol::types::PartitionId;
 use super::{Shard, ShardEffect};
 use crate::job::Job;
 
-/// Syncs of coordinators' logs at a time: half of the threads that a shard has for syncs.
-const RUNNING_MAX: usize = 2;
+/// Concurrent syncs of coordinator logs in one log directory, over all shards: half of its sync threads.
+const BROKER_RUNNING_MAX: u16 = 8;
+/// The same for one shard, which may run one in any case.
+const RUNNING_MAX: u16 = 2;
 
 /// The coordinators' logs of a shard that are synced, and those that wait for it.
 #[derive(Default)]
 pub(super) struct SyncTurns {
-    running: BTreeSet<PartitionId>,
+    /// With the index of the log directory: syncs that hang in one must not take the turns of another.
+    running: BTreeMap<PartitionId, usize>,
     /// In the order in which they came.
     waiting: VecDeque<PartitionId>,
     /// Partitions of any topic whose log was deleted while its flush was in flight.
@@ -51,8 +54,8 @@ impl SyncTurns {
         self.orphaned.insert(id);
     }
 
-    fn next(&mut self) -> Option<PartitionId> {
-        if self.running.len() < RUNNING_MAX { self.waiting.pop_front() } else { None }
+    fn running_in(&self, log_dir: usize) -> usize {
+        self.running.values().filter(|at| **at == log_dir).count()
     }
 }
 
@@ -67,11 +70,16 @@ impl Shard {
 
     /// Begins the syncs whose turn has come.
     pub(super) fn start_turns(&mut self, now: Now) {
-        while let Some(id) = self.sync_turns.next() {
+        let running_max = usize::from((BROKER_RUNNING_MAX / self.shard_count).clamp(1, RUNNING_MAX));
+        for _ in 0..self.sync_turns.waiting.len() {
+            let Some(id) = self.sync_turns.waiting.pop_front() else { return };
             // It may be gone meanwhile, or synced for another reason.
-            let wants_sync = self.partitions.get(&id).is_some_and(|partition| partition.wants_sync());
-            if wants_sync && self.start_sync(id, now) {
-                self.sync_turns.running.insert(id);
+            let partition = self.partitions.get(&id).filter(|partition| partition.wants_sync());
+            let Some(log_dir) = partition.map(|partition| partition.log_dir) else { continue };
+            if self.sync_turns.running_in(log_dir) >= running_max {
+                self.sync_turns.waiting.push_back(id);
+            } else if self.start_sync(id, now) {
+                self.sync_turns.running.insert(id, log_dir);
             }
         }
     }

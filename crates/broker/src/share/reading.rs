@@ -60,7 +60,6 @@ enum Read {
 
 /// Begins to read.
 pub(super) fn begin(shard: &mut Shard, reading: Reading, now: Now) {
-    shard.note_log_use();
     for id in reading.targets.clone() {
         partitions::open(shard, id, &reading.member, now);
     }

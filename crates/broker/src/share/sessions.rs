@@ -10,6 +10,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
 use super::Member;
+use crate::budget::{Budget, Reservation};
 use crate::effect::ConnectionId;
 
 /// `ShareSessionEpoch` of a request that opens a session.
@@ -26,6 +27,7 @@ struct Session {
     /// In the order in which they were added.
     partitions: Vec<PartitionId>,
     known: BTreeSet<PartitionId>,
+    _slot: Reservation,
 }
 
 /// The sessions of the members on one shard's connections.
@@ -50,10 +52,11 @@ impl ShareSessions {
     /// request.
     ///
     /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for acknowledgements before there
-    /// is a session, `SHARE_SESSION_LIMIT_REACHED` if there are `sessions_max` already.
+    /// is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has `sessions_max` already.
     pub fn fetch(
         &mut self,
         request: SessionRequest,
+        budget: &Budget,
         sessions_max: usize,
     ) -> Result<Vec<PartitionId>, ErrorCode> {
         if request.epoch == FINAL_EPOCH {
@@ -69,14 +72,13 @@ impl ShareSessions {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         self.0.remove(&request.member);
-        if self.0.len() >= sessions_max {
-            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
-        }
+        let slot = budget.try_reserve(1, sessions_max).ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
         let mut session = Session {
             epoch: INITIAL_EPOCH + 1,
             connection: request.connection,
             partitions: Vec::new(),
             known: BTreeSet::new(),
+            _slot: slot,
         };
         session.add(request.added);
         let partitions = session.partitions.clone();
@@ -164,7 +166,7 @@ mod tests {
     }
 
     fn fetch(sessions: &mut ShareSessions, request: SessionRequest) -> Result<Vec<i32>, ErrorCode> {
-        let partitions = sessions.fetch(request, 2)?;
+        let partitions = sessions.fetch(request, &Budget::default(), 1)?;
         Ok(partitions.iter().map(|partition| partition.partition).collect())
     }
 
@@ -205,13 +207,14 @@ mod tests {
     }
 
     #[test]
-    fn there_are_only_so_many() {
-        let mut sessions = ShareSessions::default();
-        fetch(&mut sessions, request("a", 0, &[0])).unwrap();
-        fetch(&mut sessions, request("b", 0, &[0])).unwrap();
-        let full = fetch(&mut sessions, request("c", 0, &[0]));
+    fn the_session_limit_applies_to_all_shards_together() {
+        let (budget, mut first, mut second) =
+            (Budget::default(), ShareSessions::default(), ShareSessions::default());
+        first.fetch(request("a", 0, &[0]), &budget, 2).unwrap();
+        second.fetch(request("b", 0, &[0]), &budget, 2).unwrap();
+        let full = second.fetch(request("c", 0, &[0]), &budget, 2);
         assert_eq!(full, Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
-        assert_eq!(fetch(&mut sessions, request("a", FINAL_EPOCH, &[])), Ok(vec![]));
-        assert!(fetch(&mut sessions, request("c", 0, &[0])).is_ok());
+        assert_eq!(first.fetch(request("a", FINAL_EPOCH, &[]), &budget, 2), Ok(vec![]));
+        assert!(second.fetch(request("c", 0, &[0]), &budget, 2).is_ok());
     }
 }

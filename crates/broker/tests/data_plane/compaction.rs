@@ -15,7 +15,7 @@ use ottla_storage::io::{Disk, Operation};
 
 use super::groups::{commit, committed};
 use crate::harness::cluster::{self, OFFSETS, ORDERS, ORDERS_AGAIN, topic_config};
-use crate::harness::requests::{fetch, fetch_from, fetched, list_offsets, produce, produced};
+use crate::harness::requests::{fetch, fetch_from, fetched, list_offsets, produce, produce_to, produced};
 use crate::harness::{Harness, Options, newest};
 
 const BACKOFF: Duration = Duration::from_secs(15);
@@ -222,9 +222,8 @@ fn a_round_keeps_to_its_rate() {
         seconds += 1;
         assert!(seconds < 2000, "it never ends");
     }
-    // 3 dirty segments are read twice, and one is written. A third of the rate is this shard's, if there are three.
-    let shards = usize::from(crate::harness::shard_count());
-    assert!((200 * shards..260 * shards).contains(&seconds), "{seconds} seconds");
+    // 3 dirty segments are read twice, and one is written. The shard may use the broker's whole rate.
+    assert!((200..260).contains(&seconds), "{seconds} seconds");
 }
 
 #[test]
@@ -362,4 +361,73 @@ fn slices_are_bounded() {
         _ => None,
     });
     assert_eq!(slices.collect::<Vec<_>>(), [2 << 20]);
+}
+
+/// Gives each partition of `topic` three closed segments with the same 100 keys.
+fn fill_partitions(client: &mut Harness, topic: cluster::Topic) {
+    let keys: Vec<String> = (0..100).map(|key| key.to_string()).collect();
+    let keys: Vec<&str> = keys.iter().map(String::as_str).collect();
+    for round in 0..4 {
+        for index in 0..topic.partitions {
+            let request = produce_to(topic, index, 1, keyed(client, &keys, round));
+            assert_eq!(produced(&client.ask(&request)).0, 0);
+        }
+        client.settle();
+        client.now.wall.0 += 2000;
+    }
+}
+
+#[test]
+fn cleaner_threads_and_key_map_are_shared_by_all_shards() {
+    for (threads, setting, map_bytes) in [(1, "1", "3000"), (2, "2", "6000")] {
+        let topic = cluster::Topic { partitions: 6, ..ORDERS };
+        let mut client = Harness::start(Options {
+            topics: vec![topic],
+            topic_configs: COMPACTED.to_vec(),
+            // Each thread's map holds 112 keys.
+            broker_configs: vec![
+                ("log.cleaner.threads", setting),
+                ("log.cleaner.dedupe.buffer.size", map_bytes),
+            ],
+            ..Options::default()
+        });
+        fill_partitions(&mut client, topic);
+        client.pass(BACKOFF);
+        let mut slices = Vec::new();
+        for _ in 0..30 {
+            slices.push(client.jobs.iter().filter(|(_, job)| cleaning(job)).count());
+            client.run_jobs_once();
+            client.pass(Duration::ZERO);
+        }
+        assert_eq!(slices.iter().max(), Some(&threads));
+        assert_eq!(slices.iter().sum::<usize>(), 12, "one round of two slices for each log: {slices:?}");
+        for index in 0..topic.partitions {
+            assert_eq!(
+                segments(&client, &format!("/data/orders-{index}")),
+                2,
+                "no shard waits for the backoff"
+            );
+        }
+    }
+}
+
+#[test]
+fn a_round_that_hangs_in_a_stalled_directory_releases_its_cleaner_thread() {
+    let healthy = cluster::Topic { log_dir: 1, ..cluster::PAYMENTS };
+    let mut client = Harness::start(Options {
+        topics: vec![ORDERS, healthy],
+        topic_configs: COMPACTED.to_vec(),
+        log_dirs: 2,
+        ..Options::default()
+    });
+    client.publish(&COMPACTED.map(|(name, value)| topic_config(healthy.name, name, Some(value))));
+    fill_partitions(&mut client, ORDERS);
+    client.pass(BACKOFF);
+    let hanging = std::mem::take(&mut client.jobs);
+    assert!(hanging.iter().any(|(_, job)| cleaning(job)));
+    fill_partitions(&mut client, healthy);
+    client.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
+    client.pass(BACKOFF);
+    client.settle();
+    assert_eq!(segments(&client, "/more/payments-0"), 2);
 }

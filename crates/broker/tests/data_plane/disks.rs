@@ -7,6 +7,7 @@ use ottla_broker::node::NodeInput;
 use ottla_broker::shard::ShardInput;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
+use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::types::{Offset, TopicId, Uuid};
 use ottla_storage::io::Operation;
@@ -328,7 +329,7 @@ fn files_are_open_within_a_budget_however_many_partitions_are_used() {
     let wide = cluster::Topic { partitions: 100, ..ORDERS };
     let mut client = Harness::start(Options { topics: vec![wide], files_max: 8, ..Options::default() });
     client.settle();
-    let budget = 8 * usize::from(crate::harness::shard_count());
+    let budget = 8;
     for round in 0..3 {
         for index in 0..100 {
             let answer = client.ask(&produce_to(wide, index, 1, batch(client.now, &["a"])));
@@ -475,4 +476,68 @@ fn what_was_read_again_after_a_crash_is_soon_spared_the_next_one() {
         _ => None,
     });
     assert_eq!(synced.max(), Some(4));
+}
+
+#[test]
+fn unsent_responses_and_queued_flushes_keep_no_more_files_open_than_the_budget() {
+    let wide = cluster::Topic { partitions: 100, ..ORDERS };
+    let mut client = Harness::start(Options { topics: vec![wide], files_max: 16, ..Options::default() });
+    client.settle();
+    for index in 0..100 {
+        client.send(9, &produce_to(wide, index, -1, batch(client.now, &["a"]))).later();
+    }
+    assert!(client.disk.open_files() <= 16, "{} files are open", client.disk.open_files());
+    client.run_jobs();
+
+    let all: Vec<_> = (0..100).map(|index| (index, 0)).collect();
+    let waiting = client.send(12, &fetch_from(wide, &all, 100, i32::MAX)).later();
+    client.pass(std::time::Duration::from_millis(100));
+    assert!(client.disk.open_files() <= 16, "{} files are open", client.disk.open_files());
+    let response = client.take_response::<FetchRequest>(waiting, 12).unwrap();
+    let expected = fetched(&client.send(12, &fetch(0, 0, 1)).now()).records.clone();
+    assert!(response.responses[0].partitions.iter().all(|it| it.error_code == 0 && it.records == expected));
+}
+
+#[test]
+fn a_directory_sync_that_finds_no_descriptor_takes_nothing_offline() {
+    let mut client = Harness::new();
+    let waiting = client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
+    let kind = FaultKind::TooManyFiles;
+    client.disk.inject(Fault { operation: Some(Operation::SyncDir), after: 0, count: 1, kind });
+    client.run_jobs();
+    assert_eq!(failed_dirs(&client), [0; 0]);
+    client.pass(std::time::Duration::from_millis(100));
+    client.run_jobs();
+    assert_eq!(produced(&client.take_response::<ProduceRequest>(waiting, 9).unwrap()), (0, 0));
+}
+
+#[test]
+fn a_stalled_directory_rejects_records_without_any_io_until_it_recovers() {
+    let mut client = with_two_dirs();
+    client.settle();
+    client.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
+    let operations = client.disk.operations();
+    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (STORAGE_ERROR, -1));
+    assert_eq!(client.disk.operations(), operations);
+    assert_eq!(produced(&client.ask(&produce_to(PAYMENTS, 0, 1, batch(client.now, &["a"])))), (0, 0));
+    client.handle_all(|| ShardInput::LogDirStalled { log_dir: 0, is_stalled: false });
+    assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["a"])))), (0, 0));
+    assert!(failed_dirs(&client).is_empty());
+}
+
+#[test]
+fn coordinator_syncs_that_hang_do_not_delay_those_of_another_directory() {
+    let hanging = cluster::Topic { partitions: 9, ..cluster::SHARE_STATES };
+    let healthy = cluster::Topic { log_dir: 1, ..cluster::OFFSETS };
+    let mut client =
+        Harness::start(Options { topics: vec![ORDERS, hanging, healthy], log_dirs: 2, ..Options::default() });
+    client.settle();
+    for partition in 0..9 {
+        let mut request = produce_to(hanging, partition, -1, batch(client.now, &["a"]));
+        request.timeout_ms = 60_000;
+        client.send_as("__admin_client", 9, &request).later();
+    }
+    let hung = std::mem::take(&mut client.jobs);
+    assert_eq!(hung.len(), 2 * usize::from(crate::harness::shard_count()));
+    client.ask_later(&super::groups::commit(&[(ORDERS.name, ORDERS.id, &[0])], 1));
 }

@@ -79,9 +79,19 @@ fn a_disk_that_never_answers_keeps_a_fetch_for_half_a_minute() {
     let partitions = &answer.responses[0].partitions;
     let seen: Vec<_> =
         partitions.iter().map(|p| (p.partition_index, p.error_code, p.high_watermark)).collect();
-    assert_eq!(seen, [(1, 0, 0), (0, 0, 300)]);
+    assert_eq!(seen, [(1, 0, 0), (0, 56, -1)], "the shard must not repeat the read that hangs");
     client.run_jobs();
     assert_eq!(client.responses_left(), 0, "once");
+}
+
+#[test]
+fn a_fetch_does_not_wait_for_a_stalled_directory() {
+    let mut client = with_long_log();
+    client.disk.evict();
+    client.handle_all(|| ottla_broker::shard::ShardInput::LogDirStalled { log_dir: 0, is_stalled: true });
+    let response = client.send(12, &fetch_from(ORDERS, &[(1, 0), (0, 10)], 500, 1)).now();
+    let errors: Vec<_> = response.responses[0].partitions.iter().map(|it| it.error_code).collect();
+    assert_eq!(errors, [0, 56]);
 }
 
 #[test]

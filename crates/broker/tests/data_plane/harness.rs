@@ -90,7 +90,7 @@ pub struct Options {
     pub log_dirs: usize,
     /// Index of one that cannot be read.
     pub offline_dir: Option<usize>,
-    /// Files that each shard's logs may hold open.
+    /// Files that the broker's logs may hold open.
     pub files_max: usize,
 }
 
@@ -174,6 +174,7 @@ impl Harness {
 
     pub fn start(options: Options) -> Self {
         let disk = SimulatedDisk::new(1);
+        disk.files().set_limit(options.files_max);
         let now = Now { wall: Timestamp(1_700_000_000_000), mono: Monotonic(0) };
         for dir in &DIRS[..options.log_dirs] {
             disk.create_dir_all(&PathBuf::from(dir)).unwrap();
@@ -563,7 +564,6 @@ fn make_shards(
         settings: SettingsSource::new(Arc::new(StaticConfig::from_iter(configs.clone())), BrokerId(1)),
         image: Arc::new(image.clone()),
         budgets: budgets.clone(),
-        files_max: options.files_max,
         seed: 7 + u64::from(id),
     };
     (0..shard_count()).map(|id| Shard::new(setup(id), now).unwrap()).collect()

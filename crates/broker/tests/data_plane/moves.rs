@@ -3,7 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
+use ottla_broker::job::Job;
 use ottla_broker::node::NodeInput;
+use ottla_broker::shard::ShardInput;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -396,4 +398,64 @@ fn a_topic_recreated_at_any_step_of_a_move_keeps_its_new_log() {
         client.settle();
         assert_eq!(folders(&client), [vec!["orders-0".to_owned()], vec![]], "{steps} steps");
     }
+}
+
+/// The directory that the shard last reported for `orders-0`.
+fn last_reported_directory(client: &Harness) -> Option<u128> {
+    client.to_node.iter().rev().find_map(|input| match input {
+        NodeInput::ReplicasPlaced { replicas } => replicas.last().map(|(_, directory)| directory.0.as_u128()),
+        _ => None,
+    })
+}
+
+#[test]
+fn a_target_that_fills_up_or_stalls_during_the_assignment_blocks_no_acknowledgement() {
+    for is_stalled in [false, true] {
+        let mut client = with_two_dirs();
+        client.ask(&produce(1, batch(client.now, &["a"])));
+        alter(&mut client, "orders", "/more");
+        client.run_jobs();
+        assert_eq!(last_reported_directory(&client), Some(1001), "the controller has yet to assign it");
+        let waiting = write(&mut client, "b").later();
+        let (copy, flush): (Vec<_>, Vec<_>) = std::mem::take(&mut client.jobs)
+            .into_iter()
+            .partition(|(_, job)| matches!(job, Job::Copy { .. }));
+        client.jobs = flush;
+        client.run_jobs();
+        assert_eq!(client.responses_left(), 0, "the acknowledgement waits for the copy");
+        let mut hanging = Vec::new();
+        if is_stalled {
+            hanging = copy;
+            client.handle_all(|| ShardInput::LogDirStalled { log_dir: 1, is_stalled });
+        } else {
+            let kind = FaultKind::Full { torn: 0 };
+            client.disk.inject(Fault { operation: Some(Operation::Write), after: 0, count: 1, kind });
+            client.jobs = copy;
+            client.run_jobs();
+        }
+        let version = newest(ottla_protocol::api::ApiKey::Produce);
+        assert_eq!(produced(&client.take_response::<ProduceRequest>(waiting, version).unwrap()), (0, 1));
+        assert_eq!(last_reported_directory(&client), Some(1000), "the source is the replica again");
+
+        client.jobs = hanging;
+        client.handle_all(|| ShardInput::LogDirStalled { log_dir: 1, is_stalled: false });
+        finish(&mut client);
+        assert_eq!(own_folders(&client), [false, true]);
+        assert_has(&mut client, 1, "b", "moved after the target recovered");
+    }
+}
+
+#[test]
+fn a_move_may_use_the_brokers_whole_rate() {
+    let broker_configs = vec![("replica.alter.log.dirs.io.max.bytes.per.second", "1000000")];
+    let mut client = Harness::start(Options { log_dirs: 2, broker_configs, ..Options::default() });
+    for _ in 0..6 {
+        client.ask(&produce(1, batch(client.now, &[&"x".repeat(900_000)])));
+    }
+    let start = client.now.mono;
+    alter(&mut client, "orders", "/more");
+    finish(&mut client);
+    // Four pauses of 0.9 s, in steps of 100 ms: the first batch and the last one do not wait.
+    let elapsed = client.now.mono.since(start);
+    assert!((3600..4500).contains(&elapsed.as_millis()), "{elapsed:?}");
 }

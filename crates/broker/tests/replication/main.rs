@@ -1,5 +1,6 @@
 //! Partitions with several replicas, on brokers as values: what is acknowledged stays, whoever fails.
 
+mod disks;
 mod failing;
 mod following;
 mod groups;

@@ -207,7 +207,6 @@ impl World {
             settings: SettingsSource::new(Arc::clone(&config), BrokerId(id)),
             image: Arc::clone(&image),
             budgets: budgets.clone(),
-            files_max: 1000,
             seed: u64::from(shard) + 7,
         };
         broker.shards = (0..self.shard_count).map(|id| Shard::new(setup(id), self.now).unwrap()).collect();
@@ -279,6 +278,25 @@ impl World {
         };
         self.controller().append(&[change.into()]);
         self.publish();
+    }
+
+    /// Leaves `bytes` of free space on a broker's disk.
+    pub fn set_free_space(&mut self, id: i32, bytes: u64) {
+        let disk = &self.brokers[&id].disk;
+        disk.set_capacity(disk.space_used() + bytes);
+    }
+
+    /// Reports a broker's log directory as stalled or recovered.
+    pub fn set_stalled(&mut self, id: i32, is_stalled: bool) {
+        for at in 0..self.shard_count {
+            self.tell(id, ShardId(at), ShardInput::LogDirStalled { log_dir: 0, is_stalled });
+        }
+        self.settle();
+    }
+
+    /// Number of connections that one broker has opened to another.
+    pub fn connections_between(&self, from: i32, to: i32) -> usize {
+        self.channels.keys().filter(|key| (key.0, key.3) == (from, to)).count()
     }
 
     /// Asks a broker to stop. Its process lives on, as if a disk took its time.

@@ -91,6 +91,8 @@ pub struct NodeConfig {
     pub registration_timeout_ms: i32,
     /// `controlled.shutdown.enable`.
     pub is_controlled_shutdown_enabled: bool,
+    /// `log.dir.failure.timeout.ms`.
+    pub log_dir_failure_timeout_ms: i64,
 }
 
 /// Limits of connections and requests.

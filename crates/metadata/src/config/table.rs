@@ -16,7 +16,6 @@ use super::definition::Validator::{
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
 const AUTHORIZATION: &str = "ACLs are kept but not enforced: everybody may do everything";
-const DIRECTORY: &str = "a broker goes on telling the controller, however long it takes";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const QUOTAS: &str = "quotas are not enforced yet";
@@ -201,7 +200,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("log.cleaner.threads", Int, Text("1"), AtLeast(0.0), ClusterWide, "compaction threads", Implemented),
     key("log.cleanup.policy", List, Text("delete"), ListOf(AllowEmpty, &["compact", "delete"]), ClusterWide, "default cleanup.policy", Implemented),
     key("log.dir", List, Text("/tmp/kafka-logs"), ListOf(NotEmpty, &[]), ReadOnly, "data dirs when log.dirs unset", Implemented),
-    key("log.dir.failure.timeout.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "broker stops if it cannot tell the controller of a failed dir in time", NotYet(DIRECTORY)),
+    key("log.dir.failure.timeout.ms", Long, Text("30000"), AtLeast(1.0), ReadOnly, "broker stops if it cannot tell the controller of a failed dir in time; a dir whose I/O hangs for half of it gives up its leaderships", Implemented),
     key("log.dirs", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "data dirs", Implemented),
     key("log.flush.interval.messages", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "default flush.messages", Implemented),
     key("log.flush.interval.ms", Long, Null, Any, ClusterWide, "default flush.ms; falls back to log.flush.scheduler.interval.ms", Implemented),
@@ -512,7 +511,7 @@ pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 5] = [
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "room on a log directory's file system that clients' records leave alone, so that the broker itself can go on; at most a twentieth of the file system", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "bytes that connections may hold for their clients; 0 = a quarter of the memory", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
-    key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "data-plane shards; 0 = one for each core but one", Implemented),
+    key("ottla.shard.count", Int, Text("0"), Between(0.0, 256.0), ReadOnly, "data-plane shards; 0 = one for each core but one, at most 8", Implemented),
 ];
 
 /// Topic keys of Ottla's own.

@@ -86,11 +86,16 @@ impl Controller {
             partition.replicas.contains(id) && !isr[..index].iter().any(|(other, _)| other == id)
         };
         let has_leader = isr.iter().any(|(id, _)| *id == partition.leader);
+        // Unlike in Kafka, a leader may resign in favor of the rest of its ISR (docs/decisions/0034).
+        let resigns = isr.len() + 1 == partition.isr.len()
+            && isr
+                .iter()
+                .all(|(id, _)| partition.isr.contains(id) && self.has_online_replica(partition, *id));
         let recovers = recovery == LeaderRecoveryState::Recovering;
         let was_recovered = partition.leader_recovery_state == LeaderRecoveryState::Recovered;
         if isr.is_empty()
             || !isr.iter().enumerate().all(is_assigned)
-            || !has_leader
+            || !(has_leader || resigns)
             || (recovers && (isr.len() > 1 || was_recovered))
         {
             return Err(ErrorCode::INVALID_REQUEST);

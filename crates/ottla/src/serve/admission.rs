@@ -9,10 +9,13 @@ use ottla_broker::config::{BrokerConfig, ConfigLayers};
 use ottla_broker::connection_quota::{ConnectionLimits, ConnectionQuota, ConnectionRefusal};
 use tokio::sync::Notify;
 
+use super::descriptors::{Descriptor, Descriptors};
+
 /// The count, and whoever waits for a slot.
 pub(super) struct Admission {
     quota: Mutex<ConnectionQuota>,
     slot_is_free: Notify,
+    descriptors: Descriptors,
     names: Mutex<Names>,
     lookup: Box<Lookup>,
 }
@@ -34,16 +37,22 @@ pub(super) struct Admitted {
     admission: Arc<Admission>,
     pub listener: Arc<str>,
     ip: IpAddr,
+    pub descriptor: Descriptor,
 }
 
 impl Admission {
     /// Blocks while host names are resolved, so that the limits hold from the first connection on.
-    pub(super) fn new(config: &BrokerConfig, layers: &ConfigLayers) -> Arc<Self> {
+    pub(super) fn new(config: &BrokerConfig, layers: &ConfigLayers, descriptors: Descriptors) -> Arc<Self> {
         let lookup = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
-        Self::with_lookup(config, layers, Box::new(lookup))
+        Self::with_lookup(config, layers, descriptors, Box::new(lookup))
     }
 
-    fn with_lookup(config: &BrokerConfig, layers: &ConfigLayers, lookup: Box<Lookup>) -> Arc<Self> {
+    fn with_lookup(
+        config: &BrokerConfig,
+        layers: &ConfigLayers,
+        descriptors: Descriptors,
+        lookup: Box<Lookup>,
+    ) -> Arc<Self> {
         let (limits, resolved) = resolve_limits(config, layers, &lookup);
         let (quota, names) = (ConnectionQuota::new(limits), Names { resolved, ..Names::default() });
         Arc::new(Self {
@@ -51,6 +60,7 @@ impl Admission {
             slot_is_free: Notify::new(),
             names: Mutex::new(names),
             lookup,
+            descriptors,
         })
     }
 
@@ -103,6 +113,7 @@ impl Admission {
     /// Counts a connection in. Waits for a slot while the broker or the listener has none; `None` if there are too many from this
     /// address.
     pub(super) async fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Admitted> {
+        let descriptor = self.descriptors.acquire(listener).await;
         loop {
             let mut freed = std::pin::pin!(self.slot_is_free.notified());
             // From here on a slot that is given back is not missed.
@@ -110,7 +121,7 @@ impl Admission {
             match self.quota().admit(listener, ip) {
                 Ok(()) => {
                     let (admission, listener) = (Arc::clone(self), Arc::clone(listener));
-                    return Some(Admitted { admission, listener, ip });
+                    return Some(Admitted { admission, listener, ip, descriptor });
                 }
                 Err(ConnectionRefusal::NoSlot) => {}
                 Err(refusal @ ConnectionRefusal::TooManyFromIp { .. }) => {
@@ -176,7 +187,7 @@ mod tests {
 
     fn admission(extra: &[(&str, &str)]) -> Arc<Admission> {
         let (config, layers) = config(extra);
-        Admission::new(&config, &layers)
+        Admission::new(&config, &layers, Descriptors::divide(100, Default::default()))
     }
 
     fn config(extra: &[(&str, &str)]) -> (BrokerConfig, ConfigLayers) {
@@ -216,7 +227,12 @@ mod tests {
         let timeout = std::time::Duration::from_secs(30);
         let lookup = move |_: &str| finished.lock().unwrap().recv_timeout(timeout).ok();
         let (initial, layers) = config(&[]);
-        let admission = Admission::with_lookup(&initial, &layers, Box::new(lookup));
+        let admission = Admission::with_lookup(
+            &initial,
+            &layers,
+            Descriptors::divide(100, Default::default()),
+            Box::new(lookup),
+        );
         let (changed, layers) = config(&[("max.connections.per.ip.overrides", "client:0")]);
         admission.configure(&changed, &layers);
         finish_lookup.send(ip).unwrap();

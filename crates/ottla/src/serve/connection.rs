@@ -114,7 +114,7 @@ impl Mailbox {
     pub(super) fn deliver(&self, sequence: u64, response: ResponseSink) {
         let mut slots = self.slots.borrow_mut();
         let Some(index) = sequence.checked_sub(slots.first) else { return };
-        let size = response.bytes.len();
+        let size = response.memory_size();
         let Some(slot) = usize::try_from(index).ok().and_then(|index| slots.queue.get_mut(index)) else {
             return;
         };
@@ -317,7 +317,7 @@ impl Connection {
     /// Tells the shard's budget what the connection holds.
     fn count_held(&self) {
         let waiting = self.mailbox.slots.borrow().bytes;
-        let bytes = self.partial.buffer.len() + self.output.sink.bytes.len() + waiting;
+        let bytes = self.partial.buffer.len() + self.output.sink.memory_size() + waiting;
         let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_take();
         let awaited =
             if would_read || !self.output.sink.is_empty() { Awaited::Client } else { Awaited::Broker };
@@ -456,7 +456,7 @@ impl Connection {
         match answer {
             Answer::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
             Answer::Ready | Answer::Nothing if is_next => slots.first = self.sequence,
-            Answer::Ready | Answer::Nothing => slots.push(frame.len() + later.bytes.len(), Some(later)),
+            Answer::Ready | Answer::Nothing => slots.push(frame.len() + later.memory_size(), Some(later)),
             Answer::Later => slots.push(frame.len(), None),
         }
         Ok(())

@@ -1,11 +1,10 @@
-//! The control plane on its own thread, with a few more for its disk work.
+//! The control plane on its own thread.
 
+use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex};
-use std::thread;
 
 use ottla_broker::effect::ShardId;
-use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput, NodeJob};
+use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::ShardInput;
@@ -13,11 +12,10 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use super::admission::Admission;
 use super::clock::Clock;
+use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 use crate::log_filter;
 
-/// Threads for syncs of the metadata log and for checkpoint files.
-const JOB_THREADS: usize = 2;
 /// Inputs that are taken before the effects are performed, so that they share a sync.
 const INPUTS_AT_ONCE: usize = 256;
 
@@ -28,6 +26,8 @@ pub(super) enum NodeEvent {
     StartShards(Box<BrokerStart>),
     /// Clients may be served.
     Ready,
+    /// The broker has given up its leaderships, and closes its logs.
+    Stopping,
     /// The broker has stopped cleanly.
     Stopped,
     /// The broker cannot go on.
@@ -40,6 +40,7 @@ pub(super) struct NodeSetup {
     pub clock: Clock,
     pub settings: SettingsSource,
     pub admission: Arc<Admission>,
+    pub pools: Arc<JobPools>,
     pub inbox: Receiver<NodeInput>,
     pub to_self: Sender<NodeInput>,
     /// All shards. Behind those with logs there may be one that serves other nodes.
@@ -55,7 +56,6 @@ pub(super) struct NodeSetup {
 
 /// Runs the control plane until it has stopped or failed.
 pub(super) fn run(setup: NodeSetup) {
-    let jobs = JobThreads::start(&setup.to_self);
     let mut host = NodeHost {
         node: setup.node,
         settings: setup.settings,
@@ -65,7 +65,8 @@ pub(super) fn run(setup: NodeSetup) {
         has_started: setup.has_started,
         events: setup.events,
         to_peers: setup.to_peers,
-        jobs,
+        pools: setup.pools,
+        to_self: setup.to_self,
         is_done: false,
     };
     host.run_effects();
@@ -95,7 +96,8 @@ struct NodeHost {
     has_started: bool,
     events: UnboundedSender<NodeEvent>,
     to_peers: UnboundedSender<PeerRequest>,
-    jobs: JobThreads,
+    pools: Arc<JobPools>,
+    to_self: Sender<NodeInput>,
     is_done: bool,
 }
 
@@ -108,7 +110,10 @@ impl NodeHost {
 
     fn perform(&mut self, effect: NodeEffect) {
         match effect {
-            NodeEffect::Run(job) => self.jobs.run(job),
+            NodeEffect::Run(job) => {
+                let to_self = self.to_self.clone();
+                self.pools.pool(job.queue()).run(move || drop(to_self.send(NodeInput::JobDone(job.run()))));
+            }
             // The main thread is gone only when the process ends.
             NodeEffect::SendToPeer(request) => drop(self.to_peers.send(request)),
             NodeEffect::Publish { image, changes } => {
@@ -143,6 +148,7 @@ impl NodeHost {
             NodeEffect::SetLogFilter(filter) => log_filter::set(&filter),
             NodeEffect::Ready => self.report(NodeEvent::Ready),
             NodeEffect::StopShards => {
+                self.report(NodeEvent::Stopping);
                 for shard in 0..self.shard_count {
                     self.tell(shard, ShardInput::Stop);
                 }
@@ -168,52 +174,5 @@ impl NodeHost {
 
     fn report(&self, event: NodeEvent) {
         let _ = self.events.send(event);
-    }
-}
-
-/// Threads that do the control plane's disk work.
-struct JobThreads {
-    to_threads: Option<Sender<NodeJob>>,
-    threads: Vec<thread::JoinHandle<()>>,
-}
-
-impl JobThreads {
-    fn start(to_node: &Sender<NodeInput>) -> Self {
-        let (to_threads, jobs) = std::sync::mpsc::channel::<NodeJob>();
-        let jobs = Arc::new(Mutex::new(jobs));
-        let threads = (0..JOB_THREADS).map(|index| {
-            let (jobs, to_node) = (Arc::clone(&jobs), to_node.clone());
-            let run = move || {
-                loop {
-                    let job = match jobs.lock() {
-                        Ok(jobs) => jobs.recv(),
-                        Err(_) => return,
-                    };
-                    let Ok(job) = job else { return };
-                    let _ = to_node.send(NodeInput::JobDone(job.run()));
-                }
-            };
-            thread::Builder::new()
-                .name(format!("node-disk-{index}"))
-                .spawn(run)
-                .expect("the system has threads left")
-        });
-        Self { threads: threads.collect(), to_threads: Some(to_threads) }
-    }
-
-    fn run(&self, job: NodeJob) {
-        if let Some(to_threads) = &self.to_threads {
-            let _ = to_threads.send(job);
-        }
-    }
-}
-
-impl Drop for JobThreads {
-    fn drop(&mut self) {
-        self.to_threads = None;
-        for thread in self.threads.drain(..) {
-            // A thread that panicked has said so.
-            let _ = thread.join();
-        }
     }
 }

@@ -26,8 +26,9 @@ use super::budget::{Budget, Claim};
 use super::buffers::Buffers;
 use super::clock::Clock;
 use super::connection::{self, Limits, Mailbox};
+use super::job_pools::JobPools;
 use super::peer::{Answers, PeerOptions, Peers};
-use super::sync_threads::SyncThreads;
+use super::watchdog::Progress;
 
 /// Size of the buffer through which a shard reads small frames.
 const READ_BUFFER: usize = 256 * 1024;
@@ -37,10 +38,8 @@ const IDLE_SWEEP: Duration = Duration::from_secs(10);
 const MEMORY_SWEEP: Duration = Duration::from_secs(1);
 /// How long connections may take to finish when the broker stops.
 const FINISH_TIME: Duration = Duration::from_secs(1);
-/// Threads per shard for cold reads, compaction and other slow disk work.
-const JOB_THREADS: usize = 4;
-/// Threads per shard for the syncs that clients wait for: nobody's cold read holds them up.
-const SYNC_THREADS: usize = 10;
+/// Threads per shard for name lookups, started on demand.
+const LOOKUP_THREADS: usize = 4;
 
 /// What reaches a shard's thread from others. The channel is unbounded, its content is not: at most one message per
 /// request in flight, job under way and published image.
@@ -69,6 +68,8 @@ pub(super) struct HostSetup {
     pub memory_max: u64,
     /// `connections.max.idle.ms`, or `None` if it is off.
     pub idle_max: Option<Duration>,
+    pub pools: Arc<JobPools>,
+    pub progress: Progress,
     pub inbox: mpsc::UnboundedReceiver<ShardMessage>,
     /// All shards of the broker, by id.
     pub to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
@@ -81,14 +82,13 @@ pub(super) struct HostSetup {
 pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
-        .max_blocking_threads(JOB_THREADS)
+        .max_blocking_threads(LOOKUP_THREADS)
         .thread_keep_alive(Duration::from_secs(60))
         .build_local(LocalOptions::default())?;
-    let syncs = SyncThreads::start(SYNC_THREADS)?;
     let id = setup.shard.id;
     let shard = Shard::new(setup.shard, setup.host.clock.now())?;
     // A task like the connections: what the runtime waits for itself is looked at whenever any task wakes.
-    let serving = runtime.spawn_local(serve(setup.host, shard, id, syncs));
+    let serving = runtime.spawn_local(serve(setup.host, shard, id));
     if let Err(error) = runtime.block_on(serving)
         && error.is_panic()
     {
@@ -97,12 +97,12 @@ pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
     Ok(())
 }
 
-async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) {
+async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
     let (to_synced, synced) = mpsc::unbounded_channel();
     let host = Rc::new_cyclic(|host| ShardHost {
         id,
         shard: RefCell::new(shard),
-        syncs,
+        pools: setup.pools,
         to_synced,
         synced: RefCell::new(synced),
         clock: setup.clock,
@@ -123,7 +123,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId, syncs: SyncThreads) 
     let mut messages = Vec::new();
     let mut connections = Connections::default();
     let mut chores = JoinSet::new();
-    chores.spawn_local(sweep(Rc::clone(&host), setup.idle_max));
+    chores.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
     let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
     host.run_effects();
     while !host.stopped.get() {
@@ -180,12 +180,13 @@ fn answers_to(host: Weak<ShardHost>) -> Answers {
     })
 }
 
-/// Looks for connections to close, now and then.
-async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>) {
+/// Periodically looks for connections to close, and reports progress to the watchdog.
+async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>, progress: Progress) {
     let [mut idle, mut memory] = [IDLE_SWEEP, MEMORY_SWEEP].map(tokio::time::interval);
     // No client is to blame for the time in which this thread did not run.
     memory.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
+        progress.report();
         tokio::select! {
             _ = idle.tick() => host.close_idle(idle_max),
             _ = memory.tick() => host.close_overdue(),
@@ -219,7 +220,17 @@ fn open(
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
-        connection::serve(stream, Rc::clone(&host), state, mailbox).await;
+        let displaced = async {
+            admitted.descriptor.contended().await;
+            while host.shard.borrow().is_inter_broker(id) {
+                admitted.descriptor.contended().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = connection::serve(stream, Rc::clone(&host), state, mailbox) => {}
+            () = displaced => {}
+        }
         host.mailboxes.borrow_mut().remove(&id);
         host.handle(ShardInput::ConnectionClosed(id));
         drop(admitted);
@@ -231,7 +242,7 @@ fn open(
 pub(super) struct ShardHost {
     id: ShardId,
     shard: RefCell<Shard>,
-    syncs: SyncThreads,
+    pools: Arc<JobPools>,
     /// Syncs that have ended. They do not wait in the inbox until all connections have had their turn: the disk would rest meanwhile.
     to_synced: mpsc::UnboundedSender<JobDone>,
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
@@ -376,12 +387,13 @@ impl ShardHost {
 
     /// Runs slow work on another thread; its result comes back through the inbox, that of a sync by a shorter way.
     fn run_job(&self, job: Job) {
+        let pool = self.pools.pool(job.queue());
         if job.is_waited_for() {
             let to_synced = self.to_synced.clone();
-            return self.syncs.run(move || drop(to_synced.send(job.run())));
+            return pool.run(move || drop(to_synced.send(job.run())));
         }
         let to_self = self.to_shard(self.id).clone();
-        tokio::task::spawn_blocking(move || {
+        pool.run(move || {
             let _ = to_self.send(ShardMessage::Input(ShardInput::JobDone(job.run())));
         });
     }

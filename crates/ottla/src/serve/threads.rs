@@ -15,25 +15,25 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, ShardSetup};
 use ottla_storage::io::Disk;
-use rustix::process::{Resource, getrlimit, setrlimit};
 use tokio::sync::mpsc;
 
 use super::admission::Admission;
 use super::clock::Clock;
 use super::connection::Limits;
+use super::descriptors::Descriptors;
+use super::job_pools::JobPools;
 use super::node_thread::{self, NodeEvent};
 use super::peer::PeerOptions;
 use super::random_seed;
 use super::shard_thread::{self, ShardMessage};
+use super::watchdog::Watchdog;
 
 /// Requests that one connection may have waiting.
 const REQUESTS_IN_FLIGHT: usize = 256;
 /// Bytes of waiting requests past which a connection takes no further one.
 const WAITING_BYTES: usize = 64 << 20;
-/// Most shards that are made unasked.
-const SHARDS_MAX: u16 = 64;
-/// Most files that the logs hold open where the system sets no limit.
-const FILES_MAX: usize = 100_000;
+/// Maximum default number of shards: more have not been measured.
+const SHARDS_MAX: u16 = 8;
 /// Unsent bytes past which a connection takes no further request.
 const RESPONSE_BYTES: u64 = 64 << 20;
 
@@ -42,6 +42,8 @@ pub(super) struct Threads {
     pub(super) to_node: std::sync::mpsc::Sender<NodeInput>,
     pub(super) admission: Arc<Admission>,
     pub(super) peers: PeerOptions,
+    pub(super) watchdog: Watchdog,
+    pools: Arc<JobPools>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_main: mpsc::UnboundedSender<NodeEvent>,
     running: Vec<thread::JoinHandle<()>>,
@@ -73,6 +75,7 @@ impl Threads {
         config: BrokerConfig,
         clock: Clock,
         shard_count: u16,
+        descriptors: Descriptors,
     ) -> anyhow::Result<(Self, Inboxes)> {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_main, events) = mpsc::unbounded_channel();
@@ -81,13 +84,18 @@ impl Threads {
         let (to_shards, mut waiting): (Vec<_>, Vec<_>) =
             (0..with_nodes).map(|_| mpsc::unbounded_channel()).unzip();
         let settings = SettingsSource::new(Arc::clone(&static_config), config.node.id);
-        let admission =
-            Admission::new(&settings.broker_at_start(&booted.image)?, &settings.layers(&booted.image));
+        let admission = Admission::new(
+            &settings.broker_at_start(&booted.image)?,
+            &settings.layers(&booted.image),
+            descriptors,
+        );
+        let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
         let node = node_thread::NodeSetup {
             node: booted.node,
             clock,
             settings,
             admission: Arc::clone(&admission),
+            pools: Arc::clone(&pools),
             inbox: node_inbox,
             to_self: to_node.clone(),
             shards: to_shards.clone(),
@@ -98,6 +106,8 @@ impl Threads {
         };
         let for_nodes = if booted.is_member { waiting.pop() } else { None };
         let mut threads = Self {
+            watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone()),
+            pools,
             to_node,
             admission,
             peers: PeerOptions::new(&config),
@@ -160,7 +170,6 @@ impl Threads {
                 .with_log_levels(Arc::clone(&self.log_levels)),
             image: Arc::clone(&start.image),
             budgets: self.budgets.clone(),
-            files_max: log_files_max() / usize::from(share),
             seed: random_seed()?,
         };
         let idle_max = u64::try_from(config.network.connection_idle_ms_max).ok();
@@ -170,6 +179,8 @@ impl Threads {
             limits: limits(config),
             memory_max: memory_max(config) / u64::from(share),
             idle_max: idle_max.map(Duration::from_millis),
+            pools: Arc::clone(&self.pools),
+            progress: self.watchdog.watch(self.to_shards[usize::from(id)].clone()),
             inbox,
             to_shards: self.to_shards.clone(),
             to_node: self.to_node.clone(),
@@ -214,8 +225,11 @@ impl Threads {
 /// two cores a second shard makes requests dearer without making more of them.
 pub(super) fn shard_count(config: &BrokerConfig) -> u16 {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    let by_cores = u16::try_from(cores.saturating_sub(1)).unwrap_or(u16::MAX).clamp(1, SHARDS_MAX);
-    config.node.shard_count.unwrap_or(by_cores)
+    config.node.shard_count.unwrap_or(default_shard_count(cores))
+}
+
+fn default_shard_count(cores: usize) -> u16 {
+    u16::try_from(cores.saturating_sub(1)).unwrap_or(u16::MAX).clamp(1, SHARDS_MAX)
 }
 
 /// Starts a thread whose failure ends the broker, a panic too: it is a bug, after which nothing in memory can be trusted.
@@ -236,21 +250,6 @@ fn spawn(
     builder.spawn(watched)
 }
 
-/// Files that the logs may hold open: half of what the system allows, of which as much is taken as can be had. Connections
-/// have the other half.
-fn log_files_max() -> usize {
-    let mut limit = getrlimit(Resource::Nofile);
-    if limit.current < limit.maximum {
-        limit.current = limit.maximum;
-        // What cannot be raised stays.
-        let _ = setrlimit(Resource::Nofile, limit);
-    }
-    getrlimit(Resource::Nofile)
-        .current
-        .and_then(|max| usize::try_from(max).ok())
-        .map_or(FILES_MAX, |max| max / 2)
-}
-
 /// Bytes that all connections may hold together: what is configured, or a quarter of the memory of the machine or container.
 fn memory_max(config: &BrokerConfig) -> u64 {
     config.network.memory_bytes_max.unwrap_or_else(|| {
@@ -268,5 +267,13 @@ fn limits(config: &BrokerConfig) -> Limits {
         requests_in_flight: REQUESTS_IN_FLIGHT,
         waiting_bytes: WAITING_BYTES,
         response_bytes: RESPONSE_BYTES,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn the_default_shard_count_leaves_one_cpu_free_and_is_at_most_eight() {
+        assert_eq!([1, 2, 4, 9, 64].map(super::default_shard_count), [1, 1, 3, 8, 8]);
     }
 }

@@ -1,17 +1,23 @@
 //! Resources that the shards of one process share: directory names, threads and file descriptors.
 
+use std::sync::atomic::{AtomicI64, Ordering};
+
 use bytes::Bytes;
 use ottla_client::{Connection, NewTopic};
-use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 use rustix::process::Signal;
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 
-use crate::harness::{Server, eventually};
+use crate::harness::{Server, TIMEOUT, eventually};
 
 const TOPIC: &str = "orders";
+/// Record timestamps, which decide when a segment rolls.
+static TIMESTAMP: AtomicI64 = AtomicI64::new(1);
 
 /// The topic under test.
 #[derive(Clone, Copy)]
@@ -34,7 +40,9 @@ impl Topic {
     /// Sends one record to every partition in one request. Returns the base offsets or error codes.
     async fn produce(self, connection: &Connection, acks: i16) -> Vec<Result<i64, i16>> {
         let mut batch = BatchBuilder::new(BatchOptions::default());
-        batch.append(Timestamp(1), None, Some(b"value"), &[]).unwrap();
+        batch
+            .append(Timestamp(TIMESTAMP.fetch_add(10, Ordering::Relaxed)), None, Some(b"value"), &[])
+            .unwrap();
         let records = Some(Bytes::from(batch.build()));
         let data = (0..self.partitions).map(|index| PartitionProduceData { index, records: records.clone() });
         let topic =
@@ -101,4 +109,65 @@ async fn recreating_a_topic_on_seven_shards_loses_no_record_of_the_new_topic() {
     server.start().await;
     assert_eq!(topic.fetch(&server.connection().await).await, topic.all((1, true)));
     assert_no_error_was_logged(&server);
+}
+
+fn with_descriptor_limit(mut server: Server, limit: usize) -> Server {
+    server.launcher = vec!["sh".into(), "-c".into(), format!(r#"ulimit -n {limit}; exec "$0" "$@""#)];
+    server
+}
+
+/// Opens `count` connections that send nothing.
+async fn flood(server: &Server, count: usize) -> Vec<TcpStream> {
+    let mut connections = Vec::new();
+    for _ in 0..count {
+        connections.push(TcpStream::connect(server.address()).await.unwrap());
+    }
+    connections
+}
+
+#[tokio::test]
+async fn logs_and_established_connections_are_served_during_a_flood_under_a_low_descriptor_limit() {
+    // Every append but the first rolls a segment.
+    let server = Server::new(3).set("log.roll.ms", "1").set("socket.listen.backlog.size", "1000");
+    let mut server = with_descriptor_limit(server, 256);
+    server.start().await;
+    let connection = server.connection().await;
+    let topic = Topic::create(&server, &connection, 300).await;
+    let _flood = flood(&server, 300).await;
+    for offset in 0..2 {
+        assert_eq!(topic.produce(&connection, -1).await, topic.all(offset));
+        assert_eq!(topic.fetch(&connection).await, topic.all((offset + 1, true)));
+    }
+    assert!(server.path("data/orders-299/00000000000000000001.log").exists());
+    assert!(server.stop(Signal::TERM).await.success());
+    assert_no_error_was_logged(&server);
+}
+
+#[tokio::test]
+async fn a_follower_connects_and_stays_connected_during_a_flood_on_a_shared_listener() {
+    let mut server = with_descriptor_limit(Server::new(2).set("socket.listen.backlog.size", "1000"), 256);
+    server.start().await;
+    let _earlier = flood(&server, 140).await;
+    let fetch = FetchRequest {
+        replica_state: ReplicaState { replica_id: 2, replica_epoch: 1 },
+        ..Default::default()
+    };
+    let connect = async || {
+        let follower =
+            Connection::connect(&server.address().parse().unwrap(), Default::default()).await.ok()?;
+        follower.send(&fetch).await.ok().map(|_| follower)
+    };
+    let follower = eventually("the follower is connected", connect).await;
+    // The reserve has room for 13 connections, so the first of these is displaced by later ones.
+    let mut later = flood(&server, 40).await;
+    assert_eq!(tokio::time::timeout(TIMEOUT, later[0].read(&mut [0])).await.unwrap().unwrap(), 0);
+    follower.send(&fetch).await.unwrap();
+}
+
+#[tokio::test]
+async fn a_descriptor_limit_that_is_too_low_stops_the_start() {
+    let mut server = with_descriptor_limit(Server::new(1), 64);
+    server.spawn();
+    assert!(!server.wait_for_exit().await.success());
+    assert!(server.output().contains("ulimit -n"));
 }

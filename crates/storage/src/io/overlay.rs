@@ -15,7 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use ottla_protocol::time::Timestamp;
 
 use super::{
-    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenMode, Operation, StorageError,
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenFiles, OpenMode, Operation,
+    StorageError,
 };
 use file::{Content, OverlayFile};
 
@@ -117,6 +118,10 @@ fn failed(operation: Operation, path: &Path, kind: io::ErrorKind) -> StorageErro
 }
 
 impl Disk for OverlayDisk {
+    fn files(&self) -> &OpenFiles {
+        self.below.files()
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         if mode == OpenMode::ReadOnly
             && let Place::Below(at) = find(&self.differences(), path)

@@ -3,8 +3,8 @@
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, LazyLock};
 
 use ottla_protocol::time::Timestamp;
 use rustix::fs::{
@@ -14,11 +14,15 @@ use rustix::fs::{
 use rustix::io::{Errno, ReadWriteFlags};
 
 use super::{
-    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenMode, Operation, StorageError,
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, EntryKind, FileStat, OpenFiles, OpenMode, Operation,
+    StorageError,
 };
 
 /// The system takes at most so many slices in one vectored write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
+
+/// Descriptors are a resource of the process, so all [`PosixDisk`] values share one count.
+static OPEN_FILES: LazyLock<OpenFiles> = LazyLock::new(OpenFiles::default);
 
 /// The file system of this machine.
 #[derive(Clone, Copy, Debug, Default)]
@@ -33,6 +37,10 @@ impl PosixDisk {
 }
 
 impl Disk for PosixDisk {
+    fn files(&self) -> &OpenFiles {
+        &OPEN_FILES
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let flags = match mode {
             OpenMode::ReadOnly => OFlags::RDONLY,
@@ -40,9 +48,9 @@ impl Disk for PosixDisk {
             OpenMode::Create => OFlags::RDWR | OFlags::CREATE,
             OpenMode::Truncate => OFlags::RDWR | OFlags::CREATE | OFlags::TRUNC,
         };
-        let fd = retry(|| fs::open(path, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o644)))
-            .map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
-        Ok(Arc::new(PosixFile { fd, path: path.into(), is_read_as_asked: AtomicBool::new(false) }))
+        let fd = open(path, flags).map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
+        let (path, _open) = (path.into(), OPEN_FILES.register());
+        Ok(Arc::new(PosixFile { fd, _open, path, is_read_as_asked: AtomicBool::new(false) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
@@ -182,6 +190,7 @@ impl DiskLock for PosixLock {}
 #[derive(Debug)]
 struct PosixFile {
     fd: OwnedFd,
+    _open: Arc<()>,
     path: Box<Path>,
     /// Whether the system brings just those pages from the disk that are asked for.
     is_read_as_asked: AtomicBool,
@@ -307,7 +316,17 @@ impl PosixFile {
 }
 
 fn open_dir(path: &Path) -> Result<OwnedFd, Errno> {
-    retry(|| fs::open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty()))
+    open(path, OFlags::RDONLY | OFlags::DIRECTORY)
+}
+
+/// Opens a file, and closes idle segment files if there is no descriptor left for it.
+fn open(path: &Path, flags: OFlags) -> Result<OwnedFd, Errno> {
+    loop {
+        match retry(|| fs::open(path, flags | OFlags::CLOEXEC, Mode::from_raw_mode(0o644))) {
+            Err(Errno::MFILE | Errno::NFILE) if OPEN_FILES.reclaim() => {}
+            result => return result,
+        }
+    }
 }
 
 fn retry<T>(mut call: impl FnMut() -> Result<T, Errno>) -> Result<T, Errno> {

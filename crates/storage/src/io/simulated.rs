@@ -22,7 +22,9 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_protocol::time::Timestamp;
 
-use super::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenMode, Operation, StorageError};
+use super::{
+    Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode, Operation, StorageError,
+};
 pub use faults::{Fault, FaultKind, Survival};
 use state::{InodeId, State};
 
@@ -31,12 +33,6 @@ use state::{InodeId, State};
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
     files: Arc<OpenFiles>,
-}
-
-/// What is shared by all open files.
-#[derive(Debug, Default)]
-struct OpenFiles {
-    token: Arc<()>,
 }
 
 impl fmt::Debug for SimulatedDisk {
@@ -61,7 +57,7 @@ impl SimulatedDisk {
     /// How many files are open.
     #[must_use]
     pub fn open_files(&self) -> usize {
-        Arc::strong_count(&self.files.token) - 1
+        self.files.count()
     }
 
     /// Count of operations so far. Reads and lookups count like writes and syncs.
@@ -191,11 +187,15 @@ impl SimulatedDisk {
 }
 
 impl Disk for SimulatedDisk {
+    fn files(&self) -> &OpenFiles {
+        &self.files
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         let (inode, boot) =
             self.run(Operation::Open, path, |state| Ok((state.open(path, mode)?, state.boot)))?;
         let writable = mode != OpenMode::ReadOnly;
-        let open = Arc::clone(&self.files.token);
+        let open = self.files.register();
         Ok(Arc::new(SimulatedFile {
             disk: self.clone(),
             _open: open,

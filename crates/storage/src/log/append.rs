@@ -327,7 +327,7 @@ impl Log {
             self.transaction_entries(last)?;
         }
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
-        Ok(Arc::clone(self.active_mut().file(&*disk, &dir)?))
+        self.active_mut().file(&*disk, &dir)
     }
 
     #[inline]

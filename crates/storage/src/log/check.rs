@@ -111,7 +111,7 @@ impl Checked {
 /// Batches to be checked.
 #[derive(Debug)]
 pub(super) struct BatchCheck {
-    file: Arc<dyn DiskFile>,
+    pub(super) file: Arc<dyn DiskFile>,
     checked: Arc<Checked>,
     /// Base offset of the segment.
     base_offset: Offset,
@@ -212,7 +212,7 @@ impl Log {
     pub(super) fn forget_cold(&mut self, cold: &ColdRead, offset: Offset) {
         let Some((file, position, size)) = cold.place() else { return };
         let first = self.segment_of(offset);
-        let is_its = |segment: &&mut Segment| segment.open_file().is_some_and(|own| Arc::ptr_eq(own, file));
+        let is_its = |segment: &&mut Segment| segment.open_file().is_some_and(|own| Arc::ptr_eq(&own, file));
         // An index is no concern here.
         if let Some(segment) = self.segments.range_mut(first..).find(is_its) {
             let from = u32::try_from(position).unwrap_or(u32::MAX);

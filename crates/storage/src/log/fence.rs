@@ -10,7 +10,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use ottla_protocol::time::Timestamp;
 
 use crate::error::{Operation, StorageError};
-use crate::io::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenMode};
+use crate::io::{Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode};
 
 /// The disk as seen by one log and its jobs. After [`Self::fence`], every path operation fails with
 /// `NotFound`. Files that are already open stay usable.
@@ -51,6 +51,10 @@ impl FencedDisk {
 }
 
 impl Disk for FencedDisk {
+    fn files(&self) -> &OpenFiles {
+        self.disk.files()
+    }
+
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         self.guarded(Operation::Open, path, || self.disk.open(path, mode))
     }

@@ -201,6 +201,12 @@ impl Flushed {
 }
 
 impl FlushTicket {
+    /// The log's directory.
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
     /// Where the recovery point will be.
     #[must_use]
     pub const fn up_to(&self) -> Offset {
@@ -426,8 +432,9 @@ impl Log {
             if segment.is_synced && !is_active {
                 break;
             }
-            match segment.open_file() {
-                Some(file) => files.push(Arc::clone(file)),
+            // A queued ticket would keep the file open until it runs.
+            match segment.open_file().filter(|_| !disk.files().is_scarce()) {
+                Some(file) => files.push(file),
                 None => paths.push(segment.path(&dir, FileKind::Log)),
             }
             if is_active && !is_closing {

@@ -101,7 +101,7 @@ impl Log {
         let segment = &mut self.segments[index];
         let base_offset = segment.base_offset;
         let target = u32::try_from(offset.0.saturating_sub(base_offset.0).max(0)).unwrap_or(u32::MAX);
-        let file = Arc::clone(segment.file(&*disk, &dir)?);
+        let file = segment.file(&*disk, &dir)?;
         let offsets = &segment.indexes().expect("opened above").offsets;
         let found = neighbours(
             offsets,
@@ -228,7 +228,8 @@ impl Log {
         let segment = &mut self.segments[index];
         let size = segment.size;
         let mut buffer = [0; 64];
-        let mut reader = HeaderReader::new(segment.file(&*disk, &dir)?, size, Access::Wait, &mut buffer);
+        let file = segment.file(&*disk, &dir)?;
+        let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
         let header = reader.at(place.position).map_err(ReadFault::into_storage)?;
         Ok(header.is_ok_and(|header| header.max_timestamp() == last.timestamp))
     }
@@ -242,7 +243,7 @@ impl Log {
         self.sync.note_dir_change();
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
-        let file = Arc::clone(segment.file(&*disk, &dir)?);
+        let file = segment.file(&*disk, &dir)?;
         tracing::info!(path = %file.path().display(), "making the indexes of a segment anew");
         segment.reset_sparse_indexes();
         segment.forget_from(0);

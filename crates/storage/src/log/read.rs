@@ -1,5 +1,6 @@
 //! Reading: from an offset to the bytes to send.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, ProducerId};
@@ -9,7 +10,7 @@ use super::check::BatchCheck;
 use super::lookup::BatchPlace;
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
-use crate::io::DiskFile;
+use crate::io::{CopiedRange, DiskFile};
 use crate::layout::FileKind;
 use crate::walk::{Access, ReadFault};
 
@@ -86,6 +87,15 @@ impl ColdRead {
         match &self.0 {
             Wanted::Bytes { file, position, size } => Some((file, *position, *size)),
             Wanted::Batches(_) => None,
+        }
+    }
+
+    /// Path of the file that is read.
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        match &self.0 {
+            Wanted::Bytes { file, .. } => file.path(),
+            Wanted::Batches(batches) => batches.file.path(),
         }
     }
 
@@ -177,9 +187,10 @@ impl Log {
         };
         match region {
             Some(region) if !self.was_just_written(&region) && !self.is_checked(&region) => {
-                Ok(Some(self.check_now(region)?))
+                let region = self.check_now(region)?;
+                Ok(Some(self.unpin(region)?))
             }
-            region => Ok(region),
+            region => Ok(region.map(|region| self.unpin(region)).transpose()?),
         }
     }
 
@@ -188,18 +199,19 @@ impl Log {
     pub fn read_cached(&mut self, request: &ReadRequest) -> Result<CachedRead, ReadError> {
         self.check_in_range(request.offset)?;
         match self.find_region(request, Access::Cached) {
-            Ok(Some(region)) if self.was_just_written(&region) => Ok(CachedRead::Region(region)),
+            Ok(Some(region)) if self.was_just_written(&region) => Ok(CachedRead::Region(self.unpin(region)?)),
             Ok(Some(region)) => {
                 if !region.is_cached()? {
                     self.forget_region(&region);
                 }
-                Ok(if self.is_checked(&region) {
-                    CachedRead::Region(region)
+                let region = if self.is_checked(&region) {
+                    region
                 } else if self.is_checked_in_passing(&region)? {
-                    CachedRead::Region(self.check_now(region)?)
+                    self.check_now(region)?
                 } else {
-                    CachedRead::Cold(self.check(&region))
-                })
+                    return Ok(CachedRead::Cold(self.check(&region)));
+                };
+                Ok(CachedRead::Region(self.unpin(region)?))
             }
             Ok(None) => Ok(CachedRead::Empty),
             Err(ReadFault::Cold(cold)) => {
@@ -257,6 +269,16 @@ impl Log {
         Ok(self.segments[index].transactions.loaded())
     }
 
+    /// Copies a region into memory if descriptors are scarce: a slow reader would keep its file open. A region
+    /// without a whole batch is discarded by its reader, and is not worth copying.
+    fn unpin(&self, region: Region) -> Result<Region, StorageError> {
+        if !self.disk.files().is_scarce() || region.first_batch_is_cut {
+            return Ok(region);
+        }
+        let copy = CopiedRange::read(&*region.file, region.position, region.size as usize)?;
+        Ok(Region { file: Arc::new(copy), ..region })
+    }
+
     fn check_in_range(&self, offset: Offset) -> Result<(), ReadError> {
         let (log_start_offset, log_end_offset) = (self.log_start_offset, self.log_end_offset);
         if offset < log_start_offset || offset > log_end_offset {
@@ -306,7 +328,7 @@ impl Log {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         Ok(Some(Region {
-            file: Arc::clone(segment.file(&*disk, &dir)?),
+            file: segment.file(&*disk, &dir)?,
             position: u64::from(first.position),
             size,
             base_offset: first.base_offset,

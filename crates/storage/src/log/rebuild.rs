@@ -146,7 +146,7 @@ impl Log {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         let size = segment.size;
-        let file = Arc::clone(segment.file(&*disk, &dir)?);
+        let file = segment.file(&*disk, &dir)?;
         let mut buffer = [0; 64];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
         let header = reader.at(place.position).map_err(ReadFault::into_storage)?;
@@ -176,7 +176,7 @@ impl Log {
                 continue;
             }
             segment.forget_from(0);
-            let file = Arc::clone(segment.file(&*disk, &dir)?);
+            let file = segment.file(&*disk, &dir)?;
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             let mut position = 0;
             while position < size {

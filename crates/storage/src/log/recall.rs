@@ -42,7 +42,7 @@ impl Log {
                 continue;
             }
             segment.forget_from(position);
-            let file = Arc::clone(segment.file(&*disk, &dir)?);
+            let file = segment.file(&*disk, &dir)?;
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             while position < size {
                 let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };

@@ -147,7 +147,7 @@ impl Log {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         let (base_offset, size) = (segment.base_offset, segment.size);
-        let file = Arc::clone(segment.file(&*disk, &dir)?);
+        let file = segment.file(&*disk, &dir)?;
         let indexes = segment.indexes().expect("opened before");
         let (entry, time_entry) = (indexes.offsets.last(), indexes.times.last());
         let mut buffer = [0; 1024];
@@ -258,7 +258,7 @@ impl Log {
         if size == 0 {
             return Ok(None);
         }
-        let file = Arc::clone(self.segments[index].file(&*disk, &dir)?);
+        let file = self.segments[index].file(&*disk, &dir)?;
         let mut headers = vec![0; SCAN_SIZE.min(size as usize).max(64)];
         let mut bytes = vec![0; CHUNK_SIZE.min(size as usize).max(64)];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
@@ -313,7 +313,7 @@ impl Log {
         let below_recovery_point = bad.expected < context.recovery_point;
         let path = self.segments[index].path(&dir, FileKind::Log);
         if let Some(behind) = self.find_behind(index, bad)? {
-            let file = Arc::clone(self.segments[index].file(&*disk, &dir)?);
+            let file = self.segments[index].file(&*disk, &dir)?;
             let is_in_later = behind.position == 0;
             let end = if is_in_later { self.segments[index].size } else { behind.position };
             let is_short = is_in_later
@@ -394,7 +394,7 @@ impl Log {
         let segment = &mut self.segments[index];
         let (base_offset, size) = (segment.base_offset, segment.size);
         let search = Search {
-            file: &Arc::clone(segment.file(&*disk, &dir)?),
+            file: &segment.file(&*disk, &dir)?,
             segment: base_offset,
             size,
             from: bad.position,
@@ -420,7 +420,7 @@ impl Log {
             if size == 0 {
                 continue;
             }
-            let file = Arc::clone(segment.file(&*disk, &dir)?);
+            let file = segment.file(&*disk, &dir)?;
             let mut headers = [0; 64];
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
             let expected = bad.expected.max(base_offset);

@@ -1,6 +1,6 @@
 //! Retention: which segments go, and how files go.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_protocol::time::Timestamp;
@@ -31,6 +31,12 @@ impl Unlink {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.dir.is_none()
+    }
+
+    /// One of the paths to remove; all are in the same log directory.
+    #[must_use]
+    pub fn path(&self) -> Option<&Path> {
+        self.dir.as_ref().or(self.files.first()).map(PathBuf::as_path)
     }
 
     /// Unlinks. May wait for the disk.

@@ -52,7 +52,7 @@ impl Log {
         let path = segment.path(&self.dir, FileKind::Log);
         let mode =
             if self.active().base_offset == base_offset { OpenMode::Existing } else { OpenMode::Truncate };
-        segment.set_file(self.disk.open(&path, mode)?);
+        segment.set_file(&*self.disk, self.disk.open(&path, mode)?);
         self.sync.note_dir_change();
         self.write_snapshot(base_offset);
         self.recent.clear();

@@ -137,6 +137,12 @@ impl Log {
 }
 
 impl TimestampLookup {
+    /// The log's directory.
+    #[must_use]
+    pub fn dir(&self) -> &std::path::Path {
+        &self.dir
+    }
+
     /// The record found, or `None` if there is none. Waits for the disk.
     pub fn run(self) -> Result<Option<TimestampedOffset>, StorageError> {
         match self.target {

@@ -120,7 +120,7 @@ impl Log {
         }
         let mut segment = Segment::new(offset, now, jitter_ms);
         let made = self.disk.open(&segment.path(&self.dir, FileKind::Log), OpenMode::Truncate);
-        let error = made.map(|file| segment.set_file(file)).err();
+        let error = made.map(|file| segment.set_file(&*self.disk, file)).err();
         self.segments.push_back(segment);
         self.sync.note_dir_change();
         self.epochs.clear();

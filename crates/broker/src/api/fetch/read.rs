@@ -58,6 +58,8 @@ pub(crate) fn resolve(shard: &Shard, target: &FetchTarget) -> Result<PartitionId
 pub(super) enum Access {
     Cached,
     Wait,
+    /// The disk has not responded in time: a partition that needs it gets an error.
+    Overdue,
 }
 
 /// How one partition is read.
@@ -85,7 +87,6 @@ pub(super) fn read_one(
     if target.max_bytes < 0 || reader.params.bytes_max < 0 {
         return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
     }
-    shard.note_log_use();
     let missing = shard.missing_partition_error(id);
     let disk = Arc::clone(&shard.disk);
     let partition = shard.partitions.get_mut(&id).ok_or(missing)?;
@@ -111,6 +112,8 @@ pub(super) fn read_one(
     }
     let is_throttled = kind == ReaderKind::Follower && shard.is_throttled_for(id, replica_id);
     let partition = shard.partitions.get_mut(&id).ok_or(missing)?;
+    let access =
+        if shard.log_dirs.get(partition.log_dir).is_stalled { Access::Overdue } else { reader.access };
     // Opening the log settles the high watermark.
     let log = partition.log(&disk, reader.now)?;
     let diverging_epoch = divergence(log, target)?;
@@ -164,15 +167,20 @@ pub(super) fn read_one(
     let held_until = quota
         .and_then(|quota| quota.exceeded_until(reader.now.mono))
         .filter(|_| target.fetch_offset < upper_bound);
-    let read = match reader.access {
+    let read = match access {
         _ if held_until.is_some() => Ok(CachedRead::Empty),
-        Access::Cached => log.read_cached(&request),
+        Access::Cached | Access::Overdue => log.read_cached(&request),
         Access::Wait => log.read(&request).map(|region| region.map_or(CachedRead::Empty, CachedRead::Region)),
     };
     let region = match read {
         // Part of a batch is of no use to anybody who has something else to read.
         Ok(CachedRead::Region(region)) => (!region.first_batch_is_cut).then_some(region),
         Ok(CachedRead::Empty) => None,
+        Ok(CachedRead::Cold(_)) if access == Access::Overdue => {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        // The job would keep the file open while it is queued. The client fetches again.
+        Ok(CachedRead::Cold(_)) if disk.files().is_exhausted() => None,
         Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Err(ReadError::Storage(error)) => {

@@ -59,7 +59,6 @@ fn append_to(
         return Err(Refusal::Unverified(error, operation));
     }
     let verifies = shard.config.transactions.is_partition_verification_enabled;
-    shard.note_log_use();
     let disk = Arc::clone(&shard.disk);
     let missing = shard.missing_partition_error(id);
     let partition = shard.partitions.get_mut(&id).ok_or(Refusal::Code(missing))?;
@@ -84,6 +83,7 @@ fn append_to(
         now,
     };
     if !shard.has_room(log_dir, header.size_bytes, now.mono) {
+        shard.resign(id);
         return Err(Refusal::Code(ErrorCode::KAFKA_STORAGE_ERROR));
     }
     let partition = shard.partitions.get_mut(&id).ok_or(Refusal::Code(missing))?;

@@ -119,7 +119,7 @@ fn try_fetch(
     };
     let deadline = now.mono + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let sessions_max = usize::try_from(shard.config.share_groups.sessions_max).unwrap_or(0);
-    let targets = match shard.share.sessions.fetch(session, sessions_max) {
+    let targets = match shard.share.sessions.fetch(session, &shard.budgets.share_sessions, sessions_max) {
         Ok(targets) => targets,
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
             let turned_away =

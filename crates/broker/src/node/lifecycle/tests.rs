@@ -20,6 +20,7 @@ const CONFIG: LifecycleConfig = LifecycleConfig {
     registration_timeout: Duration::from_secs(60),
     request_timeout: Duration::from_secs(30),
     is_controlled_shutdown_enabled: true,
+    directory_failure_timeout: Duration::from_secs(30),
 };
 
 fn registration(id: i32, incarnation: u128) -> BrokerRegistrationRequest {
@@ -369,5 +370,26 @@ fn backoff_after_many_failures_stays_near_half_a_second() {
         let wait = broker.poll_deadline().since(now);
         assert!(wait <= Duration::from_millis(600), "{wait:?}");
         now = now + wait;
+    }
+}
+
+#[test]
+fn a_directory_failure_times_out_unless_the_controller_acknowledges_it() {
+    for (is_reachable, expected) in
+        [(true, vec![]), (false, vec![(0, LifecycleEvent::DirectoryFailureTimedOut)])]
+    {
+        let mut cluster = Cluster::new(1);
+        cluster.run(Duration::from_secs(1));
+        cluster.take_events();
+        cluster.is_reachable = is_reachable;
+        // Reporting the failure again does not extend the deadline.
+        for _ in 0..29 {
+            let now = cluster.now;
+            cluster.broker(0).directory_failed(Uuid::from_u128(1000), now);
+            cluster.run(Duration::from_secs(1));
+        }
+        assert_eq!(cluster.take_events(), []);
+        cluster.run(Duration::from_secs(2));
+        assert_eq!(cluster.take_events(), expected);
     }
 }

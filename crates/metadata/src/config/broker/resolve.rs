@@ -167,6 +167,7 @@ impl Keys<'_> {
             session_timeout_ms: self.int("broker.session.timeout.ms"),
             registration_timeout_ms: self.int("initial.broker.registration.timeout.ms"),
             is_controlled_shutdown_enabled: self.boolean("controlled.shutdown.enable"),
+            log_dir_failure_timeout_ms: self.long("log.dir.failure.timeout.ms"),
         })
     }
 
@@ -603,6 +604,7 @@ mod tests {
                 session_timeout_ms: 9000,
                 registration_timeout_ms: 60_000,
                 is_controlled_shutdown_enabled: true,
+                log_dir_failure_timeout_ms: 30_000,
             }
         );
         let voter = QuorumVoter { id: BrokerId(1), host: "localhost".into(), port: 9093 };

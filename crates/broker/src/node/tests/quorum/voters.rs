@@ -283,3 +283,33 @@ fn a_broker_without_room_for_the_metadata_log_waits_and_does_not_spin() {
         cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
     }
 }
+
+#[test]
+fn a_stalled_broker_is_fenced_until_it_recovers() {
+    let mut cluster = Cluster::start(&[1, 2, 3, 4], apart);
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    cluster.tell(4, NodeInput::Stalled { is_stalled: true });
+    cluster.run_until("it is fenced", |cluster| {
+        cluster.members[&1].node.image().cluster.broker(BrokerId(4)).is_some_and(|broker| broker.fenced)
+    });
+    cluster.tell(4, NodeInput::Stalled { is_stalled: false });
+    cluster.run_until("it is unfenced", Cluster::is_every_broker_unfenced);
+}
+
+#[test]
+fn a_broker_shuts_down_if_no_controller_acknowledges_a_failed_directory() {
+    let mut cluster = Cluster::start(&[1, 2, 3, 4], |id| match id {
+        4 => member_setup(
+            id,
+            "broker",
+            &format!("{STATIC_VOTERS}log.dirs=/a,/b\nlog.dir.failure.timeout.ms=5000"),
+        ),
+        _ => apart(id),
+    });
+    cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
+    (1..=3).for_each(|controller| cluster.kill(controller, None));
+    cluster.tell(4, NodeInput::LogDirFailed { log_dir: 1 });
+    let waited =
+        cluster.run_until("the shutdown", |cluster| cluster.members[&4].node.phase != Phase::Running);
+    assert_eq!(waited.as_secs(), 5);
+}

@@ -1,0 +1,202 @@
+//! The broker's threads for blocking work, shared by all shards and the control plane.
+//!
+//! Each log directory has its own pools, so that a disk that hangs cannot occupy the threads of another one.
+//! Threads start on demand and end when they have been idle for a minute.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use ottla_broker::job::JobQueue;
+
+/// Threads per log directory for flushes and checkpoints.
+const SYNC_THREADS: usize = 16;
+/// Threads per log directory for cold reads, compaction and replica moves.
+const READ_THREADS: usize = 8;
+/// Threads per log directory for deletions, searches by timestamp and closing logs.
+const BULK_THREADS: usize = 8;
+/// Threads for the syncs of the metadata log and of `quorum-state`.
+const METADATA_THREADS: usize = 2;
+/// Threads for work that belongs to no log directory.
+const GENERAL_THREADS: usize = 8;
+const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+
+type Work = Box<dyn FnOnce() + Send>;
+
+/// All pools of the broker.
+pub(super) struct JobPools {
+    /// In the order of `log.dirs`.
+    dirs: Vec<DirPools>,
+    metadata: Arc<Pool>,
+    general: Arc<Pool>,
+}
+
+struct DirPools {
+    /// The configured path, which the control plane uses, and the absolute one, which the shards use.
+    paths: [PathBuf; 2],
+    sync: Arc<Pool>,
+    read: Arc<Pool>,
+    bulk: Arc<Pool>,
+}
+
+/// Ages of the oldest running jobs, in calls of [`JobPools::tick`]. Jobs without a bound on their duration
+/// are left out.
+#[derive(Debug, PartialEq, Eq)]
+pub(super) struct JobAges {
+    /// By index in `log.dirs`.
+    pub log_dirs: Vec<u64>,
+    pub metadata: u64,
+}
+
+impl JobPools {
+    /// Creates the pools, without threads. Errors: a path cannot be made absolute.
+    pub(super) fn new(log_dirs: &[String]) -> io::Result<Self> {
+        let mut dirs = Vec::<DirPools>::new();
+        for path in log_dirs.iter().map(Path::new) {
+            // A path that is listed twice has one index.
+            if dirs.iter().all(|dir| dir.paths[0] != path) {
+                dirs.push(DirPools {
+                    paths: [path.to_path_buf(), std::path::absolute(path)?],
+                    sync: Pool::new("sync", SYNC_THREADS),
+                    read: Pool::new("disk-read", READ_THREADS),
+                    bulk: Pool::new("disk-bulk", BULK_THREADS),
+                });
+            }
+        }
+        let metadata = Pool::new("metadata-sync", METADATA_THREADS);
+        Ok(Self { dirs, metadata, general: Pool::new("job", GENERAL_THREADS) })
+    }
+
+    /// The pool that serves a queue.
+    pub(super) fn pool<'a>(&'a self, queue: JobQueue<'_>) -> &'a Arc<Pool> {
+        let pool = match queue {
+            JobQueue::Sync(path) => self.dir_of(path).map(|dir| &dir.sync),
+            JobQueue::Read(path) => self.dir_of(path).map(|dir| &dir.read),
+            JobQueue::Bulk(path) => self.dir_of(path).map(|dir| &dir.bulk),
+            JobQueue::Metadata => Some(&self.metadata),
+            JobQueue::General => None,
+        };
+        pool.unwrap_or(&self.general)
+    }
+
+    /// Ages all running jobs by one.
+    pub(super) fn tick(&self) -> JobAges {
+        let log_dirs = self.dirs.iter().map(|dir| dir.sync.tick().max(dir.read.tick())).collect();
+        JobAges { log_dirs, metadata: self.metadata.tick() }
+    }
+
+    /// The innermost log directory that contains `path`: one may be mounted inside another.
+    fn dir_of(&self, path: &Path) -> Option<&DirPools> {
+        let containing = self.dirs.iter().filter(|dir| dir.paths.iter().any(|root| path.starts_with(root)));
+        containing.max_by_key(|dir| dir.paths[1].as_os_str().len())
+    }
+}
+
+/// A FIFO queue with a bounded number of threads.
+pub(super) struct Pool {
+    name: &'static str,
+    threads_max: usize,
+    state: Mutex<State>,
+    has_work: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    queue: VecDeque<Work>,
+    threads: usize,
+    /// Threads that are not running a job.
+    idle: usize,
+    ticks: u64,
+    /// Number of running jobs, by the tick at which they started.
+    running: BTreeMap<u64, usize>,
+}
+
+impl Pool {
+    fn new(name: &'static str, threads_max: usize) -> Arc<Self> {
+        Arc::new(Self { name, threads_max, state: Mutex::default(), has_work: Condvar::new() })
+    }
+
+    /// Queues work. Panics if the pool has no thread and the system cannot start one.
+    pub(super) fn run(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
+        let mut state = self.lock();
+        state.queue.push_back(Box::new(work));
+        if state.queue.len() > state.idle && state.threads < self.threads_max {
+            let pool = Arc::clone(self);
+            match thread::Builder::new().name(self.name.to_owned()).spawn(move || pool.serve()) {
+                Ok(_) => (state.threads, state.idle) = (state.threads + 1, state.idle + 1),
+                Err(error) => assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name),
+            }
+        }
+        // A thread that woke up to a held lock would sleep again, and delay an acknowledgement.
+        drop(state);
+        self.has_work.notify_one();
+    }
+
+    fn serve(&self) {
+        let mut state = self.lock();
+        loop {
+            let waited = self.has_work.wait_timeout_while(state, IDLE_TIMEOUT, |it| it.queue.is_empty());
+            state = waited.unwrap_or_else(PoisonError::into_inner).0;
+            state.idle -= 1;
+            let Some(work) = state.queue.pop_front() else {
+                state.threads -= 1;
+                return;
+            };
+            let started = state.ticks;
+            *state.running.entry(started).or_default() += 1;
+            drop(state);
+            work();
+            state = self.lock();
+            state.idle += 1;
+            *state.running.entry(started).or_default() -= 1;
+        }
+    }
+
+    /// Ages the running jobs by one, and returns the age of the oldest.
+    fn tick(&self) -> u64 {
+        let mut state = self.lock();
+        state.ticks += 1;
+        state.running.retain(|_, count| *count > 0);
+        state.running.keys().next().map_or(0, |started| state.ticks - started)
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::{RwLock, mpsc};
+
+    use super::*;
+
+    #[test]
+    fn a_hanging_directory_is_detected_and_occupies_only_its_own_threads() {
+        let pools = JobPools::new(&["/data".to_owned(), "/data/nested".to_owned()]).unwrap();
+        let disk = Arc::new(RwLock::new(()));
+        let hang = disk.write().unwrap();
+        let (to_test, started) = mpsc::channel();
+        let hanging = pools.pool(JobQueue::Sync(Path::new("/data/nested/t-0")));
+        for _ in 0..SYNC_THREADS + 1 {
+            let (disk, to_test) = (Arc::clone(&disk), to_test.clone());
+            hanging.run(move || {
+                to_test.send(()).unwrap();
+                drop(disk.read());
+            });
+        }
+        (0..SYNC_THREADS).for_each(|_| started.recv().unwrap());
+        assert_eq!(pools.tick(), JobAges { log_dirs: vec![0, 1], metadata: 0 });
+        assert_eq!(pools.tick(), JobAges { log_dirs: vec![0, 2], metadata: 0 });
+        assert_eq!(hanging.lock().threads, SYNC_THREADS);
+
+        pools.pool(JobQueue::Sync(Path::new("/data/t-0"))).run(move || to_test.send(()).unwrap());
+        started.recv().unwrap();
+        assert_eq!(hanging.lock().queue.len(), 1, "the other directory's job has overtaken it");
+        drop(hang);
+        started.recv().unwrap();
+    }
+}

@@ -1,0 +1,140 @@
+//! Detects disk jobs and shard threads that make no progress, and reports them to the core.
+//!
+//! Time is counted in checks, so a pause of the whole process is not mistaken for a stalled disk.
+
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use ottla_broker::config::BrokerConfig;
+use ottla_broker::node::NodeInput;
+use ottla_broker::shard::ShardInput;
+use tokio::sync::mpsc;
+
+use super::job_pools::JobPools;
+use super::shard_thread::ShardMessage;
+
+/// Interval between two calls of [`Watchdog::check`].
+pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+/// Lower bound of the timeout, in checks. A shard reports progress only once a second.
+const TIMEOUT_MIN: u64 = 6;
+
+/// Number of checks since a shard's thread last ran its event loop.
+#[derive(Clone, Default)]
+pub(super) struct Progress(Arc<AtomicU64>);
+
+impl Progress {
+    pub(super) fn report(&self) {
+        self.0.store(0, Ordering::Relaxed);
+    }
+}
+
+/// The stall detector of one node.
+pub(super) struct Watchdog {
+    pools: Arc<JobPools>,
+    /// In checks.
+    timeout: u64,
+    shards: Vec<(mpsc::UnboundedSender<ShardMessage>, Progress)>,
+    to_node: std::sync::mpsc::Sender<NodeInput>,
+    stalled_dirs: Vec<bool>,
+    is_node_stalled: bool,
+}
+
+impl Watchdog {
+    /// The timeout is half of `log.dir.failure.timeout.ms`, so that leaderships have moved within that time.
+    pub(super) fn new(
+        config: &BrokerConfig,
+        pools: Arc<JobPools>,
+        to_node: std::sync::mpsc::Sender<NodeInput>,
+    ) -> Self {
+        let timeout_ms = config.node.log_dir_failure_timeout_ms.unsigned_abs() / 2;
+        let timeout = (timeout_ms / CHECK_INTERVAL.as_millis() as u64).max(TIMEOUT_MIN);
+        Self { pools, timeout, shards: Vec::new(), to_node, stalled_dirs: Vec::new(), is_node_stalled: false }
+    }
+
+    /// Adds a shard, which must report its progress every second.
+    pub(super) fn watch(&mut self, shard: mpsc::UnboundedSender<ShardMessage>) -> Progress {
+        let progress = Progress::default();
+        self.shards.push((shard, progress.clone()));
+        progress
+    }
+
+    /// Reports stalls and recoveries. Returns `true` if a job has hung for twice the timeout, so that a
+    /// shutdown should no longer wait for it.
+    pub(super) fn check(&mut self) -> bool {
+        let ages = self.pools.tick();
+        self.stalled_dirs.resize(ages.log_dirs.len(), false);
+        for (log_dir, age) in ages.log_dirs.iter().enumerate() {
+            let is_stalled = *age > self.timeout;
+            if std::mem::replace(&mut self.stalled_dirs[log_dir], is_stalled) || is_stalled {
+                for (shard, _) in &self.shards {
+                    let _ =
+                        shard.send(ShardMessage::Input(ShardInput::LogDirStalled { log_dir, is_stalled }));
+                }
+            }
+        }
+        let silences = self.shards.iter().map(|(_, progress)| progress.0.fetch_add(1, Ordering::Relaxed));
+        let is_stalled = silences.fold(ages.metadata, u64::max) > self.timeout;
+        if std::mem::replace(&mut self.is_node_stalled, is_stalled) != is_stalled {
+            let _ = self.to_node.send(NodeInput::Stalled { is_stalled });
+        }
+        ages.log_dirs.into_iter().fold(ages.metadata, u64::max) / 2 > self.timeout
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::path::Path;
+
+    use ottla_broker::job::JobQueue;
+
+    use super::*;
+
+    fn watchdog() -> (Watchdog, std::sync::mpsc::Receiver<NodeInput>) {
+        let (to_node, node) = std::sync::mpsc::channel();
+        let pools = Arc::new(JobPools::new(&["/a".to_owned(), "/b".to_owned()]).unwrap());
+        let (shards, stalled_dirs) = (Vec::new(), Vec::new());
+        (Watchdog { pools, timeout: 2, shards, to_node, stalled_dirs, is_node_stalled: false }, node)
+    }
+
+    #[test]
+    fn a_hanging_job_marks_its_directory_as_stalled() {
+        let ((mut watchdog, node), (to_shard, mut shard)) = (watchdog(), mpsc::unbounded_channel());
+        let progress = watchdog.watch(to_shard);
+        let barrier = Arc::new(std::sync::Barrier::new(2));
+        let in_job = Arc::clone(&barrier);
+        watchdog.pools.pool(JobQueue::Sync(Path::new("/b/t-0"))).run(move || {
+            in_job.wait();
+            in_job.wait();
+        });
+        barrier.wait();
+        let checks = (0..6).map(|_| {
+            progress.report();
+            let is_overdue = watchdog.check();
+            let is_reported = matches!(
+                shard.try_recv(),
+                Ok(ShardMessage::Input(ShardInput::LogDirStalled { log_dir: 1, is_stalled: true }))
+            );
+            (is_reported, is_overdue)
+        });
+        let (quiet, stalled) = ((false, false), (true, false));
+        assert_eq!(checks.collect::<Vec<_>>(), [quiet, quiet, stalled, stalled, stalled, (true, true)]);
+        assert!(node.try_recv().is_err(), "the broker as a whole is healthy");
+        barrier.wait();
+    }
+
+    #[test]
+    fn a_silent_shard_marks_the_node_as_stalled_until_it_runs_again() {
+        let ((mut watchdog, node), (to_shard, _shard)) = (watchdog(), mpsc::unbounded_channel());
+        let progress = watchdog.watch(to_shard);
+        for _ in 0..10 {
+            watchdog.check();
+        }
+        progress.report();
+        watchdog.check();
+        assert!(matches!(
+            node.try_iter().collect::<Vec<_>>()[..],
+            [NodeInput::Stalled { is_stalled: true }, NodeInput::Stalled { is_stalled: false }]
+        ));
+    }
+}
