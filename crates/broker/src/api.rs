@@ -23,7 +23,7 @@ pub(crate) mod api_versions;
 mod cluster_action;
 pub(crate) mod delete_records;
 pub(crate) mod describe_cluster;
-mod describe_configs;
+pub(crate) mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
 mod describe_scram;
@@ -39,6 +39,7 @@ pub(crate) mod list_offsets;
 pub(crate) mod metadata;
 mod offset_for_leader_epoch;
 pub(crate) mod produce;
+pub(crate) mod request_memory;
 mod sasl;
 pub(crate) mod scatter;
 pub(crate) mod share;
@@ -157,6 +158,8 @@ enum Refused {
     Malformed(#[from] DecodeError),
     #[error("{0} is not served")]
     NotServed(ApiKey),
+    #[error("{api} request needs about {estimate} bytes of memory, and the limit is {limit}")]
+    TooLarge { api: ApiKey, estimate: usize, limit: usize },
 }
 
 fn try_dispatch(
@@ -185,15 +188,25 @@ fn try_dispatch(
         client_address: connection.peer().ip(),
         listener: Arc::clone(connection.listener()),
     };
-    let origin = RequestOrigin { request, context };
-    match api {
-        _ if Node::serves(api, kind) => {
-            shard.forward_to_node(request, origin.context, &frame[head.body_start..]);
+    request_memory::admit(shard, RequestOrigin { request, context }, &frame[head.body_start..], sink, now)
+}
+
+/// Passes an admitted request to its handler.
+fn route(
+    shard: &mut Shard,
+    origin: RequestOrigin,
+    body: &[u8],
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Result<Answer, Refused> {
+    match origin.context.api_key {
+        api if Node::serves(api, kind_of(shard, &origin.context.listener)) => {
+            shard.forward_to_node(origin.request, origin.context, body);
             Ok(Answer::Later)
         }
-        ApiKey::Produce => Ok(produce::handle(shard, origin, frame, head.body_start, sink, now)?),
-        ApiKey::Fetch => Ok(fetch::handle(shard, origin, frame, head.body_start, sink, now)?),
-        _ => dispatch_owned(shard, origin, &frame[head.body_start..], sink, now),
+        ApiKey::Produce => Ok(produce::handle(shard, origin, body, 0, sink, now)?),
+        ApiKey::Fetch => Ok(fetch::handle(shard, origin, body, 0, sink, now)?),
+        _ => dispatch_owned(shard, origin, body, sink, now),
     }
 }
 
@@ -281,9 +294,7 @@ fn dispatch_owned(
             let request: init_producer_id_request::InitProducerIdRequest = decode(body, version)?;
             Ok(ready_or_later(sink, &context, init_producer_id::answer(shard, origin, &request, now)))
         }
-        ApiKey::DescribeConfigs => reply!(describe_configs_request::DescribeConfigsRequest, |request| {
-            describe_configs::answer(shard, &request)
-        }),
+        ApiKey::DescribeConfigs => Ok(describe_configs::handle(shard, origin, decode(body, version)?, sink)),
         ApiKey::DescribeLogDirs => reply!(describe_log_dirs_request::DescribeLogDirsRequest, |request| {
             describe_log_dirs::answer(shard, request, now)
         }),

@@ -7,6 +7,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ottla_metadata::config::BrokerConfig;
+
 use crate::cleaner_threads::CleanerThreads;
 use crate::replication_quota::{ReplicationQuota, ReplicationQuotas};
 
@@ -23,6 +25,50 @@ pub struct BrokerBudgets {
     pub(crate) move_io: ReplicationQuota,
     /// Number of share sessions (`group.share.max.share.sessions`).
     pub(crate) share_sessions: Budget,
+    /// Memory available to the process. The default limits of the memory budgets derive from it.
+    pub process_memory: ProcessMemory,
+    /// Estimated bytes of memory that requests in progress need (docs/decisions/0032).
+    pub request_bytes: Budget,
+    /// Bytes of produced batches that are queued for validation by a job.
+    pub validation_queue_bytes: Budget,
+    /// Number of fetch sessions.
+    pub fetch_sessions: Budget,
+    /// Estimated bytes of all fetch sessions and share sessions.
+    pub session_bytes: Budget,
+    /// Number of producer state entries in all open logs.
+    pub producer_entries: Budget,
+}
+
+impl BrokerBudgets {
+    /// Unused budgets for a process with this much memory.
+    #[must_use]
+    pub fn new(process_memory: ProcessMemory) -> Self {
+        Self { process_memory, ..Self::default() }
+    }
+}
+
+/// Memory that the process may use, in bytes.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ProcessMemory(pub usize);
+
+impl Default for ProcessMemory {
+    fn default() -> Self {
+        Self(3 << 30)
+    }
+}
+
+impl ProcessMemory {
+    /// Bytes that all connections may hold together: `queued.max.request.bytes`, or a quarter of the memory.
+    #[must_use]
+    pub fn for_connections(self, config: &BrokerConfig) -> usize {
+        let configured = config.network.memory_bytes_max.and_then(|bytes| usize::try_from(bytes).ok());
+        configured.unwrap_or(self.0 / 4)
+    }
+
+    /// Limit of [`BrokerBudgets::session_bytes`]. The minimum holds one session of the largest size.
+    pub(crate) fn for_sessions(self, config: &BrokerConfig) -> usize {
+        (self.for_connections(config) / 4).max(32 << 20)
+    }
 }
 
 /// Usage counter of one resource, in the resource's own unit (bytes, sessions, file descriptors). Clones share the counter.

@@ -12,6 +12,8 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
+use crate::budget::{BrokerBudgets, Budget, Reservation};
+
 /// `SessionId` of a request or response without a session.
 pub const NO_SESSION: i32 = 0;
 /// `SessionEpoch` of a request that asks for a session.
@@ -22,6 +24,8 @@ pub const FINAL_EPOCH: i32 = -1;
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
 /// Most partitions of one session. Who reads more names them all in every request.
 const PARTITIONS_MAX: usize = 100_000;
+/// Bytes of a session's two maps for one partition, without the topic name.
+const BYTES_PER_PARTITION: usize = 256;
 
 /// A topic as a Fetch request names it: by name before version 13, by id from then on.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -139,20 +143,38 @@ struct Session {
     order: BTreeMap<u64, SessionPartition>,
     places: BTreeMap<(TopicKey, i32), u64>,
     next_place: u64,
+    /// Sum of [`entry_bytes`] over the partitions.
+    bytes: usize,
+    /// Covers `bytes` between requests.
+    memory: Reservation,
+    _slot: Reservation,
 }
 
-/// The sessions of one shard.
+/// The sessions of one shard. Their number and size count against budgets that all shards share.
 pub struct FetchSessions {
-    slots: usize,
+    slots_max: usize,
+    bytes_max: usize,
+    slots: Budget,
+    bytes: Budget,
     sessions: BTreeMap<i32, Session>,
     random: u64,
 }
 
 impl FetchSessions {
-    /// Room for `slots` sessions (`max.incremental.fetch.session.cache.slots`); ids are drawn from `seed`.
+    /// An empty cache. The broker keeps at most `slots_max` sessions (`max.incremental.fetch.session.cache.slots`) of
+    /// `bytes_max` bytes in total. Ids are drawn from `seed`.
     #[must_use]
-    pub fn new(slots: usize, seed: u64) -> Self {
-        Self { slots, sessions: BTreeMap::new(), random: seed | 1 }
+    pub fn new(slots_max: usize, bytes_max: usize, budgets: &BrokerBudgets, seed: u64) -> Self {
+        let (slots, bytes) = (budgets.fetch_sessions.clone(), budgets.session_bytes.clone());
+        Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: seed | 1 }
+    }
+
+    /// Evicts idle sessions if a budget is more than half used. Another shard may need their share, and it can evict
+    /// only its own sessions.
+    pub fn evict_idle(&mut self, now: Monotonic) {
+        if self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2 {
+            self.sessions.retain(|_, session| now.since(session.last_used) <= EVICTABLE_AFTER);
+        }
     }
 
     /// Settles what a request means, and brings its session up to date. Returns the partitions to read, in order.
@@ -193,7 +215,7 @@ impl FetchSessions {
             self.sessions.remove(&id);
             return Ok((FetchContext::Sessionless, request.targets));
         }
-        if session.order.len() > PARTITIONS_MAX {
+        if session.order.len() > PARTITIONS_MAX || !session.memory.try_resize(session.bytes, self.bytes_max) {
             self.sessions.remove(&id);
             return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
         }
@@ -222,9 +244,16 @@ impl FetchSessions {
     }
 
     fn create(&mut self, request: &SessionRequest, now: Monotonic) -> i32 {
-        if self.sessions.len() >= self.slots && !self.evict_for(request, now) {
-            return NO_SESSION;
-        }
+        let bytes = request.targets.iter().map(|target| entry_bytes(&target.topic)).sum();
+        let (slot, memory) = loop {
+            let slot = self.slots.try_reserve(1, self.slots_max);
+            if let Some(reserved) = slot.zip(self.bytes.try_reserve(bytes, self.bytes_max)) {
+                break reserved;
+            }
+            if bytes > self.bytes_max || !self.evict_for(request, now) {
+                return NO_SESSION;
+            }
+        };
         let id = self.draw_id();
         let mut session = Session {
             epoch: next_epoch(INITIAL_EPOCH),
@@ -235,6 +264,9 @@ impl FetchSessions {
             order: BTreeMap::new(),
             places: BTreeMap::new(),
             next_place: 0,
+            bytes: 0,
+            memory,
+            _slot: slot,
         };
         for target in &request.targets {
             session.update(target.clone());
@@ -288,6 +320,7 @@ impl Session {
             partition.target = target;
             return;
         }
+        self.bytes += entry_bytes(&target.topic);
         self.places.insert(key, self.next_place);
         self.order.insert(self.next_place, SessionPartition { target, reported: None });
         self.next_place += 1;
@@ -296,6 +329,7 @@ impl Session {
     fn forget(&mut self, key: &(TopicKey, i32)) {
         if let Some(place) = self.places.remove(key) {
             self.order.remove(&place);
+            self.bytes -= entry_bytes(&key.0);
         }
     }
 
@@ -319,6 +353,12 @@ impl Session {
         }
         had_news || report.has_records || report.is_special
     }
+}
+
+/// Estimated bytes for one partition of a session. The name counts for every partition: each may have arrived with a
+/// copy of its own.
+pub(crate) fn entry_bytes(topic: &TopicKey) -> usize {
+    BYTES_PER_PARTITION + topic.name().len()
 }
 
 /// Every partition once: of one that is named twice, the first has the place and the last the offset.
@@ -383,6 +423,10 @@ mod tests {
 
     const AT: Monotonic = Monotonic(0);
 
+    fn cache(slots: usize) -> FetchSessions {
+        FetchSessions::new(slots, 32 << 20, &BrokerBudgets::default(), 7)
+    }
+
     fn open(sessions: &mut FetchSessions, targets: Vec<FetchTarget>) -> i32 {
         let (context, _) = sessions.begin(request(0, INITIAL_EPOCH, targets), AT).unwrap();
         context.session_id()
@@ -390,7 +434,7 @@ mod tests {
 
     #[test]
     fn a_session_remembers_its_partitions_and_takes_changes() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5), target(1, 6)]);
         assert_ne!(id, NO_SESSION);
         let (context, targets) =
@@ -404,7 +448,7 @@ mod tests {
 
     #[test]
     fn epochs_count_from_1_and_a_wrong_one_is_refused() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5)]);
         let wrong = sessions.begin(request(id, 2, vec![]), AT).unwrap_err();
         assert_eq!(wrong, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
@@ -418,7 +462,7 @@ mod tests {
 
     #[test]
     fn only_partitions_with_news_are_listed() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let key = TopicKey::Name("t".into());
         let id = open(&mut sessions, vec![target(0, 5)]);
         assert!(
@@ -437,7 +481,7 @@ mod tests {
 
     #[test]
     fn a_partition_that_returned_data_goes_to_the_end() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5), target(1, 6)]);
         let key = TopicKey::Name("t".into());
         sessions.report(&FetchContext::Full(id), &key, 0, report(9, true));
@@ -450,7 +494,7 @@ mod tests {
 
     #[test]
     fn a_partition_that_is_named_twice_is_read_once_at_its_last_offset() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let twice = vec![target(0, 5), target(1, 6), target(0, 7)];
         let (_, targets) = sessions.begin(request(0, FINAL_EPOCH, twice), AT).unwrap();
         assert_eq!(targets, [target(0, 7), target(1, 6)]);
@@ -458,7 +502,7 @@ mod tests {
 
     #[test]
     fn who_reads_too_many_partitions_has_no_session() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let many = |from: i32, count: usize| (from..).take(count).map(|at| target(at, 0)).collect::<Vec<_>>();
         assert_eq!(open(&mut sessions, many(0, PARTITIONS_MAX + 1)), NO_SESSION);
         let id = open(&mut sessions, many(0, PARTITIONS_MAX));
@@ -468,7 +512,7 @@ mod tests {
 
     #[test]
     fn an_emptied_or_finally_closed_session_is_gone() {
-        let mut sessions = FetchSessions::new(10, 7);
+        let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5)]);
         let mut forget = request(id, 1, vec![]);
         forget.forgotten = vec![(TopicKey::Name("t".into()), 0)];
@@ -480,7 +524,7 @@ mod tests {
 
     #[test]
     fn without_room_there_is_no_session_until_one_is_idle_or_worth_less() {
-        let mut sessions = FetchSessions::new(1, 7);
+        let mut sessions = cache(1);
         let first = open(&mut sessions, vec![target(0, 5)]);
         assert_eq!(open(&mut sessions, vec![target(0, 5), target(1, 5)]), NO_SESSION);
         let mut follower = request(0, INITIAL_EPOCH, vec![target(0, 5)]);
@@ -491,5 +535,30 @@ mod tests {
         let later = AT + EVICTABLE_AFTER + Duration::from_nanos(1);
         let (context, _) = sessions.begin(request(0, INITIAL_EPOCH, vec![target(3, 5)]), later).unwrap();
         assert_ne!(context.session_id(), NO_SESSION, "the follower's was idle");
+    }
+
+    #[test]
+    fn shards_share_the_slots_and_idle_sessions_release_them() {
+        let budgets = BrokerBudgets::default();
+        let [mut first, mut second] = [1, 2].map(|seed| FetchSessions::new(1, 1 << 20, &budgets, seed));
+        assert_ne!(open(&mut first, vec![target(0, 5)]), NO_SESSION);
+        first.evict_idle(AT + EVICTABLE_AFTER);
+        assert_eq!(open(&mut second, vec![target(0, 5)]), NO_SESSION);
+        first.evict_idle(AT + 2 * EVICTABLE_AFTER);
+        assert_ne!(open(&mut second, vec![target(0, 5)]), NO_SESSION);
+    }
+
+    #[test]
+    fn sessions_of_all_shards_stay_within_the_byte_limit() {
+        let budgets = BrokerBudgets::default();
+        let limit = 3 * entry_bytes(&target(0, 0).topic);
+        let [mut first, mut second] = [1, 2].map(|seed| FetchSessions::new(10, limit, &budgets, seed));
+        let id = open(&mut first, vec![target(0, 5), target(1, 5)]);
+        assert_eq!(open(&mut second, vec![target(0, 5), target(1, 5)]), NO_SESSION);
+        let long_name = FetchTarget { topic: TopicKey::Name("longer".into()), ..target(0, 5) };
+        assert_eq!(open(&mut second, vec![long_name]), NO_SESSION);
+        assert!(first.begin(request(id, 1, vec![target(2, 0)]), AT).is_ok());
+        let error = first.begin(request(id, 2, vec![target(3, 0)]), AT).unwrap_err();
+        assert_eq!((error, budgets.session_bytes.used()), (ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
     }
 }

@@ -10,6 +10,7 @@
 //!
 //! Only built for tests and with the feature `fuzzing`.
 
+pub mod amplification;
 mod requests;
 mod world;
 

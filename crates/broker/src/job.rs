@@ -10,8 +10,11 @@ use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, TimestampedOffset, Unlink};
 
+use crate::api::describe_configs::DescribeConfigsJob;
 use crate::api::list_offsets::Place;
+use crate::api::produce::{Validated, ValidationJob};
 use crate::coordinator_host::LoadRead;
+use crate::effect::RequestId;
 use crate::purgatory::ParkedId;
 use crate::replica_copy::{Copied, CopyError, CopyTask};
 
@@ -95,6 +98,10 @@ pub enum Job {
         /// The expressions and the topics.
         regexes: Box<RegexJob>,
     },
+    /// Decompress and validate produced batches.
+    Validate(ValidationJob),
+    /// Build a large DescribeConfigs response.
+    DescribeConfigs(Box<DescribeConfigsJob>),
     /// Remove files and folders that nobody reads any more.
     Remove {
         /// The file system.
@@ -197,6 +204,15 @@ pub enum JobDone {
         /// What they match.
         resolved: ResolvedRegexes,
     },
+    /// Produced batches were validated.
+    Validated(Validated),
+    /// A DescribeConfigs response was built.
+    Described {
+        /// The request.
+        request: RequestId,
+        /// The whole response frame.
+        frame: Vec<u8>,
+    },
     /// Something that nobody waits for. Whether it succeeded changes nothing that is served.
     Unawaited,
 }
@@ -224,7 +240,7 @@ impl Job {
             Self::Search { lookup, .. } | Self::ReadTimestamps(lookup) => JobQueue::Bulk(lookup.dir()),
             Self::Close { path, .. } => JobQueue::Bulk(path),
             Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
-            Self::ResolveRegexes { .. } => JobQueue::General,
+            Self::ResolveRegexes { .. } | Self::Validate(_) | Self::DescribeConfigs(_) => JobQueue::General,
         }
     }
 
@@ -264,6 +280,8 @@ impl Job {
             Self::ResolveRegexes { partition, regexes } => {
                 JobDone::RegexesResolved { partition, resolved: regexes.run(|_| true) }
             }
+            Self::Validate(job) => JobDone::Validated(job.run()),
+            Self::DescribeConfigs(job) => job.run(),
             Self::Remove { disk, unlink } => {
                 if let Err(error) = unlink.run(&*disk) {
                     tracing::warn!(%error, "left behind until the next start");

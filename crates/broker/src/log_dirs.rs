@@ -11,7 +11,7 @@ use crate::effect::ShardId;
 use crate::node::{BootedLogDir, ReplicaFolder};
 
 /// Most replicas whose directories are chosen before they are there.
-const WISHES_MAX: usize = 10_000;
+pub(crate) const WISHES_MAX: usize = 10_000;
 
 /// One log directory.
 #[derive(Clone, Debug)]

@@ -10,7 +10,6 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use ottla_coordinator::group::GroupCoordinator;
 use ottla_coordinator::share_state::ShareStateCoordinator;
 use ottla_coordinator::transaction::TransactionCoordinator;
@@ -27,6 +26,8 @@ use ottla_storage::io::{Disk, StorageError};
 use rustc_hash::FxHashMap;
 
 use crate::api;
+use crate::api::produce::ValidationQueue;
+use crate::api::request_memory::{self, RequestMemory};
 use crate::api::verification::HeldWrites;
 use crate::budget::BrokerBudgets;
 use crate::connection::ConnectionState;
@@ -50,6 +51,7 @@ use crate::settings::SettingsSource;
 use crate::share::ShareHost;
 use crate::share::persister::{self, Call};
 use crate::share::reading::{self, Reading};
+use crate::share::sessions::ShareSessions;
 
 mod cleaning;
 mod creations;
@@ -58,6 +60,7 @@ mod leading;
 mod moves;
 mod own;
 mod peers;
+mod producer_limit;
 mod publish;
 mod recovering;
 mod remote;
@@ -235,6 +238,9 @@ pub struct Shard {
     /// What is known of the room in each log directory.
     rooms: Vec<room::Room>,
     pub(crate) purgatory: Purgatory<Waiting>,
+    pub(crate) request_memory: RequestMemory,
+    pub(crate) validation_queue: ValidationQueue,
+    producer_entries: producer_limit::ProducerEntries,
     pub(crate) sessions: FetchSessions,
     pub(crate) api_versions: api::api_versions::KnownAnswers,
     pub(crate) groups: GroupHost,
@@ -307,6 +313,7 @@ impl Shard {
     pub fn new(setup: ShardSetup, now: Now) -> Result<Self, StaticConfigError> {
         let config = Arc::new(setup.settings.broker_at_start(&setup.image)?);
         let slots = usize::try_from(config.network.fetch_session_cache_slots).unwrap_or(0);
+        let session_bytes_max = setup.budgets.process_memory.for_sessions(&config);
         let mut shard = Self {
             id: setup.id,
             shard_count: setup.shard_count.max(1),
@@ -317,12 +324,15 @@ impl Shard {
             partitions: FxHashMap::default(),
             rooms: Vec::new(),
             purgatory: Purgatory::default(),
-            sessions: FetchSessions::new(slots, setup.seed),
+            request_memory: RequestMemory::default(),
+            validation_queue: ValidationQueue::default(),
+            producer_entries: producer_limit::ProducerEntries::new(&setup.budgets),
+            sessions: FetchSessions::new(slots, session_bytes_max, &setup.budgets, setup.seed),
             api_versions: api::api_versions::KnownAnswers::default(),
             groups: GroupHost::new(setup.seed),
             transactions: TransactionHost::new(),
             share_states: ShareStateHost::new(),
-            share: ShareHost::new(),
+            share: ShareHost::new(ShareSessions::new(session_bytes_max, &setup.budgets)),
             held_writes: HeldWrites::default(),
             asked: BTreeMap::new(),
             own_answers: VecDeque::new(),
@@ -399,6 +409,7 @@ impl Shard {
             ShardInput::FromShard(message) => self.told(message, now),
             ShardInput::ConnectionClosed(connection) => {
                 self.purgatory.forget(connection);
+                self.request_memory.disconnected(connection);
                 self.follower_closed(connection, now);
                 if self.heartbeat_connections.remove(&connection) {
                     let ended = NodeInput::HeartbeatsEnded { connection };
@@ -442,6 +453,8 @@ impl Shard {
         let timers = timers.min(self.next_flush).min(self.isr_changes.deadline()).min(self.next_fetch());
         let timers = timers.min(self.creation_failures.next_deadline()).min(self.moves.next_deadline());
         let coordinators = self.next_coordinator_deadline().min(self.share.next_deadline());
+        let timers =
+            timers.min(self.request_memory.next_deadline()).min(self.validation_queue.next_deadline());
         purgatory.min(opening).min(timers).min(coordinators)
     }
 
@@ -466,13 +479,16 @@ impl Shard {
         if context.api_key == ApiKey::BrokerHeartbeat {
             self.heartbeat_connections.insert(request.connection);
         }
-        let body = Bytes::copy_from_slice(body);
+        let body = self.request_memory.copy_body(request, body);
         let request = NodeRequest { shard: self.id, request, context, body, envelope: None };
         self.effects.push_back(ShardEffect::ToNode(NodeInput::Request(request)));
     }
 
     /// Asks the control plane to create a topic that somebody missed, unless it has been asked.
     pub(crate) fn create_missing_topic(&mut self, name: &str) {
+        if !self.may_create_topic(name) {
+            return;
+        }
         let mut topic = match name {
             internal_topics::CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
             internal_topics::TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
@@ -492,10 +508,13 @@ impl Shard {
         self.create_topic(topic, Some(remembered));
     }
 
+    /// Returns `false` if the creation is already in progress, or too many others are. The client retries then.
+    fn may_create_topic(&self, name: &str) -> bool {
+        self.creating.len() < CREATIONS_MAX && self.creating.values().all(|creation| creation.topic != name)
+    }
+
     fn create_topic(&mut self, topic: CreatableTopic, remembered: Option<Duration>) {
-        // Whoever finds no room asks again.
-        let is_asked = self.creating.values().any(|creation| creation.topic == topic.name);
-        if self.creating.len() >= CREATIONS_MAX || is_asked {
+        if !self.may_create_topic(&topic.name) {
             return;
         }
         let request = self.next_own_request();
@@ -551,6 +570,10 @@ impl Shard {
             JobDone::RegexesResolved { partition, resolved } => {
                 self.regexes_resolved(partition, resolved, now);
             }
+            JobDone::Validated(validated) => api::produce::validated(self, validated, now),
+            JobDone::Described { request, frame } => {
+                self.respond(request, ResponseSink { bytes: frame, ..ResponseSink::default() });
+            }
             JobDone::Unawaited => {}
         }
     }
@@ -559,6 +582,8 @@ impl Shard {
         while let Some(id) = self.purgatory.first_due(now.mono) {
             self.expire(id, now);
         }
+        request_memory::retry_waiting(self, now);
+        api::produce::start_validation(self, now);
         self.tick_coordinators::<GroupCoordinator>(now);
         self.tick_coordinators::<TransactionCoordinator>(now);
         self.tick_coordinators::<ShareStateCoordinator>(now);
@@ -572,6 +597,9 @@ impl Shard {
             self.next_checkpoint = now.mono + checkpoint_interval(&self.config);
             // A shard that stops has said where its logs stand, and has closed them: it would say that there are none.
             if !self.stopping {
+                request_memory::evict_overdue(self, now);
+                self.sessions.evict_idle(now.mono);
+                self.limit_producer_entries();
                 self.fail_unopened(now);
                 self.report_damaged_replicas();
                 self.retry_syncs();

@@ -126,9 +126,9 @@ pub(crate) struct Acknowledge {
 }
 
 impl ShareHost {
-    pub fn new() -> Self {
+    pub fn new(sessions: ShareSessions) -> Self {
         Self {
-            sessions: ShareSessions::default(),
+            sessions,
             partitions: SharePartitions::default(),
             calls: Calls::default(),
             own: VecDeque::new(),

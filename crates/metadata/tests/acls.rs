@@ -128,3 +128,11 @@ fn no_request_makes_more_work_or_a_longer_answer_than_a_batch_of_records() {
     assert_eq!(delete(&mut scenario, &vec![(None, ANY); names.len()]), vec![(44, 0); names.len()]);
     assert_eq!(delete(&mut scenario, &[(None, ANY); 2]), [(0, RECORDS_PER_REQUEST_MAX), (42, 0)]);
 }
+
+#[test]
+fn delete_acls_response_is_bounded_when_many_filters_match_a_long_entry() {
+    let mut scenario = with_authorizer();
+    assert_eq!(create(&mut scenario, &[(&"a".repeat(32_000), LITERAL)]), [0]);
+    let results = delete(&mut scenario, &vec![(None, ANY); 2_000]);
+    assert_eq!((results[0], results[1_999]), ((0, 1), (42, 0)));
+}

@@ -304,3 +304,12 @@ fn cordoned_dirs_need_their_metadata_version_and_only_shrink_without_a_broker() 
     };
     assert_eq!((direct("/c"), direct("/a"), direct("/b"), direct("")), (40, 0, 40, 0));
 }
+
+#[test]
+fn append_is_rejected_if_the_value_would_not_fit_its_record() {
+    const CLIENT_METRICS: i8 = 16;
+    let mut scenario = scenario();
+    let [first, second] = ["é", "ü"].map(|letter| letter.repeat(10_000));
+    assert_eq!(alter(&mut scenario, CLIENT_METRICS, "m", &[("metrics", APPEND, Some(&first))]).0, 0);
+    assert_eq!(alter(&mut scenario, CLIENT_METRICS, "m", &[("metrics", APPEND, Some(&second))]).0, 40);
+}

@@ -391,3 +391,26 @@ fn the_last_leader_leads_again_only_with_what_it_had() {
         assert!(scenario.partition("a", 0).starts_with(expected), "{}", scenario.partition("a", 0));
     }
 }
+
+#[test]
+fn partition_that_is_named_twice_in_a_request_is_changed_once() {
+    let mut scenario = Scenario::new(&[1, 2, 3]);
+    scenario.create_ok(assigned("a", &[&[1, 2]]));
+    let target =
+        |replicas: &[i32]| ReassignablePartition { partition_index: 0, replicas: Some(replicas.to_vec()) };
+    let topics =
+        vec![ReassignableTopic { name: "a".into(), partitions: vec![target(&[1, 2, 3]), target(&[2, 1])] }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    let response = scenario.run(|controller, _| controller.alter_partition_reassignments(&request));
+    let codes: Vec<_> = response.responses[0].partitions.iter().map(|result| result.error_code).collect();
+    assert_eq!((codes, moving(&scenario)), (vec![0, 42], "1,2,3 +3 -".to_owned()));
+
+    let topic_id = scenario.image().topics.by_name("a").unwrap().id.0;
+    let partitions = vec![wish(&scenario, &[1]), wish(&scenario, &[1, 2, 3])];
+    let topics = vec![alter_partition_request::TopicData { topic_id, partitions }];
+    let request = AlterPartitionRequest { broker_id: 1, broker_epoch: epoch_of(&scenario, 1), topics };
+    scenario.api_version = 3;
+    let response = scenario.run(|controller, context| controller.alter_partition(&request, context));
+    let codes: Vec<_> = response.topics[0].partitions.iter().map(|result| result.error_code).collect();
+    assert_eq!(codes, [0, 42]);
+}

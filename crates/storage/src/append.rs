@@ -61,6 +61,13 @@ impl<'a> LeaderBatch<'a> {
         Self { header, head: header.to_bytes(), records, outcome: None }
     }
 
+    /// The same batch with its own copy of the records.
+    #[must_use]
+    pub fn into_owned(self) -> LeaderBatch<'static> {
+        let Self { header, head, records, outcome } = self;
+        LeaderBatch { header, head, records: Cow::Owned(records.into_owned()), outcome }
+    }
+
     /// The header; offset and epoch are the leader's once the batch is appended.
     #[must_use]
     pub const fn header(&self) -> &BatchHeader {

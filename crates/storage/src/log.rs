@@ -249,6 +249,17 @@ impl Log {
         self.producers.summaries()
     }
 
+    /// Number of producers that the log has state for.
+    #[must_use]
+    pub fn producer_count(&self) -> usize {
+        self.producers.len()
+    }
+
+    /// Expires up to `count` producers early, the least recently active first. Open transactions are kept.
+    pub fn evict_producers(&mut self, count: usize) {
+        self.producers.evict_oldest(count);
+    }
+
     /// Forgets producers that have been silent for `producer.id.expiration.ms`. Call every 10 minutes.
     pub fn expire_producers(&mut self, now: Timestamp) {
         self.producers.expire(now, self.config.producer_id_expiration_ms);

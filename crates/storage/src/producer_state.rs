@@ -27,6 +27,9 @@ use crate::index::transaction::AbortedTransactionEntry;
 
 /// So many of a producer's last batches are known again when they come a second time.
 const BATCHES_MAX: usize = 5;
+/// Maximum number of producers of one log. A client can invent a producer id for every batch; the limit keeps the state,
+/// and its snapshot, small enough to load.
+const PRODUCERS_MAX: usize = 1_000_000;
 
 /// What DescribeProducers tells of a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -230,6 +233,28 @@ impl ProducerStates {
     /// The batches admitted since are written.
     pub(crate) fn commit(&mut self) {
         self.undo.clear();
+        // Open transactions are never evicted, so they must not trigger an eviction after every batch.
+        if self.producers.len().saturating_sub(self.ongoing.len()) > PRODUCERS_MAX {
+            self.evict_oldest(PRODUCERS_MAX / 4);
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.producers.len()
+    }
+
+    /// Removes up to `count` producers without an open transaction, those with the oldest last batch first.
+    pub(crate) fn evict_oldest(&mut self, count: usize) {
+        let evictable = self.producers.iter().filter(|(_, entry)| entry.transaction_first_offset.is_none());
+        let mut by_age: Vec<_> =
+            evictable.map(|(id, entry)| (entry.last_batch().map(|batch| batch.last_offset), *id)).collect();
+        if count < by_age.len() {
+            by_age.select_nth_unstable(count);
+            by_age.truncate(count);
+        }
+        for (_, id) in by_age {
+            self.producers.remove(&id);
+        }
     }
 
     /// The batches admitted since the last commit are not written: forgets them.

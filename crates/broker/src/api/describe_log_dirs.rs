@@ -21,9 +21,11 @@ pub(crate) fn answer(
     now: Now,
 ) -> DescribeLogDirsResponse {
     let asked = request.topics.map(|topics| {
-        let indexes = |partitions: Vec<i32>| partitions.into_iter().collect::<BTreeSet<i32>>();
-        let topics = topics.into_iter().map(|topic| (topic.topic, indexes(topic.partitions)));
-        topics.collect::<BTreeMap<_, _>>()
+        let mut by_name = BTreeMap::<String, BTreeSet<i32>>::new();
+        for topic in topics {
+            by_name.entry(topic.topic).or_default().extend(topic.partitions);
+        }
+        by_name
     });
     let is_asked = |partition: &Partition| match &asked {
         None => true,

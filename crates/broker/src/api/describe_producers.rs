@@ -2,7 +2,7 @@
 //!
 //! Source: KIP-664; Kafka `ReplicaManager.activeProducerState`.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::error::ErrorCode;
@@ -22,13 +22,14 @@ pub(crate) fn answer(
     now: Now,
 ) -> DescribeProducersResponse {
     // A partition that is named many times is answered once.
-    let mut seen = BTreeSet::new();
+    let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
     let topics = request.topics.into_iter().map(|topic| {
         let topic_id = shard.image.topics.by_name(&topic.name).map(|topic| topic.id);
         let invalid = topic_name::validate(&topic.name).err();
+        let seen = seen.entry(topic.name.clone()).or_default();
         let mut partitions = Vec::new();
         for partition in topic.partition_indexes {
-            if !seen.insert((topic.name.clone(), partition)) {
+            if !seen.insert(partition) {
                 continue;
             }
             let result = match (&invalid, topic_id) {

@@ -13,9 +13,9 @@ use ottla_protocol::wire::DecodeError;
 use ottla_storage::log::ColdRead;
 
 use super::fetch_request::{self, FetchParams};
-use super::{cluster_action, decode, fetch_response};
+use super::{cluster_action, decode, fetch_response, request_memory};
 use crate::effect::ShardId;
-use crate::fetch_session::{FetchContext, FetchTarget};
+use crate::fetch_session::{FetchContext, FetchTarget, entry_bytes};
 use crate::job::Job;
 use crate::partition::ReaderKind;
 use crate::purgatory::ParkedId;
@@ -60,6 +60,9 @@ const PEER_WAIT: Duration = Duration::from_secs(35);
 /// Most record bytes of one response, whatever the config says: its size must fit a frame.
 const RESPONSE_BYTES_MAX: i32 = 1 << 30;
 
+/// Maximum number of unknown partitions in a fetch that waits. Every append to one of its partitions visits all of them.
+const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
+
 /// Reads of several partitions.
 struct ReadAll {
     fetched: Vec<Fetched>,
@@ -102,6 +105,11 @@ pub(crate) fn handle(
             return Ok(Answer::Ready);
         }
     };
+    // An incremental request is small, but it holds all partitions of its session while it waits.
+    let parked_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
+    if !request_memory::reserve(shard, &origin, parked_bytes, now) {
+        params.wait_ms_max = 0;
+    }
     let deadline = now.mono + Duration::from_millis(u64::try_from(params.wait_ms_max).unwrap_or(0));
     let peers = peers::parts(shard, &targets);
     let asker = Asker::Client(origin, context);
@@ -306,12 +314,11 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
     let mut all = ReadAll { fetched: Vec::with_capacity(count), bytes: 0, is_urgent: false, cold: None };
     let mut by_peers = peers::take_fetched(shard, parked);
     // Partitions that do not exist end nobody's wait for those that do: the client would ask again at once.
-    let mut exists_any = false;
+    let mut unknown = 0;
     let mut copied = 0;
     for (place, target) in parked.targets.iter().enumerate() {
         let is_first = all.bytes == 0;
         let fetched = if let Some(mut fetched) = by_peers.get_mut(place).and_then(Option::take) {
-            exists_any = true;
             let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
             if size > room && !is_first {
                 fetched.region = None;
@@ -324,7 +331,7 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
             let room = if shard.disk.files().is_scarce() { room.min(copy_max) } else { room };
             let reader = Reader { params: &parked.params, room, is_first, access, now };
             let id = resolve(shard, target);
-            exists_any |= id.is_ok();
+            unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(shard, id, target, &reader));
             let fetched = match read {
                 Ok(Read::Done(fetched)) => fetched,
@@ -345,7 +352,7 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
         all.bytes += size;
         all.fetched.push(fetched);
     }
-    all.is_urgent |= !exists_any;
+    all.is_urgent |= unknown == count || unknown > UNKNOWN_PARTITIONS_MAX;
     let held = all.fetched.iter().filter_map(|fetched| fetched.held_until);
     parked.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
     parked.params.is_new = false;

@@ -17,11 +17,10 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_protocol::wire::DecodeError;
-use rustc_hash::FxHashMap;
 
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::Verdict;
-use crate::effect::ShardId;
+use crate::effect::{ConnectionId, ShardId};
 use crate::fetch_session::TopicKey;
 use crate::internal_topics;
 use crate::purgatory::ParkedId;
@@ -30,10 +29,12 @@ use crate::shard::{Peer, RequestOrigin, Shard, Waiting};
 
 mod append;
 mod held;
+mod validation;
 
 use append::{Refusal, append, refused};
 use held::Writer;
 pub(crate) use held::{HeldBatches, verified};
+pub(crate) use validation::{Validated, ValidationJob, ValidationQueue, start_validation, validated};
 
 /// The client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
 const ADMIN_CLIENT: &str = "__admin_client";
@@ -43,11 +44,29 @@ const TOPIC_IDS_FROM: i16 = 13;
 /// How much longer than its client wants a Produce waits for other shards, which keep the time themselves.
 const PEER_ALLOWANCE: Duration = Duration::from_secs(5);
 
+/// Maximum number of rejected records that a response lists, for all its partitions together.
+const RECORD_ERRORS_MAX: usize = 10_000;
+
+/// The parameters of a request that apply to each of its batches.
+#[derive(Clone, Copy)]
+struct AppendParams {
+    connection: ConnectionId,
+    version: i16,
+    acks: i16,
+    /// Maximum number of rejected records that the response lists for one partition.
+    record_errors_max: usize,
+    /// The rest of [`validation::INLINE_WORK_MAX`].
+    inline_work_left: usize,
+}
+
 /// A Produce that waits, or what another shard's Produce wants of this one.
 pub(crate) struct Parked {
     asker: Asker,
     acks: i16,
+    /// Ascending by `place`.
     outcomes: Vec<Outcome>,
+    /// The indexes in `outcomes` of the partitions that were pending when the request was parked, sorted.
+    by_partition: Vec<(PartitionId, usize)>,
     /// How many outcomes are not known yet.
     waiting: usize,
 }
@@ -79,13 +98,14 @@ enum Pending {
     Shard,
     /// The transaction's coordinator, before anything is written.
     Verification,
+    /// A validation job, before anything is written.
+    Validation,
 }
 
 /// Batches for partitions of another shard.
 pub(crate) struct PeerAppend {
     waiter: ParkedId,
-    version: i16,
-    acks: i16,
+    params: AppendParams,
     timeout: Duration,
     /// Of the request, if it has batches of a transaction.
     transactional_id: Option<Arc<str>>,
@@ -117,8 +137,16 @@ pub(crate) fn handle(
     };
     let mut outcomes = Vec::with_capacity(1);
     let mut elsewhere = BTreeMap::<ShardId, Vec<PeerBatch>>::new();
-    let mut held = Vec::new();
-    for (place, (topic, partition)) in named_once(&request, &topics).into_iter().enumerate() {
+    let (mut held, mut queued) = (Vec::new(), Vec::new());
+    let partitions = named_once(&request, &topics);
+    let mut params = AppendParams {
+        connection: origin.request.connection,
+        version,
+        acks: request.acks,
+        record_errors_max: RECORD_ERRORS_MAX.div_ceil(partitions.len().max(1)),
+        inline_work_left: validation::INLINE_WORK_MAX,
+    };
+    for (place, (topic, partition)) in partitions.into_iter().enumerate() {
         let found = &topics[topic];
         let topic_id = found.topic.as_ref().map_or(TopicId::ZERO, |(id, _)| *id);
         let id = PartitionId { topic_id, partition: partition.index };
@@ -138,8 +166,14 @@ pub(crate) fn handle(
                 held.push(PeerBatch { place, id, records: Bytes::copy_from_slice(records) });
                 (PartitionProduceResponse::default(), Pending::Verification)
             }
-            Ok(()) => append(shard, id, version, request.acks, records, Verdict::Unchecked, now),
+            Ok(()) => append(shard, id, &mut params, records, Verdict::Unchecked, None, now),
         };
+        if pending == Pending::Validation {
+            queued.push((
+                PeerBatch { place, id, records: Bytes::copy_from_slice(records) },
+                Verdict::Unchecked,
+            ));
+        }
         outcomes.push(Outcome { place, topic: found.key.clone(), id, response, pending });
     }
     let waiting = outcomes.iter().filter(|outcome| outcome.pending != Pending::Nothing).count();
@@ -147,22 +181,23 @@ pub(crate) fn handle(
         return Ok(answer(shard, &origin, request.acks, &outcomes, sink));
     }
     let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    if request.acks != -1 {
+    if request.acks != -1 || !queued.is_empty() {
         // The client's time is for replicas, and it waits for none.
         timeout = timeout.max(PEER_ALLOWANCE);
     }
     let allowance = if elsewhere.is_empty() { Duration::ZERO } else { PEER_ALLOWANCE };
     let acks = request.acks;
-    let parked = Parked { asker: Asker::Client(origin), acks, outcomes, waiting };
+    let parked = Parked { asker: Asker::Client(origin), acks, outcomes, by_partition: Vec::new(), waiting };
     let waiter = park(shard, parked, now.mono + timeout + allowance);
     for (other, batches) in elsewhere {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));
-        let append = PeerAppend { waiter, version, acks, timeout, transactional_id, batches };
+        let append = PeerAppend { waiter, params, timeout, transactional_id, batches };
         shard.tell(other, Peer::Append(append));
     }
     if let Some(writer) = &writer {
-        writer.hold(shard, HeldBatches { waiter, version, acks, batches: held }, now);
+        writer.hold(shard, HeldBatches { waiter, params, batches: held }, now);
     }
+    validation::enqueue(shard, waiter, params, queued, now);
     Ok(Answer::Later)
 }
 
@@ -206,10 +241,10 @@ fn answer(
 
 /// Appends what another shard was asked to append to partitions of this one.
 pub(crate) fn append_for_peer(shard: &mut Shard, from: ShardId, request: PeerAppend, now: Now) {
-    let PeerAppend { waiter, version, acks, timeout, transactional_id, batches } = request;
-    let writer = transactional_id.and_then(|id| Writer::of_batches(id, &batches, version));
+    let PeerAppend { waiter, mut params, timeout, transactional_id, batches } = request;
+    let writer = transactional_id.and_then(|id| Writer::of_batches(id, &batches, params.version));
     let mut outcomes = Vec::with_capacity(batches.len());
-    let mut held = Vec::new();
+    let (mut held, mut queued) = (Vec::new(), Vec::new());
     for batch in batches {
         let (place, id) = (batch.place, batch.id);
         let must_hold = writer.as_ref().is_some_and(|writer| writer.must_hold(shard, id, &batch.records));
@@ -217,19 +252,29 @@ pub(crate) fn append_for_peer(shard: &mut Shard, from: ShardId, request: PeerApp
             held.push(batch);
             (PartitionProduceResponse::default(), Pending::Verification)
         } else {
-            append(shard, id, version, acks, &batch.records, Verdict::Unchecked, now)
+            let outcome = append(shard, id, &mut params, &batch.records, Verdict::Unchecked, None, now);
+            queued.extend((outcome.1 == Pending::Validation).then_some((batch, Verdict::Unchecked)));
+            outcome
         };
         outcomes.push(Outcome { place, topic: TopicKey::Id(id.topic_id), id, response, pending });
     }
     let waiting = outcomes.iter().filter(|outcome| outcome.pending != Pending::Nothing).count();
-    let parked = Parked { asker: Asker::Shard(from, waiter), acks, outcomes, waiting };
+    let parked = Parked {
+        asker: Asker::Shard(from, waiter),
+        acks: params.acks,
+        outcomes,
+        by_partition: Vec::new(),
+        waiting,
+    };
     if waiting == 0 {
         return respond(shard, parked);
     }
+    let timeout = if queued.is_empty() { timeout } else { timeout.max(PEER_ALLOWANCE) };
     let waiter = park(shard, parked, now.mono + timeout);
     if let Some(writer) = writer {
-        writer.hold(shard, HeldBatches { waiter, version, acks, batches: held }, now);
+        writer.hold(shard, HeldBatches { waiter, params, batches: held }, now);
     }
+    validation::enqueue(shard, waiter, params, queued, now);
 }
 
 /// Another shard has appended, or refused, its part of a request.
@@ -243,6 +288,24 @@ pub(crate) fn appended(shard: &mut Shard, waiter: ParkedId, results: Vec<(usize,
         parked.waiting -= 1;
     }
     respond_if_done(shard, waiter);
+}
+
+/// Stores the result of appending a batch that was held or queued, unless the request has timed out meanwhile.
+fn update_outcome(
+    shard: &mut Shard,
+    waiter: ParkedId,
+    place: usize,
+    (response, pending): (PartitionProduceResponse, Pending),
+) {
+    let Some(Waiting::Produce(parked)) = shard.purgatory.get_mut(waiter) else { return };
+    let Ok(index) = parked.outcomes.binary_search_by_key(&place, |outcome| outcome.place) else { return };
+    let outcome = &mut parked.outcomes[index];
+    debug_assert!(matches!(outcome.pending, Pending::Verification | Pending::Validation), "appended twice");
+    (outcome.response, outcome.pending) = (response, pending);
+    match (pending, shard.partitions.get_mut(&outcome.id)) {
+        (Pending::Durability(end), Some(partition)) => partition.await_ack(end, waiter),
+        _ => parked.waiting -= 1,
+    }
 }
 
 /// Whether any batch says that it belongs to a transaction.
@@ -262,7 +325,7 @@ fn named_once<'a>(request: &ProduceView<'a>, topics: &[Found]) -> Vec<(usize, Pr
         return vec![only];
     }
     let mut partitions: Vec<(usize, ProducePartition<'a>)> = Vec::with_capacity(1);
-    let mut places = FxHashMap::default();
+    let mut places = BTreeMap::new();
     for (at, topic) in request.topics().enumerate() {
         let topic_id = topics[at].topic.as_ref().map(|(id, _)| *id);
         for partition in topic.partitions() {
@@ -327,10 +390,14 @@ fn may_append(
     Ok(())
 }
 
-fn park(shard: &mut Shard, parked: Parked, deadline: Monotonic) -> ParkedId {
+fn park(shard: &mut Shard, mut parked: Parked, deadline: Monotonic) -> ParkedId {
+    let pending =
+        parked.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.pending != Pending::Nothing);
+    parked.by_partition = pending.map(|(index, outcome)| (outcome.id, index)).collect();
+    parked.by_partition.sort_unstable();
     let needs = parked.outcomes.iter().filter_map(|outcome| match outcome.pending {
         Pending::Durability(end) => Some((outcome.id, end)),
-        Pending::Nothing | Pending::Shard | Pending::Verification => None,
+        Pending::Nothing | Pending::Shard | Pending::Verification | Pending::Validation => None,
     });
     let needs: Vec<_> = needs.collect();
     let connection = match &parked.asker {
@@ -362,10 +429,11 @@ fn settle(shard: &mut Shard, waiter: ParkedId, id: PartitionId, error: Option<Er
     // It says who leads now, if somebody else does.
     let refused = error.map(|error| Refusal::Code(error).response(shard, id));
     let Some(Waiting::Produce(parked)) = shard.purgatory.get_mut(waiter) else { return };
-    let mut outcomes = parked.outcomes.iter_mut();
-    let waits =
-        |outcome: &&mut Outcome| outcome.id == id && matches!(outcome.pending, Pending::Durability(_));
-    let Some(outcome) = outcomes.find(waits) else { return };
+    let Ok(found) = parked.by_partition.binary_search_by_key(&id, |(id, _)| *id) else { return };
+    let outcome = &mut parked.outcomes[parked.by_partition[found].1];
+    if !matches!(outcome.pending, Pending::Durability(_)) {
+        return;
+    }
     outcome.pending = Pending::Nothing;
     if let Some(refused) = refused {
         outcome.response = refused;

@@ -71,6 +71,8 @@ pub(super) struct World {
     closed: BTreeSet<ConnectionId>,
     stopped: u16,
     all_answered: bool,
+    /// Bytes of all responses so far, without records that are sent from files.
+    pub response_bytes: usize,
 }
 
 impl World {
@@ -131,6 +133,7 @@ impl World {
             closed: BTreeSet::new(),
             stopped: 0,
             all_answered: true,
+            response_bytes: 0,
         };
         world.end_round();
         world
@@ -151,6 +154,7 @@ impl World {
         let shard = &mut self.shards[usize::from(id.connection.shard().0)];
         let answer = shard.request(&mut connection.state, id, bytes, &mut sink, self.now);
         let correlation_id = bytes.get(4..8).map_or(0, |id| i32::from_be_bytes([id[0], id[1], id[2], id[3]]));
+        self.response_bytes += sink.bytes.len();
         match answer {
             Answer::Ready => check_frame(&sink, correlation_id),
             Answer::Nothing => assert_eq!(bytes[..2], [0, 0], "only a Produce has no answer"),
@@ -162,6 +166,18 @@ impl World {
         if answer != Answer::Ready {
             assert!(sink.is_empty(), "{answer:?} with an answer");
         }
+    }
+
+    /// Bytes in the files of the disk.
+    pub fn disk_bytes(&self) -> u64 {
+        self.disk.space_used()
+    }
+
+    /// Enables share groups and streams groups.
+    pub fn enable_all_group_types(&mut self) {
+        let mut records = create("__share_group_state", TopicId(Uuid::from_u128(6)), 1);
+        records.extend([feature("share.version", 1), feature("streams.version", 1)]);
+        self.publish(records);
     }
 
     fn close(&mut self, index: usize) {
@@ -223,6 +239,7 @@ impl World {
     }
 
     fn responded(&mut self, request: RequestId, response: &ResponseSink) {
+        self.response_bytes += response.bytes.len();
         match self.owed.remove(&request) {
             // A Produce without an answer that another shard had to look at.
             Some(_) if response.is_empty() => {}

@@ -4,6 +4,7 @@ mod acls;
 mod cluster;
 mod configs;
 mod features;
+mod limits;
 mod quorum;
 mod reassignments;
 mod refusal;
@@ -205,6 +206,11 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
+        if limits::is_too_large(&request) {
+            let frame = refusal::frame(&request, ErrorCode::POLICY_VIOLATION);
+            self.effects.push_back(respond(&request, frame));
+            return Ok(());
+        }
         if is_of_node && QuorumHost::answers(api) {
             control.quorum.know_controllers(self.published.cluster.controllers.keys().copied());
             return Ok(control.quorum.request(request, self.now)?);
@@ -326,7 +332,7 @@ impl Node {
     /// Another broker forwards a client's request: it is answered as if the client had asked here.
     fn open_envelope(&mut self, request: &NodeRequest) -> Result<(), NodeFailure> {
         let version = request.context.api_version;
-        let Ok(sealed) = EnvelopeRequest::decode(&mut Reader::new(&request.body), version) else {
+        let Ok(sealed) = EnvelopeRequest::decode(&mut Reader::shared(&request.body), version) else {
             self.effects.push_back(respond(request, None));
             return Ok(());
         };
@@ -392,7 +398,7 @@ impl Node {
         let controller = &self.control().controller;
         let outcome = with_context(now, seed, version, |context| decide(controller, &body, context));
         let Some((response, end_offset)) = self.append(outcome) else {
-            let frame = refusal::frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
+            let frame = refusal::frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };

@@ -163,7 +163,10 @@ impl Shard {
         match request.connection.shard() {
             shard if shard != self.id => self.tell(shard, Peer::Response { request, response }),
             _ if request.connection.is_own() => self.own_answered(request, response),
-            _ => self.push(ShardEffect::Respond { request, response }),
+            _ => {
+                self.request_memory.release(request);
+                self.push(ShardEffect::Respond { request, response });
+            }
         }
     }
 }

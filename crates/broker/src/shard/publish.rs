@@ -637,6 +637,7 @@ impl Shard {
     /// Answers everybody, closes every log, and has all of it synced.
     pub(super) fn stop(&mut self, now: Now) {
         self.stopping = true;
+        crate::api::request_memory::close_waiting(self);
         self.stop_cleaning(now);
         self.groups.host.unload_all();
         self.transactions.host.unload_all();

@@ -10,7 +10,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
 use super::Member;
-use crate::budget::{Budget, Reservation};
+use crate::budget::{BrokerBudgets, Budget, Reservation};
 use crate::effect::ConnectionId;
 
 /// `ShareSessionEpoch` of a request that opens a session.
@@ -19,6 +19,8 @@ pub(crate) const INITIAL_EPOCH: i32 = 0;
 pub(crate) const FINAL_EPOCH: i32 = -1;
 /// Most partitions of one session.
 const PARTITIONS_MAX: usize = 100_000;
+/// Bytes of a session's list and set for one partition.
+const BYTES_PER_PARTITION: usize = 96;
 
 struct Session {
     /// The epoch that the next request must carry.
@@ -27,12 +29,18 @@ struct Session {
     /// In the order in which they were added.
     partitions: Vec<PartitionId>,
     known: BTreeSet<PartitionId>,
+    memory: Reservation,
     _slot: Reservation,
 }
 
-/// The sessions of the members on one shard's connections.
-#[derive(Default)]
-pub(crate) struct ShareSessions(BTreeMap<Member, Session>);
+/// The sessions of the members on one shard's connections. Their number and size count against budgets that all
+/// shards share.
+pub(crate) struct ShareSessions {
+    sessions: BTreeMap<Member, Session>,
+    bytes_max: usize,
+    slots: Budget,
+    bytes: Budget,
+}
 
 /// The session part of a ShareFetch.
 pub(crate) struct SessionRequest {
@@ -48,41 +56,60 @@ pub(crate) struct SessionRequest {
 }
 
 impl ShareSessions {
+    /// An empty cache. The broker's sessions may take `bytes_max` bytes in total.
+    pub fn new(bytes_max: usize, budgets: &BrokerBudgets) -> Self {
+        let (slots, bytes) = (budgets.share_sessions.clone(), budgets.session_bytes.clone());
+        Self { sessions: BTreeMap::new(), bytes_max, slots, bytes }
+    }
+
     /// Brings the session of a ShareFetch up to date. Returns the partitions to fetch: none if that was the session's last
     /// request.
     ///
     /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for acknowledgements before there
-    /// is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has `sessions_max` already.
+    /// is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has `sessions_max` already, or no memory for this
+    /// one.
     pub fn fetch(
         &mut self,
         request: SessionRequest,
-        budget: &Budget,
         sessions_max: usize,
     ) -> Result<Vec<PartitionId>, ErrorCode> {
         if request.epoch == FINAL_EPOCH {
             return self.close(&request.member).map(|()| Vec::new());
         }
         if request.epoch != INITIAL_EPOCH {
+            let bytes_max = self.bytes_max;
             let session = self.at_epoch(&request.member, request.epoch)?;
             session.add(request.added);
             session.forget(request.forgotten);
+            if !session.reserve(&request.member, bytes_max) {
+                // The client opens a new session after this error. Until then the empty entry remains, so that closing
+                // the connection still releases the member's records.
+                session.forget(session.partitions.clone());
+                session.epoch = INITIAL_EPOCH;
+                session.reserve(&request.member, bytes_max);
+                return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
+            }
             return Ok(session.partitions.clone());
         }
         if request.has_acknowledgements {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        self.0.remove(&request.member);
-        let slot = budget.try_reserve(1, sessions_max).ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
+        self.sessions.remove(&request.member);
+        let slot = self.slots.try_reserve(1, sessions_max).ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
         let mut session = Session {
             epoch: INITIAL_EPOCH + 1,
             connection: request.connection,
             partitions: Vec::new(),
             known: BTreeSet::new(),
+            memory: self.bytes.reserve(0),
             _slot: slot,
         };
         session.add(request.added);
+        if !session.reserve(&request.member, self.bytes_max) {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
         let partitions = session.partitions.clone();
-        self.0.insert(request.member, session);
+        self.sessions.insert(request.member, session);
         Ok(partitions)
     }
 
@@ -99,7 +126,7 @@ impl ShareSessions {
 
     /// The session, if this is its epoch: the next request must carry the one after.
     fn at_epoch(&mut self, member: &Member, epoch: i32) -> Result<&mut Session, ErrorCode> {
-        let session = self.0.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
         if session.epoch != epoch {
             return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
         }
@@ -108,22 +135,28 @@ impl ShareSessions {
     }
 
     fn close(&mut self, member: &Member) -> Result<(), ErrorCode> {
-        self.0.remove(member).map(drop).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)
+        self.sessions.remove(member).map(drop).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)
     }
 
     /// The member has begun a session on another shard.
     pub fn forget(&mut self, member: &Member) {
-        self.0.remove(member);
+        self.sessions.remove(member);
     }
 
     /// A connection is gone: so are its sessions, whose members are returned.
     pub fn disconnected(&mut self, connection: ConnectionId) -> Vec<Member> {
-        let closed = self.0.extract_if(.., |_, session| session.connection == connection);
+        let closed = self.sessions.extract_if(.., |_, session| session.connection == connection);
         closed.map(|(member, _)| member).collect()
     }
 }
 
 impl Session {
+    /// Resizes the reservation to the session's size. Returns `false` if the budget is exhausted.
+    fn reserve(&mut self, member: &Member, bytes_max: usize) -> bool {
+        self.partitions.shrink_to(2 * self.partitions.len());
+        self.memory.try_resize(member.group.len() + self.partitions.len() * BYTES_PER_PARTITION, bytes_max)
+    }
+
     fn add(&mut self, partitions: Vec<PartitionId>) {
         for added in partitions {
             if self.partitions.len() < PARTITIONS_MAX && self.known.insert(added) {
@@ -166,13 +199,13 @@ mod tests {
     }
 
     fn fetch(sessions: &mut ShareSessions, request: SessionRequest) -> Result<Vec<i32>, ErrorCode> {
-        let partitions = sessions.fetch(request, &Budget::default(), 1)?;
+        let partitions = sessions.fetch(request, 2)?;
         Ok(partitions.iter().map(|partition| partition.partition).collect())
     }
 
     #[test]
     fn a_session_remembers_its_partitions() {
-        let mut sessions = ShareSessions::default();
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         assert_eq!(fetch(&mut sessions, request("m", 0, &[0, 1, 0])), Ok(vec![0, 1]));
         assert_eq!(fetch(&mut sessions, request("m", 1, &[2])), Ok(vec![0, 1, 2]));
         let forgets = SessionRequest { forgotten: vec![partition(1)], ..request("m", 2, &[]) };
@@ -183,7 +216,7 @@ mod tests {
 
     #[test]
     fn acknowledgements_take_part_in_the_count() {
-        let mut sessions = ShareSessions::default();
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         fetch(&mut sessions, request("m", 0, &[0])).unwrap();
         let begins = sessions.acknowledge(&member("m"), 0);
         assert_eq!(begins, Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
@@ -195,7 +228,7 @@ mod tests {
 
     #[test]
     fn the_connection_counts_over_which_the_session_was_begun_last() {
-        let mut sessions = ShareSessions::default();
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         fetch(&mut sessions, request("m", 0, &[0])).unwrap();
         let again = SessionRequest { connection: ConnectionId(2), ..request("m", 0, &[0]) };
         fetch(&mut sessions, again).unwrap();
@@ -207,14 +240,26 @@ mod tests {
     }
 
     #[test]
-    fn the_session_limit_applies_to_all_shards_together() {
-        let (budget, mut first, mut second) =
-            (Budget::default(), ShareSessions::default(), ShareSessions::default());
-        first.fetch(request("a", 0, &[0]), &budget, 2).unwrap();
-        second.fetch(request("b", 0, &[0]), &budget, 2).unwrap();
-        let full = second.fetch(request("c", 0, &[0]), &budget, 2);
+    fn there_are_only_so_many() {
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
+        fetch(&mut sessions, request("a", 0, &[0])).unwrap();
+        fetch(&mut sessions, request("b", 0, &[0])).unwrap();
+        let full = fetch(&mut sessions, request("c", 0, &[0]));
         assert_eq!(full, Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
-        assert_eq!(first.fetch(request("a", FINAL_EPOCH, &[]), &budget, 2), Ok(vec![]));
-        assert!(second.fetch(request("c", 0, &[0]), &budget, 2).is_ok());
+        assert_eq!(fetch(&mut sessions, request("a", FINAL_EPOCH, &[])), Ok(vec![]));
+        assert!(fetch(&mut sessions, request("c", 0, &[0])).is_ok());
+    }
+
+    #[test]
+    fn shards_share_the_limits_on_number_and_size() {
+        let budgets = BrokerBudgets::default();
+        let [mut first, mut second] = [(); 2].map(|()| ShareSessions::new(4 * BYTES_PER_PARTITION, &budgets));
+        let full = Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        fetch(&mut first, request("a", 0, &[0, 1])).unwrap();
+        assert_eq!(fetch(&mut second, request("b", 0, &[0, 1])), full, "too large");
+        fetch(&mut second, request("b", 0, &[0])).unwrap();
+        assert_eq!(fetch(&mut second, request("c", 0, &[])), full, "too many");
+        assert_eq!(fetch(&mut second, request("b", 1, &[1])), Err(ErrorCode::SHARE_SESSION_NOT_FOUND));
+        assert_eq!(fetch(&mut second, request("b", 0, &[1])), Ok(vec![1]));
     }
 }

@@ -92,6 +92,8 @@ pub struct Options {
     pub offline_dir: Option<usize>,
     /// Files that the broker's logs may hold open.
     pub files_max: usize,
+    /// Shared with the shards, so a test can inspect and exhaust them.
+    pub budgets: BrokerBudgets,
 }
 
 impl Default for Options {
@@ -103,6 +105,7 @@ impl Default for Options {
             log_dirs: 1,
             offline_dir: None,
             files_max: 1000,
+            budgets: BrokerBudgets::default(),
         }
     }
 }
@@ -550,7 +553,7 @@ fn make_shards(
         ("group.initial.rebalance.delay.ms", "0"),
     ];
     configs.extend(&options.broker_configs);
-    let budgets = BrokerBudgets::default();
+    let budgets = &options.budgets;
     let setup = |id| ShardSetup {
         id: ShardId(id),
         shard_count: shard_count(),

@@ -1,8 +1,42 @@
 //! Requests that are large, or that cause much more work or memory use than their size suggests.
 
-use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use std::time::Duration;
 
-use crate::harness::Harness;
+use bytes::Bytes;
+use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
+use ottla_broker::job::Job;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
+use ottla_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
+use ottla_protocol::messages::fetch_request::FetchRequest;
+use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use ottla_protocol::messages::produce_request::ProduceRequest;
+use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression};
+use ottla_protocol::time::Now;
+
+use crate::harness::cluster::ORDERS;
+use crate::harness::requests::{batch, fetch_from, idempotent, produce, produced};
+use crate::harness::{Got, Harness, Options};
+
+const GIB: usize = 1 << 30;
+
+fn start(process_memory: usize) -> (Harness, BrokerBudgets) {
+    let budgets = BrokerBudgets::new(ProcessMemory(process_memory));
+    (Harness::start(Options { budgets: budgets.clone(), ..Options::default() }), budgets)
+}
+
+/// A batch of one record that decompresses to `size` bytes.
+fn bomb(now: Now, size: usize) -> Bytes {
+    let mut builder =
+        BatchBuilder::new(BatchOptions { compression: Compression::Zstd, ..Default::default() });
+    builder.append(now.wall, None, Some(&vec![0; size]), &[]).unwrap();
+    builder.build().into()
+}
+
+fn describe_producers(name: &str, count: i32) -> DescribeProducersRequest {
+    let topic = TopicRequest { name: name.into(), partition_indexes: (0..count).collect() };
+    DescribeProducersRequest { topics: vec![topic] }
+}
 
 fn find_coordinators(count: usize) -> FindCoordinatorRequest {
     let coordinator_keys = (0..count).map(|index| format!("g{index}")).collect();
@@ -13,4 +47,141 @@ fn find_coordinators(count: usize) -> FindCoordinatorRequest {
 fn request_with_many_short_names_is_served() {
     let mut harness = Harness::with_groups();
     assert_eq!(harness.ask(&find_coordinators(60_000)).coordinators.len(), 60_000);
+}
+
+#[test]
+fn request_that_repeats_a_long_name_for_every_partition_is_rejected() {
+    let mut harness = Harness::new();
+    assert_eq!(harness.send(0, &describe_producers(&"x".repeat(32_000), 10_000)), Got::Closed);
+}
+
+#[test]
+fn large_request_waits_for_memory_and_keeps_its_connection_in_order() {
+    let (mut harness, budgets) = start(3 * GIB);
+    let others = budgets.request_bytes.reserve(GIB);
+    let large = harness.send(4, &find_coordinators(1_000)).later();
+    let next = harness.send(7, &produce(1, batch(harness.now, &["a"]))).later();
+    harness.connect();
+    assert_eq!(produced(&harness.send(7, &produce(1, batch(harness.now, &["b"]))).now()), (0, 0));
+    harness.pass(Duration::from_secs(1));
+    assert_eq!(harness.responses_left(), 0);
+    drop(others);
+    harness.pass(Duration::from_secs(1));
+    assert_eq!(harness.take_response::<FindCoordinatorRequest>(large, 4).unwrap().coordinators.len(), 1_000);
+    assert_eq!(produced(&harness.take_response::<ProduceRequest>(next, 7).unwrap()), (0, 1));
+    assert_eq!(budgets.request_bytes.used(), 0);
+}
+
+#[test]
+fn request_that_gets_no_memory_in_time_loses_its_connection() {
+    let (mut harness, budgets) = start(3 * GIB);
+    let _others = budgets.request_bytes.reserve(GIB);
+    let large = harness.send(4, &find_coordinators(1_000)).later();
+    harness.pass(Duration::from_secs(61));
+    assert_eq!(harness.closed, [large.connection]);
+}
+
+#[test]
+fn request_for_the_controller_stays_reserved_after_its_connection_closes() {
+    let (mut harness, budgets) = start(3 * GIB);
+    let request =
+        CreateTopicsRequest { topics: vec![CreatableTopic::default(); 1_000], ..Default::default() };
+    let id = harness.send(7, &request).later();
+    harness.disconnect(id.connection);
+    assert!(budgets.request_bytes.used() > 0);
+    drop(harness.take_node_requests());
+    assert_eq!(budgets.request_bytes.used(), 0);
+}
+
+#[test]
+fn large_describe_configs_is_built_by_a_job() {
+    let mut harness = Harness::new();
+    let group = |index: usize| DescribeConfigsResource {
+        resource_type: 32,
+        resource_name: index.to_string(),
+        configuration_keys: None,
+    };
+    let request =
+        |count| DescribeConfigsRequest { resources: (0..count).map(group).collect(), ..Default::default() };
+    for version in [1, 4] {
+        let small = harness.send(version, &request(2)).now();
+        let id = harness.send(version, &request(100)).later();
+        harness.run_jobs();
+        let large = harness.take_response::<DescribeConfigsRequest>(id, version).unwrap();
+        assert_eq!((large.results.len(), &large.results[..2]), (100, &small.results[..]));
+    }
+}
+
+#[test]
+fn parked_fetch_is_charged_for_its_session_and_evicted_when_memory_is_short() {
+    let (mut harness, budgets) = start(3 * GIB);
+    let partitions: Vec<_> = (0..900).map(|index| (index, 0)).collect();
+    let full = FetchRequest { session_epoch: 0, ..fetch_from(ORDERS, &partitions, 0, 1) };
+    let session_id = harness.send(12, &full).now().session_id;
+    let incremental =
+        |session_epoch| FetchRequest { session_id, session_epoch, ..fetch_from(ORDERS, &[], i32::MAX, 1) };
+    let parked = harness.send(12, &incremental(1)).later();
+    assert!(budgets.request_bytes.used() > 900 * 100);
+    let _others = budgets.request_bytes.reserve(GIB);
+    assert_eq!(harness.send(12, &incremental(2)).now().error_code, 0, "it cannot be parked");
+    harness.pass(Duration::from_secs(61));
+    assert_eq!(harness.closed, [parked.connection]);
+}
+
+#[test]
+fn fetch_of_very_many_unknown_partitions_is_not_parked() {
+    let partitions: Vec<_> = (0..2_000).map(|index| (index, 0)).collect();
+    assert_eq!(Harness::new().send(12, &fetch_from(ORDERS, &partitions, 60_000, 1)).now().error_code, 0);
+}
+
+#[test]
+fn highly_compressed_batch_is_validated_by_a_job_and_appended_in_order() {
+    let mut harness = Harness::new();
+    let first = harness.send(7, &produce(1, bomb(harness.now, 1 << 20))).later();
+    let second = harness.send(7, &produce(1, batch(harness.now, &["a"]))).later();
+    assert!(matches!(harness.jobs[..], [(_, Job::Validate(_))]));
+    harness.connect();
+    let other = harness.send(7, &produce(1, batch(harness.now, &["b"]))).now();
+    harness.run_jobs();
+    let [first, second] = [first, second].map(|id| harness.take_response::<ProduceRequest>(id, 7).unwrap());
+    assert_eq!([&other, &first, &second].map(produced), [(0, 0), (0, 1), (0, 2)]);
+}
+
+#[test]
+fn batch_that_decompresses_to_many_megabytes_waits_for_memory() {
+    let (mut harness, budgets) = start(3 * GIB);
+    let others = budgets.request_bytes.reserve(GIB);
+    let id = harness.send(7, &produce(-1, bomb(harness.now, 9 << 20))).later();
+    harness.run_jobs();
+    assert_eq!(harness.responses_left(), 0);
+    drop(others);
+    harness.pass(Duration::from_millis(10));
+    harness.run_jobs();
+    assert_eq!(produced(&harness.take_response::<ProduceRequest>(id, 7).unwrap()), (0, 0));
+    assert_eq!((budgets.request_bytes.used(), budgets.validation_queue_bytes.used()), (0, 0));
+}
+
+#[test]
+fn batch_gets_a_retriable_error_when_the_validation_queue_is_full() {
+    let (mut harness, budgets) = start(3 * GIB);
+    let _others = budgets.validation_queue_bytes.reserve(GIB);
+    let response = match harness.send(7, &produce(1, bomb(harness.now, 1 << 20))) {
+        Got::Waits(id) => harness.take_response::<ProduceRequest>(id, 7).unwrap(),
+        got => got.now(),
+    };
+    assert_eq!(produced(&response), (7, -1));
+}
+
+#[test]
+fn oldest_producers_expire_early_when_the_broker_has_too_many() {
+    // Enough for 100 producers.
+    let (mut harness, _) = start(100 * 8 * 320);
+    for producer_id in (0..120).rev() {
+        harness.send(7, &produce(1, idempotent(harness.now, producer_id, 0, 0, &["a"]))).now();
+    }
+    harness.pass(Duration::from_secs(60));
+    let response = harness.ask(&describe_producers(ORDERS.name, 1));
+    let ids: Vec<_> =
+        response.topics[0].partitions[0].active_producers.iter().map(|it| it.producer_id).collect();
+    assert_eq!(ids, (0..90).collect::<Vec<_>>());
 }

@@ -29,6 +29,10 @@ use crate::random::Random;
 
 /// The type of the resource that is the cluster, and its only name.
 const CLUSTER: (i8, &str) = (4, "kafka-cluster");
+/// Maximum number of comparisons of an entry with a filter in one DeleteAcls request.
+const COMPARISONS_MAX: usize = 20_000_000;
+/// Maximum bytes of the strings of all matches in one DeleteAcls response.
+const MATCHED_BYTES_MAX: usize = 32 << 20;
 
 impl Controller {
     /// Decides a CreateAcls request. Each entry is kept or refused alone; one that is there already is no error.
@@ -56,12 +60,11 @@ impl Controller {
         {
             return Outcome::unchanged(refuse_delete_acls(request, &error));
         }
-        let (mut removed, mut room) = (BTreeSet::new(), RECORDS_PER_REQUEST_MAX);
+        let (mut removed, mut search) = (BTreeSet::new(), DeletionSearch::new(&self.latest.acls));
         let mut filter_results = Vec::new();
         for filter in &request.filters {
-            filter_results.push(match self.acls_to_delete(&Filter::from(filter), room) {
+            filter_results.push(match search.find(&Filter::from(filter)) {
                 Ok(found) => {
-                    room -= found.len();
                     removed.extend(found.iter().map(|(id, _)| *id));
                     let matching_acls = found.into_iter().map(|(_, acl)| deleted(acl)).collect();
                     DeleteAclsFilterResult { error_code: 0, error_message: None, matching_acls }
@@ -100,19 +103,49 @@ impl Controller {
         check_record_count(&records)?;
         Ok(Outcome::atomic(records, CreateAclsResponse { throttle_time_ms: 0, results }))
     }
+}
 
-    fn acls_to_delete(
-        &self,
-        filter: &Filter<'_>,
-        room: usize,
-    ) -> Result<Vec<(Uuid, &StandardAcl)>, ApiError> {
+/// Finds the matches of the filters of one DeleteAcls request, within limits on time and response size.
+struct DeletionSearch<'a> {
+    /// Sorted by resource name.
+    acls: Vec<(Uuid, &'a StandardAcl)>,
+    comparisons_left: usize,
+    matches_left: usize,
+    bytes_left: usize,
+}
+
+impl<'a> DeletionSearch<'a> {
+    fn new(image: &'a AclsImage) -> Self {
+        let mut acls: Vec<_> = image.by_id.iter().map(|(id, acl)| (*id, &**acl)).collect();
+        acls.sort_by_key(|(_, acl)| &acl.resource_name);
+        let (matches_left, bytes_left) = (RECORDS_PER_REQUEST_MAX, MATCHED_BYTES_MAX);
+        Self { comparisons_left: COMPARISONS_MAX.max(acls.len()), acls, matches_left, bytes_left }
+    }
+
+    fn find(&mut self, filter: &Filter<'_>) -> Result<Vec<(Uuid, &'a StandardAcl)>, ApiError> {
         filter.check()?;
-        let found: Vec<_> = filter.find(&self.latest.acls).take(room + 1).collect();
-        if found.len() > room {
+        let mut candidates = &self.acls[..];
+        if let Some(name) = filter.exact_name() {
+            candidates = &candidates[candidates.partition_point(|(_, acl)| *acl.resource_name < *name)..];
+            candidates = &candidates[..candidates.partition_point(|(_, acl)| acl.resource_name == name)];
+        }
+        let too_large =
+            || ApiError::invalid_request("Too many filters or matches in a single delete operation.");
+        // A comparison with long strings takes longer.
+        let comparisons = candidates.len() * (1 + filter.text_bytes() / 256);
+        self.comparisons_left = self.comparisons_left.checked_sub(comparisons).ok_or_else(too_large)?;
+        let matches = candidates.iter().copied().filter(|(_, acl)| filter.matches(acl));
+        let mut found: Vec<_> = matches.take(self.matches_left + 1).collect();
+        if found.len() > self.matches_left {
             return Err(ApiError::invalid_request(format!(
                 "Cannot remove more than {RECORDS_PER_REQUEST_MAX} acls in a single delete operation."
             )));
         }
+        let bytes =
+            found.iter().map(|(_, acl)| acl.resource_name.len() + acl.principal.len() + acl.host.len());
+        self.bytes_left = self.bytes_left.checked_sub(bytes.sum()).ok_or_else(too_large)?;
+        self.matches_left -= found.len();
+        found.sort_unstable_by_key(|(id, _)| *id);
         Ok(found)
     }
 }

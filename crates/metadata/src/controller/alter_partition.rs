@@ -2,6 +2,8 @@
 //!
 //! Source: Kafka `ReplicationControlManager.alterPartition`, `validateAlterPartitionData`.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData as Asked};
 use ottla_protocol::messages::alter_partition_response::{AlterPartitionResponse, PartitionData, TopicData};
@@ -25,11 +27,15 @@ impl Controller {
             return Outcome::unchanged(response);
         }
         let leader = BrokerId(request.broker_id);
-        let mut records = Vec::new();
+        let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
         let topics = request.topics.iter().map(|asked| {
             let topic = self.latest.topics.by_id(TopicId(asked.topic_id));
             let partitions = asked.partitions.iter().map(|asked| {
                 let altered = match topic {
+                    // A second record would be based on a state that the first one has replaced.
+                    Some(topic) if !seen.insert((topic.id, asked.partition_index)) => {
+                        Err(ErrorCode::INVALID_REQUEST)
+                    }
                     Some(topic) => {
                         self.alter_one_partition(leader, topic, asked, context.api_version, &mut records)
                     }

@@ -141,12 +141,13 @@ impl Controller {
         if log_dirs.iter().any(|directory| directory.as_u128() < 100) {
             return refuse("Reserved directory ID in request".into());
         }
-        if log_dirs.iter().collect::<BTreeSet<_>>().len() != log_dirs.len() {
+        let distinct: BTreeSet<_> = log_dirs.iter().collect();
+        if distinct.len() != log_dirs.len() {
             return refuse("Duplicate directory ID in request".into());
         }
         let others = self.latest.cluster.brokers.values().filter(|broker| broker.id != id);
         for other in others {
-            let taken = other.log_dirs.iter().find(|directory| log_dirs.contains(&directory.0));
+            let taken = other.log_dirs.iter().find(|directory| distinct.contains(&directory.0));
             if let Some(directory) = taken {
                 return refuse(format!(
                     "Broker {} is already registered with directory {directory}",

@@ -30,7 +30,7 @@ use crate::image::{ConfigMap, ConfigResource, ConfigResourceType};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
-/// Longest value, in UTF-16 units.
+/// Longest value in bytes. A record cannot hold more.
 const VALUE_LENGTH_MAX: usize = 32_767;
 /// All records of a change must fit one batch of the metadata log: of more leaderless partitions the others forget who was eligible.
 const KEPT_ELRS_MAX: usize = 8_000;
@@ -305,7 +305,7 @@ impl Controller {
                 );
             }
         }
-        if value.is_some_and(|value| value.encode_utf16().count() > VALUE_LENGTH_MAX) {
+        if value.is_some_and(|value| value.len() > VALUE_LENGTH_MAX) {
             return refuse(format!(
                 "The configuration value cannot be added because it exceeds the maximum value size of \
                  {VALUE_LENGTH_MAX} bytes."
@@ -345,11 +345,12 @@ impl Controller {
             return Vec::new();
         }
         let mut cleared = self.cleared_elrs(records);
-        let is_concerned = |name: &str| {
-            cleared.iter().any(|record| {
-                matches!(record, MetadataRecord::ClearElr(ClearElrRecord { topic_name }) if topic_name.is_empty() || topic_name == name)
-            })
-        };
+        let names = cleared.iter().filter_map(|record| match record {
+            MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
+            _ => None,
+        });
+        let names: BTreeSet<&str> = names.collect();
+        let is_concerned = |name: &str| names.contains("") || names.contains(name);
         let topics =
             self.latest.topics.iter().filter(|topic| !cleared.is_empty() && is_concerned(&topic.name));
         let kept = topics.flat_map(|topic| {
@@ -437,15 +438,16 @@ fn altered_list(
     }
     let current = current.or_else(|| def.and_then(|def| def.default_text())).unwrap_or_default();
     let mut items: Vec<&str> = current.split(',').filter(|item| !item.is_empty()).collect();
-    for item in given.split(',') {
-        let position = items.iter().position(|present| *present == item);
-        match (change.operation, position) {
-            (AlterOperation::Append, None) => items.push(item),
-            (AlterOperation::Subtract, Some(index)) => {
-                items.remove(index);
-            }
-            _ => {}
-        }
+    let mut counts = BTreeMap::<&str, usize>::new();
+    if change.operation == AlterOperation::Append {
+        counts.extend(items.iter().map(|item| (*item, 1)));
+        items.extend(given.split(',').filter(|item| counts.insert(item, 1).is_none()));
+    } else {
+        // Each given item removes the first remaining occurrence.
+        given.split(',').for_each(|item| *counts.entry(item).or_default() += 1);
+        items.retain(|item| {
+            counts.get_mut(item).filter(|count| **count > 0).map(|count| *count -= 1).is_none()
+        });
     }
     Ok(items.join(","))
 }

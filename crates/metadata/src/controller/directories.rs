@@ -34,7 +34,7 @@ impl Controller {
             return refuse(code);
         }
         let id = BrokerId(request.broker_id);
-        let (mut records, mut offline) = (Vec::new(), BTreeSet::new());
+        let (mut records, mut offline, mut seen) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         let directories = request.directories.iter().map(|asked| {
             let directory = DirectoryId(asked.id);
             let is_online =
@@ -45,7 +45,12 @@ impl Controller {
                         topic_id: TopicId(topic.topic_id),
                         partition: partition.partition_index,
                     };
-                    let assigned = self.assign_replica(id, directory, partition);
+                    // A second record would be based on a state that the first one has replaced.
+                    let assigned = if seen.insert(partition) {
+                        self.assign_replica(id, directory, partition)
+                    } else {
+                        Err(ErrorCode::INVALID_REQUEST)
+                    };
                     let error_code = assigned.as_ref().err().map_or(0, |code| code.0);
                     if !is_online && assigned.is_ok() {
                         offline.insert(partition);

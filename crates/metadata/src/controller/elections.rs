@@ -1,5 +1,7 @@
 //! ElectLeaders. Source: Kafka `ReplicationControlManager.electLeaders`.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use ottla_protocol::messages::elect_leaders_response::{
@@ -27,9 +29,12 @@ impl Controller {
                 return Outcome::unchanged(ElectLeadersResponse { error_code, ..Default::default() });
             }
         };
-        let mut records = Vec::new();
+        let (mut records, mut elected) = (Vec::new(), BTreeSet::new());
         let mut elect = |topic: &str, index: i32| {
-            let result = self.elect_one(topic, index, election).map(|record| records.push(record));
+            let result = self.elect_one(topic, index, election).map(|record| {
+                // A partition that is named many times has one election.
+                records.extend(elected.insert((topic.to_owned(), index)).then_some(record));
+            });
             let (error_code, error_message) = code_and_message(&result);
             PartitionResult { partition_id: index, error_code, error_message }
         };

@@ -43,16 +43,11 @@ impl Controller {
         }
         for topic in request.topics.iter().filter(|topic| counts[topic.name.as_str()] == 1) {
             let result = if context.access.may_alter(&topic.name) {
-                self.add_partitions(topic, context, &mut random)
+                self.add_partitions(topic, records.len(), context, &mut random)
             } else {
                 Err(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into())
             };
-            let result = result.and_then(|added| {
-                check_count(records.len() + added.len())?;
-                records.extend(added);
-                Ok(())
-            });
-            respond(&topic.name, result);
+            respond(&topic.name, result.map(|added| records.extend(added)));
         }
         if request.validate_only {
             records.clear();
@@ -63,6 +58,7 @@ impl Controller {
     fn add_partitions(
         &self,
         request: &CreatePartitionsTopic,
+        earlier_records: usize,
         context: &mut RequestContext<'_>,
         random: &mut Random,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
@@ -70,6 +66,7 @@ impl Controller {
         let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let additional = additional_count(request, first)?;
+        check_count(earlier_records + additional)?;
         context.quota.charge(additional).map_err(quota_exceeded)?;
         let replica_lists = match &request.assignments {
             Some(assignments) => {
@@ -122,9 +119,7 @@ fn additional_count(request: &CreatePartitionsTopic, present: i32) -> Result<usi
             "The topic {name} currently has {present} partition(s); {count} would not be an increase."
         ));
     }
-    let additional = usize::try_from(count - present).unwrap_or(0);
-    check_count(additional)?;
-    Ok(additional)
+    Ok(usize::try_from(count - present).unwrap_or(0))
 }
 
 /// The batch of one request is bounded.

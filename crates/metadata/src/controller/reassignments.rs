@@ -4,6 +4,8 @@
 //! `leadership`. Source: Kafka `ReplicationControlManager.alterPartitionReassignments`, `PartitionReassignmentReplicas`,
 //! `PartitionReassignmentRevert`.
 
+use std::collections::BTreeSet;
+
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use ottla_protocol::messages::alter_partition_reassignments_response::{
@@ -29,7 +31,7 @@ impl Controller {
         request: &AlterPartitionReassignmentsRequest,
     ) -> Outcome<AlterPartitionReassignmentsResponse> {
         let allow_replication_factor_change = request.allow_replication_factor_change;
-        let mut records = Vec::new();
+        let (mut records, mut changed) = (Vec::new(), BTreeSet::new());
         let responses = request.topics.iter().map(|topic| {
             let partitions = topic.partitions.iter().map(|asked| {
                 let target = asked.replicas.as_deref();
@@ -39,7 +41,17 @@ impl Controller {
                     target,
                     allow_replication_factor_change,
                 );
-                let result = record.map(|record| records.extend(record));
+                let key = (topic.name.as_str(), asked.partition_index);
+                let result = match record {
+                    // The second record would be based on a state that the first one has replaced.
+                    _ if changed.contains(&key) => Err(ApiError::invalid_request("Duplicate partition.")),
+                    Ok(Some(record)) => {
+                        changed.insert(key);
+                        records.push(record);
+                        Ok(())
+                    }
+                    unchanged => unchanged.map(drop),
+                };
                 let (error_code, error_message) = code_and_message(&result);
                 ReassignablePartitionResponse {
                     partition_index: asked.partition_index,

@@ -5,7 +5,7 @@ use std::thread;
 use std::time::Duration;
 
 use anyhow::bail;
-use ottla_broker::budget::BrokerBudgets;
+use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
 use ottla_broker::config::{BrokerConfig, StaticConfig};
 use ottla_broker::effect::ShardId;
 use ottla_broker::log_dirs::LogDirs;
@@ -15,6 +15,7 @@ use ottla_broker::peer::PeerRequest;
 use ottla_broker::settings::SettingsSource;
 use ottla_broker::shard::{Identity, ShardSetup};
 use ottla_storage::io::Disk;
+use rustix::process::{Resource, getrlimit};
 use tokio::sync::mpsc;
 
 use super::admission::Admission;
@@ -125,7 +126,7 @@ impl Threads {
             static_config,
             config,
             log_levels: booted.log_levels,
-            budgets: BrokerBudgets::default(),
+            budgets: BrokerBudgets::new(process_memory()),
             clock,
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
@@ -177,7 +178,7 @@ impl Threads {
             clock: self.clock,
             peers: self.peers.clone(),
             limits: limits(config),
-            memory_max: memory_max(config) / u64::from(share),
+            memory_max: self.budgets.process_memory.for_connections(config) as u64 / u64::from(share),
             idle_max: idle_max.map(Duration::from_millis),
             pools: Arc::clone(&self.pools),
             progress: self.watchdog.watch(self.to_shards[usize::from(id)].clone()),
@@ -250,15 +251,15 @@ fn spawn(
     builder.spawn(watched)
 }
 
-/// Bytes that all connections may hold together: what is configured, or a quarter of the memory of the machine or container.
-fn memory_max(config: &BrokerConfig) -> u64 {
-    config.network.memory_bytes_max.unwrap_or_else(|| {
-        let info = rustix::system::sysinfo();
-        let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
-        let of_container = std::fs::read_to_string("/sys/fs/cgroup/memory.max");
-        let of_container = of_container.ok().and_then(|bytes| bytes.trim().parse().ok());
-        of_container.unwrap_or(of_machine).min(of_machine) / 4
-    })
+/// The smallest of the machine's memory, the container's limit and the resource limits of the process.
+fn process_memory() -> ProcessMemory {
+    let info = rustix::system::sysinfo();
+    let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
+    let of_container = std::fs::read_to_string("/sys/fs/cgroup/memory.max");
+    let of_container = of_container.ok().and_then(|bytes| bytes.trim().parse().ok());
+    let limits = [of_container, getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
+    let bytes = limits.into_iter().flatten().fold(of_machine, u64::min);
+    ProcessMemory(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
 fn limits(config: &BrokerConfig) -> Limits {

@@ -10,29 +10,36 @@ use ottla_protocol::record::{BatchHeader, Compression, TimestampType};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::append::{AppendContext, AppendError, AppendOrigin};
-use ottla_storage::validation::{self, BatchRejection, RejectedRecord};
+use ottla_storage::validation::{BatchRejection, RejectedRecord};
 
-use super::Pending;
+use super::validation::Validation;
+use super::{AppendParams, Pending};
 use crate::api::verification::{self, Operation, Verdict};
 use crate::partition::Partition;
 use crate::shard::Shard;
 
-/// Appends one batch to a partition of this shard, if everything allows it.
+/// Appends one batch to a partition of this shard, if everything allows it. `validated` is the result of the batch's
+/// validation job, if it had one. After [`Pending::Validation`] the caller must queue the batch for such a job.
 pub(super) fn append(
     shard: &mut Shard,
     id: PartitionId,
-    version: i16,
-    acks: i16,
+    params: &mut AppendParams,
     records: &[u8],
     verdict: Verdict,
+    validated: Option<Validation<'static>>,
     now: Now,
 ) -> (PartitionProduceResponse, Pending) {
-    match append_to(shard, id, version, acks, records, verdict, now) {
+    match append_to(shard, id, params, records, verdict, validated, now) {
         Ok(written) => {
             shard.touch(id);
             written
         }
-        Err(refusal) => (refusal.response(shard, id), Pending::Nothing),
+        Err(refusal) => {
+            let mut response = refusal.response(shard, id);
+            response.record_errors.truncate(params.record_errors_max);
+            response.record_errors.shrink_to_fit();
+            (response, Pending::Nothing)
+        }
     }
 }
 
@@ -48,12 +55,13 @@ pub(super) enum Refusal {
 fn append_to(
     shard: &mut Shard,
     id: PartitionId,
-    version: i16,
-    acks: i16,
+    params: &mut AppendParams,
     records: &[u8],
     verdict: Verdict,
+    validated: Option<Validation<'static>>,
     now: Now,
 ) -> Result<(PartitionProduceResponse, Pending), Refusal> {
+    let AppendParams { version, acks, .. } = *params;
     let operation = Operation::of_produce(version);
     if let Verdict::Refused(error) = verdict {
         return Err(Refusal::Unverified(error, operation));
@@ -73,7 +81,11 @@ fn append_to(
     if version < 7 && codec == Some(Compression::Zstd) {
         return Err(Refusal::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
-    let mut batch = validation::validate(records, &settings.rules, now.wall).map_err(Refusal::Batch)?;
+    let inline = || shard.validation_queue.try_inline(params, records, &settings.rules, now.wall);
+    let Some(validated) = validated.or_else(inline) else {
+        return Ok((PartitionProduceResponse::default(), Pending::Validation));
+    };
+    let mut batch = validated.map_err(Refusal::Batch)?;
     let header = *batch.header();
     let adds = header.attributes.is_transactional() && operation == Operation::Add;
     let context = AppendContext {
@@ -82,6 +94,9 @@ fn append_to(
         transaction_version: if adds { 2 } else { 0 },
         now,
     };
+    if header.has_producer_id() {
+        shard.count_idempotent_batch();
+    }
     if !shard.has_room(log_dir, header.size_bytes, now.mono) {
         shard.resign(id);
         return Err(Refusal::Code(ErrorCode::KAFKA_STORAGE_ERROR));

@@ -9,17 +9,16 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId};
 
 use super::append::append;
-use super::{PeerBatch, Pending, respond_if_done};
+use super::{AppendParams, PeerBatch, Pending, respond_if_done, update_outcome, validation};
 use crate::api::verification::{self, Held, Operation, Target, Verdict, Work};
 use crate::purgatory::ParkedId;
-use crate::shard::{Shard, Waiting};
+use crate::shard::Shard;
 
 /// Batches that are held.
 pub(crate) struct HeldBatches {
     /// Who waits for the outcomes.
     pub(in crate::api) waiter: ParkedId,
-    pub(super) version: i16,
-    pub(super) acks: i16,
+    pub(super) params: AppendParams,
     pub(super) batches: Vec<PeerBatch>,
 }
 
@@ -96,23 +95,14 @@ fn transactional(records: &[u8]) -> Option<(ProducerId, ProducerEpoch, i32)> {
 
 /// It is known of batches whether their partitions are part of the transaction: appends them if so.
 pub(crate) fn verified(shard: &mut Shard, held: HeldBatches, verdicts: &[Verdict], now: Now) {
-    let HeldBatches { waiter, version, acks, batches } = held;
-    for (PeerBatch { place, id, records }, verdict) in batches.into_iter().zip(verdicts) {
-        let (response, pending) = append(shard, id, version, acks, &records, *verdict, now);
-        // Whoever waited may have given up.
-        let Some(Waiting::Produce(parked)) = shard.purgatory.get_mut(waiter) else { continue };
-        let mut outcomes = parked.outcomes.iter_mut();
-        let Some(outcome) = outcomes.find(|outcome| outcome.place == place) else { continue };
-        debug_assert_eq!(outcome.pending, Pending::Verification, "a batch is held once");
-        (outcome.response, outcome.pending) = (response, pending);
-        match pending {
-            Pending::Durability(end) => {
-                if let Some(partition) = shard.partitions.get_mut(&id) {
-                    partition.await_ack(end, waiter);
-                }
-            }
-            Pending::Nothing | Pending::Shard | Pending::Verification => parked.waiting -= 1,
+    let HeldBatches { waiter, mut params, batches } = held;
+    let mut queued = Vec::new();
+    for (batch, verdict) in batches.into_iter().zip(verdicts) {
+        match append(shard, batch.id, &mut params, &batch.records, *verdict, None, now) {
+            (_, Pending::Validation) => queued.push((batch, *verdict)),
+            outcome => update_outcome(shard, waiter, batch.place, outcome),
         }
     }
+    validation::enqueue(shard, waiter, params, queued, now);
     respond_if_done(shard, waiter);
 }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ottla_metadata::topic_name::NAME_LENGTH_MAX;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
@@ -10,14 +11,18 @@ use ottla_protocol::messages::alter_replica_log_dirs_response::AlterReplicaLogDi
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
 
-use super::topics::by_name;
+use super::topics::{self, by_name};
 use super::{Scatter, Shards};
 use crate::api::alter_replica_log_dirs;
 use crate::effect::ShardId;
+use crate::log_dirs::WISHES_MAX;
 
 impl Scatter for DescribeLogDirsRequest {
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
-        shards.all().map(|shard| (shard, self.clone())).collect()
+        let mut topics = self.topics.as_ref().map(|topics| topics::split(topics, shards));
+        let mut part =
+            |shard| Self { topics: topics.as_mut().map(|all| all.remove(&shard).unwrap_or_default()) };
+        shards.all().map(|shard| (shard, part(shard))).collect()
     }
 
     fn merge(&self, parts: Vec<DescribeLogDirsResponse>) -> DescribeLogDirsResponse {
@@ -43,15 +48,19 @@ impl Scatter for AlterReplicaLogDirsRequest {
     /// Of a topic that does not exist yet, every shard may get partitions.
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let mut parts = BTreeMap::<ShardId, Self>::new();
+        // A shard keeps no more preferences than this, and copying the rest would multiply the request's memory.
+        let mut broadcasts_left = WISHES_MAX;
         for dir in &self.dirs {
             let mut topics = BTreeMap::<ShardId, Vec<AlterReplicaLogDirTopic>>::new();
             for topic in &dir.topics {
+                let is_future = topic.name.len() <= NAME_LENGTH_MAX && !shards.knows(&topic.name);
                 let mut by_shard = BTreeMap::<ShardId, Vec<i32>>::new();
                 for index in &topic.partitions {
-                    let owners = if shards.knows(&topic.name) {
-                        vec![shards.owner(&topic.name, *index)]
-                    } else {
+                    let owners = if is_future && broadcasts_left > 0 {
+                        broadcasts_left -= 1;
                         shards.all().collect()
+                    } else {
+                        vec![shards.owner(&topic.name, *index)]
                     };
                     owners.into_iter().for_each(|owner| by_shard.entry(owner).or_default().push(*index));
                 }

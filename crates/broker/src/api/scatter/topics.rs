@@ -1,11 +1,11 @@
 //! How the messages that name topics with their partitions are taken apart and put together.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::messages::{
-    delete_records_request, delete_records_response, describe_log_dirs_response, describe_producers_request,
-    describe_producers_response, list_offsets_request, list_offsets_response,
+    delete_records_request, delete_records_response, describe_log_dirs_request, describe_log_dirs_response,
+    describe_producers_request, describe_producers_response, list_offsets_request, list_offsets_response,
     offset_for_leader_epoch_request, offset_for_leader_epoch_response,
 };
 
@@ -61,11 +61,12 @@ topic!(delete_records_response::DeleteRecordsTopicResult, name,
 topic!(describe_producers_request::TopicRequest, name, partition_indexes: i32, |it| *it);
 topic!(describe_producers_response::TopicResponse, name,
     partitions: describe_producers_response::PartitionResponse, |it| it.partition_index);
+topic!(describe_log_dirs_request::DescribableLogDirTopic, topic, partitions: i32, |it| *it);
 topic!(describe_log_dirs_response::DescribeLogDirsTopic, name,
     partitions: describe_log_dirs_response::DescribeLogDirsPartition, |it| it.partition_index);
 
 /// The topics of each shard with the partitions that it has, in the request's order.
-fn split<T: Topic>(topics: &[T], shards: &Shards<'_>) -> BTreeMap<ShardId, Vec<T>> {
+pub(super) fn split<T: Topic>(topics: &[T], shards: &Shards<'_>) -> BTreeMap<ShardId, Vec<T>> {
     let mut parts = BTreeMap::<ShardId, Vec<T>>::new();
     for topic in topics {
         let mut by_shard = BTreeMap::<ShardId, Vec<T::Partition>>::new();
@@ -83,17 +84,26 @@ fn split<T: Topic>(topics: &[T], shards: &Shards<'_>) -> BTreeMap<ShardId, Vec<T
 /// The answers for all partitions in the order in which `asked` names them. One that is named twice has as many answers as
 /// its shard gave.
 fn merge<A: Topic, T: Topic>(asked: &[A], parts: impl Iterator<Item = Vec<T>>) -> Vec<T> {
-    let mut answers = BTreeMap::<(String, i32), VecDeque<T::Partition>>::new();
-    for topic in parts.flatten() {
-        for partition in topic.partitions() {
-            let key = (topic.name().to_owned(), T::index(partition));
-            answers.entry(key).or_default().push_back(partition.clone());
-        }
+    let parts: Vec<T> = parts.flatten().collect();
+    let mut answers = BTreeMap::<&str, Vec<&T::Partition>>::new();
+    for topic in &parts {
+        answers.entry(topic.name()).or_default().extend(topic.partitions());
     }
+    // The sort is stable. The count at the first response for an index tells how many of them are used.
+    answers.values_mut().for_each(|partitions| partitions.sort_by_key(|partition| T::index(partition)));
+    let mut answers: BTreeMap<_, _> = answers
+        .into_iter()
+        .map(|(name, partitions)| (name, (vec![0; partitions.len()], partitions)))
+        .collect();
     let topics = asked.iter().map(|topic| {
+        let mut of_topic = answers.get_mut(topic.name());
         let partitions = topic.partitions().iter().filter_map(|partition| {
-            let key = (topic.name().to_owned(), A::index(partition));
-            answers.get_mut(&key).and_then(VecDeque::pop_front)
+            let (used, sorted) = of_topic.as_mut()?;
+            let index = A::index(partition);
+            let first = sorted.partition_point(|answer| T::index(answer) < index);
+            let answer = sorted.get(first + used.get(first)?).filter(|answer| T::index(answer) == index)?;
+            used[first] += 1;
+            Some((*answer).clone())
         });
         T::with(topic.name(), partitions.collect())
     });
@@ -106,8 +116,10 @@ macro_rules! scatter_topics {
         impl Scatter for $request {
             fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
                 let parts = split(&self.topics, shards).into_iter();
+                let mut empty = self.clone();
+                empty.topics = Vec::new();
                 let part = |topics| {
-                    let mut part = self.clone();
+                    let mut part = empty.clone();
                     part.topics = topics;
                     part
                 };
@@ -134,7 +146,7 @@ impl Scatter for delete_records_request::DeleteRecordsRequest {
 
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let parts = split(&self.topics, shards).into_iter();
-        parts.map(|(shard, topics)| (shard, Self { topics, ..self.clone() })).collect()
+        parts.map(|(shard, topics)| (shard, Self { topics, timeout_ms: self.timeout_ms })).collect()
     }
 
     /// As one shard would answer: partitions by index, and no topic without any.

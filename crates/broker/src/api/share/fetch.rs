@@ -17,6 +17,7 @@ use ottla_protocol::types::{PartitionId, TopicId};
 
 use super::request::{self, Batches};
 use super::response::{self, Outcomes};
+use crate::api::request_memory::{self, BYTES_PER_ELEMENT};
 use crate::effect::ShardId;
 use crate::purgatory::ParkedId;
 use crate::shard::{RequestOrigin, Shard, Waiting};
@@ -119,7 +120,7 @@ fn try_fetch(
     };
     let deadline = now.mono + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let sessions_max = usize::try_from(shard.config.share_groups.sessions_max).unwrap_or(0);
-    let targets = match shard.share.sessions.fetch(session, &shard.budgets.share_sessions, sessions_max) {
+    let targets = match shard.share.sessions.fetch(session, sessions_max) {
         Ok(targets) => targets,
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
             let turned_away =
@@ -134,6 +135,12 @@ fn try_fetch(
     }
     let is_renewal = version >= 2 && request.is_renew_ack;
     let targets = if is_renewal { Vec::new() } else { targets };
+    // An incremental request is small, but it holds all partitions of its session while it waits.
+    let parked_bytes = targets.len() * BYTES_PER_ELEMENT;
+    let is_covered =
+        parked_bytes <= shard.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
+    let may_wait = is_covered || request_memory::reserve(shard, origin, parked_bytes, now);
+    let deadline = if may_wait { deadline } else { now.mono };
     let fetch = Fetch::new(shard, request, targets);
     let parked = Parked {
         origin: origin.clone(),

@@ -379,3 +379,18 @@ fn a_full_disk_refuses_the_request_and_the_node_goes_on() {
     disk.lift_faults();
     harness.create_topic("a", 1);
 }
+
+#[test]
+fn request_that_is_far_larger_than_a_batch_is_rejected_without_being_decided() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    let group = |index: usize| AlterConfigsResource {
+        resource_type: 32,
+        resource_name: index.to_string(),
+        configs: Vec::new(),
+    };
+    let request =
+        IncrementalAlterConfigsRequest { resources: (0..100_001).map(group).collect(), validate_only: true };
+    let responses = harness.call(&request, 1).responses;
+    assert_eq!(responses.len(), 100_001);
+    assert!(responses.iter().all(|response| ErrorCode(response.error_code) == ErrorCode::POLICY_VIOLATION));
+}

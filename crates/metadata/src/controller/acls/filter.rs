@@ -74,7 +74,17 @@ impl Filter<'_> {
         Ok(())
     }
 
-    fn matches(&self, acl: &StandardAcl) -> bool {
+    /// The resource name that every match has, if there is one.
+    pub(super) fn exact_name(&self) -> Option<&str> {
+        self.resource_name.filter(|_| self.pattern_type != MATCH)
+    }
+
+    /// Bytes of the filter's strings.
+    pub(super) fn text_bytes(&self) -> usize {
+        [self.resource_name, self.principal, self.host].into_iter().flatten().map(str::len).sum()
+    }
+
+    pub(super) fn matches(&self, acl: &StandardAcl) -> bool {
         let admits = |wanted, code| wanted == ANY || wanted == code;
         admits(self.resource_type, acl.resource_type)
             && admits(self.operation, acl.operation)
