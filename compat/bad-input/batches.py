@@ -246,6 +246,7 @@ def _(t):
 def _(t):
     topic, seen = t.topic(), []
     with t.connect(10) as connection:
+        wire.produce(connection, topic, 0, wire.batch(THREE))
         for sequence in (2**31 - 2, 1, 4):
             data = wire.batch(THREE, producer_id=770077, producer_epoch=0, base_sequence=sequence)
             seen.append(wire.produce(connection, topic, 0, data))
@@ -254,9 +255,12 @@ def _(t):
 
 @case("idempotence: an unknown producer starts in the middle")
 def _(t):
+    topic = t.topic()
     with t.connect(10) as connection:
+        # On an empty partition Ottla requires sequence 0, and Kafka 4.3.1 does not (KAFKA-15591).
+        wire.produce(connection, topic, 0, wire.batch(THREE))
         data = wire.batch(THREE, producer_id=880088, producer_epoch=3, base_sequence=500)
-        return f"{wire.produce(connection, t.topic(), 0, data)}"
+        return f"{wire.produce(connection, topic, 0, data)}"
 
 
 @case("write to __consumer_offsets")

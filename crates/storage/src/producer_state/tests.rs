@@ -95,14 +95,14 @@ fn sequences_must_follow_each_other() {
 
 #[test]
 fn a_sequence_wraps_to_zero() {
-    let mut log = Producers::default();
-    assert_eq!(log.data(0, i32::MAX - 1, 2), "@0");
-    assert_eq!(log.data(0, 0, 1), "@2");
-    assert_eq!(log.data(0, i32::MAX - 1, 2), "duplicate @0..=1");
-    let mut log = Producers::default();
-    assert_eq!(log.data(0, i32::MAX, 3), "@0", "wraps within the batch");
-    assert_eq!(log.data(0, 2, 1), "@3");
-    assert_eq!(log.data(0, i32::MAX, 3), "duplicate @0..=2");
+    let mut log = Producers { end: 10, ..Producers::default() };
+    assert_eq!(log.data(0, i32::MAX - 1, 2), "@10");
+    assert_eq!(log.data(0, 0, 1), "@12");
+    assert_eq!(log.data(0, i32::MAX - 1, 2), "duplicate @10..=11");
+    let mut log = Producers { end: 10, ..Producers::default() };
+    assert_eq!(log.data(0, i32::MAX, 3), "@10", "wraps within the batch");
+    assert_eq!(log.data(0, 2, 1), "@13");
+    assert_eq!(log.data(0, i32::MAX, 3), "duplicate @10..=12");
 }
 
 #[test]
@@ -120,21 +120,21 @@ fn the_last_five_batches_are_known_again() {
 
 #[test]
 fn a_higher_epoch_begins_at_zero_and_fences_the_lower() {
-    let mut log = Producers::default();
-    assert_eq!(log.data(3, 5, 1), "@0", "a producer that is not known may go on anywhere");
+    let mut log = Producers { end: 10, ..Producers::default() };
+    assert_eq!(log.data(3, 5, 1), "@10", "a producer that is not known may go on anywhere");
     assert_eq!(log.data(4, 1, 1), "sequence 1 of producer 7 follows 5");
-    assert_eq!(log.data(4, 0, 1), "@1");
+    assert_eq!(log.data(4, 0, 1), "@11");
     assert_eq!(log.data(3, 6, 1), "epoch 3 of producer 7 is below its current 4");
     assert_eq!(log.data(3, 5, 1), "epoch 3 of producer 7 is below its current 4", "not known again either");
-    assert_eq!(log.data(4, 1, 1), "@2");
+    assert_eq!(log.data(4, 1, 1), "@12");
 }
 
 #[test]
 fn a_transaction_of_version_2_begins_at_zero() {
-    let mut log = Producers { transaction_version: 2, ..Producers::default() };
+    let mut log = Producers { transaction_version: 2, end: 10, ..Producers::default() };
     assert_eq!(log.in_transaction(1, 0, 5, 1), "sequence 5 of producer 1 follows -1");
-    assert_eq!(log.in_transaction(1, 0, 0, 1), "@0");
-    assert_eq!(log.data(0, 5, 1), "@1", "outside of transactions, it may still go on anywhere");
+    assert_eq!(log.in_transaction(1, 0, 0, 1), "@10");
+    assert_eq!(log.data(0, 5, 1), "@11", "outside of transactions, it may still go on anywhere");
 }
 
 #[test]
