@@ -1,7 +1,7 @@
 //! Requests that only the active controller answers, on their way there and back.
 //!
-//! Clients' requests travel in envelopes, the broker's own as they are. All go through one connection in the order in
-//! which they came. What meets no controller, or one that has lost its office, is sent again to the next one, until its
+//! Clients' requests travel in envelopes, the broker's own as they are. Each kind has one connection, and keeps
+//! its order. What meets no controller, or one that has lost its office, is sent again to the next one, until its
 //! deadline. As in Kafka a request whose connection broke may so be carried out twice.
 //!
 //! Source: Kafka `NodeToControllerRequestThread`, `ForwardingManager`.

@@ -27,6 +27,7 @@ pub mod log_dirs;
 pub mod log_levels;
 pub mod log_throttle;
 pub mod node;
+pub mod ordering;
 mod partition;
 pub mod peer;
 mod producer_ids;

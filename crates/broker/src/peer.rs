@@ -8,7 +8,8 @@
 //!
 //! The host keeps a connection for every pair of address and [`PeerChannel`], opens it when it is needed, asks the peer
 //! which versions it speaks, and writes each request in the newest version that both know. Requests of one channel leave in
-//! the order of their effects, without waiting for each other's responses; a peer answers them in the same order.
+//! the order of their effects, without waiting for each other's responses; a peer answers them in the same order. It
+//! also handles them one at a time, except as [`ordering`](crate::ordering) allows.
 //!
 //! ```text
 //! machine ──SendToPeer──► host ──► connection (address, channel) ──► peer
@@ -46,8 +47,13 @@ pub enum PeerChannel {
     Lifecycle,
     /// Requests of clients that the active controller answers.
     Forwarding,
-    /// Coordinators, which speak to leaders of partitions and to each other.
+    /// The broker's own requests to the active controller, such as AlterPartition, which must not queue
+    /// behind those of clients.
+    Controller,
+    /// Verification of transactional writes with their coordinators.
     Coordination,
+    /// Requests to share coordinators, and for the end offsets of share partitions.
+    ShareState,
     /// The ends of transactions, told to the leaders of their partitions: these answer when their followers have them, too.
     Markers,
     /// Coordinators that ask whether they still are: they cannot wait behind anything.

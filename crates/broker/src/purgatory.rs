@@ -99,11 +99,16 @@ impl<T> Purgatory<T> {
 
     /// Lets go of all requests of a connection: nobody waits for their responses.
     pub fn forget(&mut self, connection: ConnectionId) {
-        let all = (connection, ParkedId::FIRST)..=(connection, ParkedId::LAST);
-        let ids: Vec<ParkedId> = self.by_connection.range(all).map(|(_, id)| *id).collect();
-        for id in ids {
+        for id in self.ids_of(connection) {
             self.take(id);
         }
+    }
+
+    /// Returns the ids of a connection's parked requests.
+    #[must_use]
+    pub fn ids_of(&self, connection: ConnectionId) -> Vec<ParkedId> {
+        let all = (connection, ParkedId::FIRST)..=(connection, ParkedId::LAST);
+        self.by_connection.range(all).map(|(_, id)| *id).collect()
     }
 
     /// A request whose deadline is not after `now`, earliest first. It stays parked: take it by its id.

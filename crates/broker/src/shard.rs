@@ -114,8 +114,13 @@ pub enum ShardInput {
         /// `false` if the directory has recovered.
         is_stalled: bool,
     },
+    /// The time at which the broker's session with the controller expires, unless it is renewed.
+    SessionExpiresAt(Monotonic),
     /// Another shard of this broker says something.
     FromShard(PeerMessage),
+    /// A client has shut down its sending side. It may be gone, or still wait for its responses. The host
+    /// repeats this input after it has started further requests of the connection.
+    ConnectionHalfClosed(ConnectionId),
     /// A connection is gone: nobody waits for its responses.
     ConnectionClosed(ConnectionId),
     /// The time that [`Shard::poll_deadline`] gave has come.
@@ -291,6 +296,8 @@ pub struct Shard {
     removals: Removals,
     random: u64,
     stopping: bool,
+    /// See [`Self::beyond_log_end_error`]. Never, while this broker is the only node of its cluster.
+    session_expires_at: Monotonic,
     /// Where the logs stood when the shard stopped.
     last_report: Vec<PartitionCheckpoint>,
     has_stopped: bool,
@@ -302,6 +309,8 @@ pub struct Shard {
 
 /// Most topics that the control plane is asked for at once on behalf of clients that missed them.
 const CREATIONS_MAX: usize = 100;
+/// Maximum time that a Fetch waits for records after its client has half-closed the connection.
+const HALF_CLOSED_WAIT: Duration = Duration::from_secs(2);
 /// Time for opening logs in the background, per step.
 const OPEN_SLICE: usize = 16;
 
@@ -360,6 +369,7 @@ impl Shard {
             removals: Removals::default(),
             random: setup.seed,
             stopping: false,
+            session_expires_at: Monotonic::NEVER,
             last_report: Vec::new(),
             has_stopped: false,
             closing: 0,
@@ -376,7 +386,8 @@ impl Shard {
         Ok(shard)
     }
 
-    /// Takes one request frame, without its size field. Call [`end_round`](Self::end_round) after the last of a run.
+    /// Takes one request frame, without its size field, once its [`RequestClass`](crate::ordering::RequestClass)
+    /// allows it to start. Call [`end_round`](Self::end_round) after the last of a run.
     pub fn request(
         &mut self,
         connection: &mut ConnectionState,
@@ -406,15 +417,17 @@ impl Shard {
                     self.set_stalled(at, is_stalled, now);
                 }
             }
+            ShardInput::SessionExpiresAt(time) => self.session_expires_at = time,
             ShardInput::FromShard(message) => self.told(message, now),
+            ShardInput::ConnectionHalfClosed(connection) => {
+                self.shorten_long_polls(connection, now);
+                // Brokers never half-close a connection, and failover must not wait for their last request.
+                self.broker_disconnected(connection, now);
+            }
             ShardInput::ConnectionClosed(connection) => {
                 self.purgatory.forget(connection);
                 self.request_memory.disconnected(connection);
-                self.follower_closed(connection, now);
-                if self.heartbeat_connections.remove(&connection) {
-                    let ended = NodeInput::HeartbeatsEnded { connection };
-                    self.effects.push_back(ShardEffect::ToNode(ended));
-                }
+                self.broker_disconnected(connection, now);
                 for member in self.share.sessions.disconnected(connection) {
                     self.end_share_session(&member);
                 }
@@ -422,6 +435,29 @@ impl Shard {
             }
             ShardInput::Tick => self.tick(now),
             ShardInput::Stop => self.stop(now),
+        }
+    }
+
+    /// Limits how long the fetches of a half-closed connection wait for records.
+    fn shorten_long_polls(&mut self, connection: ConnectionId, now: Now) {
+        for waiter in self.purgatory.ids_of(connection) {
+            match self.purgatory.get_mut(waiter) {
+                Some(Waiting::Fetch(_)) => {
+                    api::fetch::limit_wait(self, waiter, now.mono + HALF_CLOSED_WAIT, now)
+                }
+                // A member that is gone must not acquire the records that arrive later.
+                Some(Waiting::Share(_)) => api::share::fetch::end_wait(self, waiter, now),
+                Some(Waiting::ShareTurnedAway(_)) => self.expire(waiter, now),
+                _ => {}
+            }
+        }
+    }
+
+    /// Reports the end of a connection that a follower fetched on, or that a broker sent heartbeats on.
+    fn broker_disconnected(&mut self, connection: ConnectionId, now: Now) {
+        self.follower_closed(connection, now);
+        if self.heartbeat_connections.remove(&connection) {
+            self.effects.push_back(ShardEffect::ToNode(NodeInput::HeartbeatsEnded { connection }));
         }
     }
 
@@ -456,6 +492,14 @@ impl Shard {
         let timers =
             timers.min(self.request_memory.next_deadline()).min(self.validation_queue.next_deadline());
         purgatory.min(opening).min(timers).min(coordinators)
+    }
+
+    /// The error for a client's offset or epoch beyond the end of a log, or `None` for the API's usual result.
+    ///
+    /// After the broker's session has expired, a new leader may have committed that offset. The usual result
+    /// would make a consumer reset its position, so the client gets a retriable error. Kafka lacks this check.
+    pub(crate) fn beyond_log_end_error(&self, now: Now) -> Option<ErrorCode> {
+        (self.session_expires_at <= now.mono).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
 
     /// Whether the broker stops: nobody is asked again.
@@ -639,7 +683,10 @@ impl Shard {
 
     /// Answers a request whose time is up.
     fn expire(&mut self, id: ParkedId, now: Now) {
-        if api::share::fetch::is_due(self, id, now) || api::fetch::is_due(self, id, now) {
+        if api::produce::is_due(self, id, now)
+            || api::share::fetch::is_due(self, id, now)
+            || api::fetch::is_due(self, id, now)
+        {
             return;
         }
         match self.purgatory.take(id) {

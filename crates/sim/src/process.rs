@@ -10,6 +10,7 @@ use ottla_broker::connection::ConnectionState;
 use ottla_broker::effect::{ConnectionId, RequestId, ShardId};
 use ottla_broker::image::MetadataImage;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
+use ottla_broker::ordering::RequestClass;
 use ottla_broker::peer::{PeerError, PeerRequest};
 use ottla_broker::response::{Answer, ResponseSink};
 use ottla_broker::shard::{ReplicaStanding, Shard, ShardEffect, ShardInput};
@@ -36,6 +37,8 @@ pub enum Message {
     Shard(ShardInput),
     /// A client's request.
     Request(ConnectionId, Frame),
+    /// A response has left, so the next queued request of the connection may be able to start.
+    Resume(ConnectionId),
     /// A client has closed its connection.
     HungUp(ConnectionId),
 }
@@ -68,7 +71,9 @@ struct Connection {
     next_request: u64,
     next_response: u64,
     /// What the requests call that have no response yet, in their order.
-    calls: VecDeque<ApiKey>,
+    calls: VecDeque<(ApiKey, RequestClass)>,
+    /// Requests that wait for earlier ones to complete. They are lost if the connection ends.
+    queued: VecDeque<Frame>,
     /// Responses that wait for their turn; `None` for a request that has none.
     ready: BTreeMap<u64, Option<Vec<u8>>>,
 }
@@ -204,6 +209,7 @@ impl Process {
                 next_request: 0,
                 next_response: 0,
                 calls: VecDeque::new(),
+                queued: VecDeque::new(),
                 ready: BTreeMap::new(),
             };
             self.connections.insert(id, connection);
@@ -287,7 +293,13 @@ impl Process {
         match message {
             Message::Node(input) => self.node.handle(input, now),
             Message::Shard(input) => self.shard(thread).handle(input, now),
-            Message::Request(id, frame) => self.request(sim, thread, id, &frame, now),
+            Message::Request(id, frame) => {
+                if let Some(connection) = self.connections.get_mut(&id) {
+                    connection.queued.push_back(frame);
+                }
+                self.start_requests(sim, thread, id, now);
+            }
+            Message::Resume(id) => self.start_requests(sim, thread, id, now),
             Message::HungUp(id) if self.connections.remove(&id).is_some() => {
                 self.shard(thread).handle(ShardInput::ConnectionClosed(id), now);
             }
@@ -295,11 +307,22 @@ impl Process {
         }
     }
 
+    /// Starts the queued requests of a connection, as far as they may overlap those in flight.
+    fn start_requests(&mut self, sim: &Sim, thread: usize, id: ConnectionId, now: Now) {
+        while let Some(Connection { queued, calls, .. }) = self.connections.get_mut(&id)
+            && let Some(class) = queued.front().map(|frame| RequestClass::of(&frame.bytes))
+            && calls.iter().all(|(_, earlier)| class.may_overlap(*earlier))
+            && let Some(frame) = queued.pop_front()
+        {
+            calls.push_back((frame.api, class));
+            self.request(sim, thread, id, &frame, now);
+        }
+    }
+
     fn request(&mut self, sim: &Sim, thread: usize, id: ConnectionId, frame: &Frame, now: Now) {
         let Some(connection) = self.connections.get_mut(&id) else { return };
         let request = RequestId { connection: id, sequence: connection.next_request };
         connection.next_request += 1;
-        connection.calls.push_back(frame.api);
         let mut sink = ResponseSink::default();
         let shard = self.shards[thread - 1].as_mut().expect("a thread runs when its shard has started");
         match shard.request(&mut connection.state, request, &frame.bytes, &mut sink, now) {
@@ -320,13 +343,17 @@ impl Process {
         assert!(is_first && request.sequence >= connection.next_response, "{request:?} is answered twice");
         while let Some(response) = connection.ready.remove(&connection.next_response) {
             connection.next_response += 1;
-            let api = connection.calls.pop_front();
+            let api = connection.calls.pop_front().map(|(api, _)| api);
             if let Some(bytes) = response {
                 sim.respond(connection.link, bytes);
                 if api == self.falls_with {
                     self.exit = Some(Exit::PowerLoss);
                 }
             }
+        }
+        if !connection.queued.is_empty() {
+            let id = request.connection;
+            self.tell(sim, usize::from(id.shard().0) + 1, Message::Resume(id));
         }
     }
 
@@ -373,6 +400,11 @@ impl Process {
                 NodeEffect::LogDirFailed { log_dir } => {
                     for thread in 1..self.threads.len() {
                         self.tell(sim, thread, Message::Shard(ShardInput::LogDirFailed { log_dir }));
+                    }
+                }
+                NodeEffect::SessionExpiresAt(time) => {
+                    for thread in 1..=usize::from(self.maker.shard_count) {
+                        self.tell(sim, thread, Message::Shard(ShardInput::SessionExpiresAt(time)));
                     }
                 }
                 NodeEffect::SetLogFilter(_) => {}

@@ -163,7 +163,8 @@ fn delete(
     let log = partition.log(&disk, now)?;
     let offset = if offset == HIGH_WATERMARK { high_watermark } else { Offset(offset) };
     if offset.0 < 0 || offset > high_watermark {
-        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+        let retriable = shard.beyond_log_end_error(now).filter(|_| offset > high_watermark);
+        return Err(retriable.unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
     }
     // What is deleted already is no error: the answer says where the log begins.
     if offset > log.log_start_offset() {

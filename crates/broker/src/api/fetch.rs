@@ -136,7 +136,8 @@ pub(crate) fn handle(
 /// Whether it is time to answer.
 fn is_enough(parked: &Parked, read: &ReadAll, now: Now) -> bool {
     let bytes_min = u64::try_from(parked.params.bytes_min).unwrap_or(0);
-    parked.deadline <= now.mono || read.is_urgent || read.bytes >= bytes_min
+    let omitted: u64 = read.fetched.iter().map(|fetched| fetched.omitted_bytes).sum();
+    parked.deadline <= now.mono || read.is_urgent || read.bytes + omitted >= bytes_min
 }
 
 impl Parked {
@@ -255,6 +256,17 @@ pub(crate) fn is_due(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
     }
 }
 
+/// Moves the deadline of a parked Fetch forward to `deadline`, unless it is earlier already.
+pub(crate) fn limit_wait(shard: &mut Shard, waiter: ParkedId, deadline: Monotonic, now: Now) {
+    if let Some(Waiting::Fetch(parked)) = shard.purgatory.get_mut(waiter)
+        && deadline < parked.deadline
+    {
+        parked.deadline = deadline;
+        let due = parked.look_again_at(now);
+        shard.purgatory.set_deadline(waiter, due);
+    }
+}
+
 /// Answers with what there is: a partition that the request waits for is gone, or led elsewhere. What is under way ends
 /// first.
 pub(crate) fn conclude(shard: &mut Shard, waiter: ParkedId, now: Now) {
@@ -322,6 +334,7 @@ fn read_all(shard: &mut Shard, parked: &mut Parked, access: Access, now: Now) ->
             let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
             if size > room && !is_first {
                 fetched.region = None;
+                fetched.omitted_bytes = size;
                 all.is_urgent = true;
             }
             all.is_urgent |= fetched.is_special() || fetched.is_at_border;

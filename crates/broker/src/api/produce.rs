@@ -59,6 +59,10 @@ struct AppendParams {
     inline_work_left: usize,
 }
 
+/// Minimum time that a Produce waits for a sync or for transaction verification. As in Kafka, the client's
+/// timeout limits only the wait for followers: after a timeout the client would send a stored batch again.
+const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+
 /// A Produce that waits, or what another shard's Produce wants of this one.
 pub(crate) struct Parked {
     asker: Asker,
@@ -69,6 +73,8 @@ pub(crate) struct Parked {
     by_partition: Vec<(PartitionId, usize)>,
     /// How many outcomes are not known yet.
     waiting: usize,
+    /// When all outcomes that are still pending time out, not only those that wait for followers.
+    final_deadline: Monotonic,
 }
 
 /// Who waits for the outcomes.
@@ -180,15 +186,12 @@ pub(crate) fn handle(
     if waiting == 0 {
         return Ok(answer(shard, &origin, request.acks, &outcomes, sink));
     }
-    let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    if request.acks != -1 || !queued.is_empty() {
-        // The client's time is for replicas, and it waits for none.
-        timeout = timeout.max(PEER_ALLOWANCE);
-    }
+    let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     let allowance = if elsewhere.is_empty() { Duration::ZERO } else { PEER_ALLOWANCE };
     let acks = request.acks;
-    let parked = Parked { asker: Asker::Client(origin), acks, outcomes, by_partition: Vec::new(), waiting };
-    let waiter = park(shard, parked, now.mono + timeout + allowance);
+    let final_deadline = now.mono + timeout.max(LOCAL_TIMEOUT_MIN) + allowance;
+    let parked = Parked { asker: Asker::Client(origin), acks, outcomes, by_partition: Vec::new(), waiting, final_deadline };
+    let waiter = park(shard, parked, now.mono + timeout);
     for (other, batches) in elsewhere {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));
         let append = PeerAppend { waiter, params, timeout, transactional_id, batches };
@@ -265,6 +268,7 @@ pub(crate) fn append_for_peer(shard: &mut Shard, from: ShardId, request: PeerApp
         outcomes,
         by_partition: Vec::new(),
         waiting,
+        final_deadline: now.mono + timeout.max(LOCAL_TIMEOUT_MIN),
     };
     if waiting == 0 {
         return respond(shard, parked);
@@ -449,6 +453,30 @@ fn respond_if_done(shard: &mut Shard, waiter: ParkedId) {
     {
         respond(shard, *parked);
     }
+}
+
+/// Handles the client's timeout of a parked Produce: partitions that wait for followers time out, the others
+/// keep waiting. Returns `false` if `waiter` is not a Produce, or if it must [`expire`] as a whole.
+pub(crate) fn is_due(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
+    let is_stopping = shard.is_stopping();
+    let Some(Waiting::Produce(parked)) = shard.purgatory.get_mut(waiter) else { return false };
+    let final_deadline = parked.final_deadline;
+    if is_stopping || final_deadline <= now.mono {
+        return false;
+    }
+    for outcome in &mut parked.outcomes {
+        if let Pending::Durability(end) = outcome.pending
+            && shard.partitions.get(&outcome.id).is_some_and(|it| it.high_watermark < end)
+            && shard.image.topics.partition(outcome.id).is_some_and(|it| it.isr.len() > 1)
+        {
+            outcome.fail(ErrorCode::REQUEST_TIMED_OUT);
+            outcome.pending = Pending::Nothing;
+            parked.waiting -= 1;
+        }
+    }
+    shard.purgatory.set_deadline(waiter, final_deadline);
+    respond_if_done(shard, waiter);
+    true
 }
 
 /// The time of a waiting request is up: what is not durable yet has timed out. It stays in the log.

@@ -128,6 +128,9 @@ pub struct Lifecycle {
     /// When to speak next. What is urgent while a message is under way follows right behind it.
     next_at: Monotonic,
     is_urgent: bool,
+    /// When the last request was sent. The controller starts a session no earlier.
+    sent_at: Monotonic,
+    session_expires_at: Monotonic,
     failures: u32,
     /// Since when no controller has been reached; `None` after an answer.
     out_of_reach_since: Option<Monotonic>,
@@ -161,6 +164,8 @@ impl Lifecycle {
             is_under_way: false,
             next_at: now,
             is_urgent: false,
+            sent_at: now,
+            session_expires_at: Monotonic::NEVER,
             failures: 0,
             out_of_reach_since: None,
             last_error: ErrorCode::REQUEST_TIMED_OUT,
@@ -178,6 +183,7 @@ impl Lifecycle {
             broker_epoch: Some(broker_epoch),
             is_ready: true,
             is_fenced: false,
+            session_expires_at: self.sent_at + self.config.session_timeout,
             give_up_at: Monotonic::NEVER,
             ..self
         }
@@ -199,6 +205,13 @@ impl Lifecycle {
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.is_fenced
+    }
+
+    /// The earliest time at which the controller may fence this broker and elect other leaders, by this
+    /// broker's `broker.session.timeout.ms`. Never, until the broker is unfenced for the first time.
+    #[must_use]
+    pub fn session_expires_at(&self) -> Monotonic {
+        self.session_expires_at
     }
 
     /// Its logs are open: it asks to be unfenced.
@@ -277,6 +290,7 @@ impl Lifecycle {
             return None;
         }
         self.is_under_way = true;
+        self.sent_at = now;
         self.is_urgent = false;
         let Some(broker_epoch) = self.broker_epoch else {
             return Some(LifecycleRequest::Register(self.registration.clone()));
@@ -404,6 +418,11 @@ impl Lifecycle {
             self.is_urgent |= self.is_ready && is_news;
         }
         let was_fenced = std::mem::replace(&mut self.is_fenced, response.is_fenced);
+        if !response.is_fenced {
+            self.session_expires_at = self.sent_at + self.config.session_timeout;
+        } else if !was_fenced {
+            self.session_expires_at = self.sent_at;
+        }
         let (event, wait) = self.advance(response, was_fenced);
         self.next_at = if std::mem::take(&mut self.is_urgent) { now } else { now + wait };
         event

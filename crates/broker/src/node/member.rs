@@ -143,6 +143,8 @@ impl Node {
         let mut member = introduction.into_member(None, self.now.mono, self.random.next_u64());
         if self.phase == Phase::Running {
             member.broker = member.broker.map(|broker| broker.of_serving_broker(self.broker_epoch));
+            let expires_at = member.broker.as_ref().map(Lifecycle::session_expires_at);
+            self.effects.extend(expires_at.map(NodeEffect::SessionExpiresAt));
         }
         self.member = Some(member);
     }
@@ -200,7 +202,11 @@ impl Node {
         {
             let body = PeerBody::encoded(outgoing.api_key, outgoing.api_version, outgoing.body);
             let timeout = outgoing.deadline.since(now).min(member.request_timeout);
-            self.effects.push_back(send(PeerChannel::Forwarding, outgoing.id, body, timeout));
+            let channel = match outgoing.api_key {
+                ApiKey::Envelope => PeerChannel::Forwarding,
+                _ => PeerChannel::Controller,
+            };
+            self.effects.push_back(send(channel, outgoing.id, body, timeout));
         }
     }
 
@@ -251,6 +257,7 @@ impl Node {
             (PeerChannel::Lifecycle, BROKER_MESSAGE) => {
                 let Some(broker) = &mut member.broker else { return Ok(()) };
                 let answer = response.result.as_ref().ok().and_then(lifecycle_response);
+                let previous_expiry = broker.session_expires_at();
                 let event = match answer {
                     Some(answer) => broker.answered(&answer, now),
                     None => {
@@ -258,6 +265,9 @@ impl Node {
                         None
                     }
                 };
+                if broker.session_expires_at() != previous_expiry {
+                    self.effects.push_back(NodeEffect::SessionExpiresAt(broker.session_expires_at()));
+                }
                 event.map_or(Ok(()), |event| self.lifecycle_event(event))
             }
             (PeerChannel::Lifecycle, _) => {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{DirectoryId, PartitionId, ProducerId};
 use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
@@ -114,6 +115,8 @@ pub enum NodeEffect {
         /// Index in `log.dirs`.
         log_dir: usize,
     },
+    /// Pass [`ShardInput::SessionExpiresAt`](crate::shard::ShardInput::SessionExpiresAt) to every shard.
+    SessionExpiresAt(Monotonic),
     /// Levels of loggers have changed: let this filter of events, in the words of `RUST_LOG`, take effect.
     SetLogFilter(String),
     /// The broker is registered, unfenced, and all of it is on the disk: serve clients.

@@ -38,7 +38,12 @@ use crate::quorum_host::QuorumHost;
 use crate::security::scram;
 
 /// How long a request without a timeout of its own waits for its records to be committed.
-pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_secs(30);
+pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_millis(TIMEOUT_DEFAULT_MS as u64);
+const TIMEOUT_DEFAULT_MS: i32 = 30_000;
+
+/// Minimum time that a request waits for its records to be committed. In Kafka a request's timeout only
+/// limits its wait in the controller's queue, so a short timeout does not fail a change that is being made.
+const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
 /// An answer that waits for records to be committed.
 #[derive(Debug)]
@@ -377,11 +382,12 @@ impl Node {
         request: NodeRequest,
         decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
     ) -> Result<(), NodeFailure> {
-        self.decide_within(request, |_| -1, decide)
+        self.decide_within(request, |_| TIMEOUT_DEFAULT_MS, decide)
     }
 
     /// Decides a request, appends what comes of it, and answers when that is committed, or too late: after the timeout
-    /// in milliseconds that the request names (below 0: none of its own).
+    /// in milliseconds that the request names. With a timeout of 0 or less it times out without any effect,
+    /// as in Kafka's `QuorumController`.
     fn decide_within<R: Request>(
         &mut self,
         request: NodeRequest,
@@ -392,6 +398,11 @@ impl Node {
         // A body that cannot be read closes the connection, as in Kafka.
         let Ok(body) = R::decode(&mut Reader::new(&request.body), version) else {
             self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        let Ok(timeout_ms @ 1..) = u64::try_from(timeout_ms(&body)) else {
+            let frame = refusal::frame(&request, ErrorCode::REQUEST_TIMED_OUT);
+            self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
         let (now, seed) = (self.now, self.random.next_u64());
@@ -406,7 +417,7 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
-        let timeout = u64::try_from(timeout_ms(&body)).map_or(TIMEOUT_DEFAULT, Duration::from_millis);
+        let timeout = Duration::from_millis(timeout_ms).max(COMMIT_TIMEOUT_MIN);
         let answer = Answer::Respond { request, frame };
         self.wait(Waiting { end_offset, deadline: now.mono + timeout, answer });
         Ok(())

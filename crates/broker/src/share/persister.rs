@@ -187,7 +187,7 @@ fn ask(shard: &mut Shard, mut call: Box<Call>, now: Now) {
     shard.share.calls.open.insert(id, call);
     for (broker, question, asked) in questions {
         let purpose = PeerPurpose::ShareStates(CallPart { call: id, asked });
-        shard.ask_peer(broker, PeerChannel::Coordination, question, purpose);
+        shard.ask_peer(broker, PeerChannel::ShareState, question, purpose);
     }
     if !here.is_empty() {
         let context = own_context(ApiKey::WriteShareGroupState);

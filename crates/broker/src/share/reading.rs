@@ -34,7 +34,7 @@ pub(crate) struct Reading {
     /// Whether not one more.
     pub is_record_limit_strict: bool,
     pub batch_size: i64,
-    /// Bytes that may still be read.
+    /// Bytes that may still be read; with `is_look`, bytes that are still missing to reach `min_bytes`.
     pub bytes_max: u64,
     pub targets: Vec<PartitionId>,
     /// Index of the next target.
@@ -113,6 +113,10 @@ impl Reading {
 
     /// Bytes to read of the next partition: each gets its part.
     fn partition_bytes_max(&self) -> u32 {
+        if self.is_look {
+            // The backlog of a single partition can satisfy `min_bytes`.
+            return u32::try_from(self.bytes_max).unwrap_or(u32::MAX);
+        }
         let left = (self.targets.len() - self.at).max(1) as u64;
         u32::try_from((self.bytes_max / left).min(READ_BYTES_MAX)).unwrap_or(u32::MAX)
     }
@@ -207,7 +211,14 @@ fn give(
             Read::Given(Given { partition: bounds.id, error: None, available, acquired, region })
         };
         if reading.is_look {
-            return Ok(given(region.size.into(), Vec::new(), None));
+            // A read ends with its segment, so waiting cannot add to one that is not in the active segment.
+            let is_behind = region.segment_base_offset != log.active_segment_base_offset()
+                && region.end_offset < bounds.bound;
+            return Ok(given(
+                if is_behind { reading.bytes_max } else { region.size.into() },
+                Vec::new(),
+                None,
+            ));
         }
         let aborted = match bounds.is_committed {
             true => log.aborted_transactions(fetch_offset, region.end_offset)?,

@@ -74,7 +74,9 @@ fn what_is_not_durable_in_time_has_timed_out_and_the_rest_has_not() {
     let id = client.send(12, &request).later();
     let never = client.jobs.pop();
     client.run_jobs();
-    client.pass(Duration::from_secs(1));
+    client.pass(Duration::from_secs(5));
+    // The connection's shard allows other shards more time than it allows itself.
+    client.pass(Duration::from_secs(5));
     let answer = client.take_response::<ProduceRequest>(id, 12).unwrap();
     let errors: Vec<_> = answer.responses[0].partition_responses.iter().map(|p| p.error_code).collect();
     let timed_out = errors.iter().filter(|error| **error == ErrorCode::REQUEST_TIMED_OUT.0).count();

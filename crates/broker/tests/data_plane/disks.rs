@@ -167,13 +167,13 @@ fn a_sync_that_hangs_holds_up_nobody_but_who_waits_for_it() {
     send(&mut client, ORDERS);
     let hanging = std::mem::take(&mut client.jobs);
     assert!(matches!(hanging[..], [(_, Job::Flush { .. })]));
-    for offset in 0..15 {
+    for offset in 0..6 {
         let (waiting, served) = (send(&mut client, ORDERS), send(&mut client, PAYMENTS_ELSEWHERE));
         client.run_jobs();
         let answer = client.take_response::<ProduceRequest>(served, version).unwrap();
         assert_eq!(produced(&answer), (0, offset), "the other directory serves");
         assert!(client.take_response::<ProduceRequest>(waiting, version).is_none(), "it is not on the disk");
-        client.pass(std::time::Duration::from_secs(2));
+        client.pass(std::time::Duration::from_secs(5));
         let answer = client.take_response::<ProduceRequest>(waiting, version).unwrap();
         assert_eq!(produced(&answer).0, ErrorCode::REQUEST_TIMED_OUT.0);
     }
@@ -183,7 +183,7 @@ fn a_sync_that_hangs_holds_up_nobody_but_who_waits_for_it() {
     let last = send(&mut client, ORDERS);
     client.run_jobs();
     let answer = client.take_response::<ProduceRequest>(last, version).unwrap();
-    assert_eq!((produced(&answer), failed_dirs(&client).len()), ((0, 16), 0));
+    assert_eq!((produced(&answer), failed_dirs(&client).len()), ((0, 7), 0));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use ottla_broker::job::Job;
+use ottla_broker::shard::ShardInput;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
 use ottla_protocol::messages::fetch_response::EpochEndOffset;
@@ -214,4 +215,38 @@ fn a_closed_connection_is_not_answered() {
     client.ask(&produce(1, batch(client.now, &["a"])));
     client.pass(Duration::from_secs(1));
     assert_eq!(client.responses_left(), 0);
+}
+
+#[test]
+fn batches_that_do_not_fit_count_towards_min_bytes() {
+    let topic = cluster::Topic { partitions: 6, ..ORDERS };
+    let mut client = Harness::start(crate::harness::Options { topics: vec![topic], ..Default::default() });
+    let records = batch(client.now, &[&"x".repeat(6000)]);
+    let partitions: Vec<(i32, i64)> = (0..6).map(|index| (index, 0)).collect();
+    for (index, _) in partitions.iter().cycle().take(18) {
+        assert_eq!(produced(&client.ask(&produce_to(topic, *index, 1, records.clone()))).0, 0);
+    }
+    for (min_bytes, max_bytes, partition_max_bytes, is_enough) in
+        [(30_000, 1 << 20, 5_000, true), (15_000, 15_000, 10_000, true), (40_000, 1 << 20, 5_000, false)]
+    {
+        let mut request = FetchRequest { max_bytes, ..fetch_from(topic, &partitions, 500, min_bytes) };
+        request.topics[0].partitions.iter_mut().for_each(|it| it.partition_max_bytes = partition_max_bytes);
+        assert_eq!(client.send(12, &request).is_response(), is_enough, "min_bytes {min_bytes}");
+    }
+}
+
+#[test]
+fn half_close_shortens_a_long_poll_but_does_not_cancel_it() {
+    let mut client = Harness::new();
+    let connection = client.connect();
+    let waiting =
+        [0, 1].map(|index| client.send(12, &fetch_from(ORDERS, &[(index, 0)], i32::MAX, 1)).later());
+    client.handle_at(connection.shard(), ShardInput::ConnectionHalfClosed(connection));
+    client.pass(Duration::from_secs(1));
+    client.connect();
+    client.ask(&produce(1, batch(client.now, &["a"])));
+    assert!(fetched_bytes(&client.take_response::<FetchRequest>(waiting[0], 12).unwrap()) > 0);
+    assert_eq!(client.take_response::<FetchRequest>(waiting[1], 12), None);
+    client.pass(Duration::from_secs(1));
+    assert_eq!(fetched_bytes(&client.take_response::<FetchRequest>(waiting[1], 12).unwrap()), 0);
 }

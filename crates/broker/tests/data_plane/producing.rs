@@ -42,12 +42,13 @@ fn a_batch_that_comes_again_is_answered_with_its_first_offset() {
 #[test]
 fn sequences_have_no_gaps_and_old_epochs_no_say() {
     let mut client = Harness::new();
-    assert_eq!(send(&mut client, 7, 3, 5, &["a"]), (0, 0), "a producer that is not known may begin anywhere");
+    assert_eq!(send(&mut client, 8, 0, 0, &["x"]), (0, 0));
+    assert_eq!(send(&mut client, 7, 3, 5, &["a"]), (0, 1), "a producer that is not known may begin anywhere");
     assert_eq!(send(&mut client, 7, 3, 7, &["b"]), (OUT_OF_ORDER, -1));
     assert_eq!(send(&mut client, 7, 3, 5, &["a", "b"]), (OUT_OF_ORDER, -1), "half of it is a duplicate");
     assert_eq!(send(&mut client, 7, 2, 6, &["b"]), (ErrorCode::INVALID_PRODUCER_EPOCH.0, -1));
     assert_eq!(send(&mut client, 7, 4, 6, &["b"]), (OUT_OF_ORDER, -1), "a new epoch begins at 0");
-    assert_eq!(send(&mut client, 7, 4, 0, &["b"]), (0, 1));
+    assert_eq!(send(&mut client, 7, 4, 0, &["b"]), (0, 2));
     let partitions = vec![TopicRequest { name: TOPIC.to_owned(), partition_indexes: vec![0, 0] }];
     let answer = client.ask(&DescribeProducersRequest { topics: partitions });
     let partitions = &answer.topics[0].partitions;
@@ -56,14 +57,15 @@ fn sequences_have_no_gaps_and_old_epochs_no_say() {
         .iter()
         .map(|p| (p.producer_id, p.producer_epoch, p.last_sequence))
         .collect();
-    assert_eq!((partitions.len(), producers), (1, vec![(7, 4, 0)]));
+    assert_eq!((partitions.len(), producers), (1, vec![(7, 4, 0), (8, 0, 0)]));
 }
 
 #[test]
 fn a_sequence_goes_round() {
     let mut client = Harness::new();
-    assert_eq!(send(&mut client, 7, 0, i32::MAX, &["a"]), (0, 0));
-    assert_eq!(send(&mut client, 7, 0, 0, &["b"]), (0, 1));
+    assert_eq!(send(&mut client, 8, 0, 0, &["x"]), (0, 0));
+    assert_eq!(send(&mut client, 7, 0, i32::MAX, &["a"]), (0, 1));
+    assert_eq!(send(&mut client, 7, 0, 0, &["b"]), (0, 2));
 }
 
 #[test]
@@ -201,7 +203,7 @@ fn acks_all_needs_the_replicas_that_the_topic_asks_for_and_its_time_is_bounded()
     let mut client = Harness::with_configs(&[("min.insync.replicas", "2")]);
     // There is one replica, so one is enough.
     let id = client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
-    client.pass(Duration::from_millis(999));
+    client.pass(Duration::from_millis(4999));
     assert_eq!(client.take_response::<ProduceRequest>(id, 9), None);
     client.pass(Duration::from_millis(1));
     let answer = client.take_response::<ProduceRequest>(id, 9).unwrap();
@@ -209,4 +211,26 @@ fn acks_all_needs_the_replicas_that_the_topic_asks_for_and_its_time_is_bounded()
     client.run_jobs();
     assert_eq!(client.responses_left(), 0, "once");
     assert_eq!(fetched(&client.send(12, &fetch(0, 0, 1)).now()).high_watermark, 1, "it stays in the log");
+}
+
+#[test]
+fn first_batch_of_a_new_partition_must_have_sequence_zero() {
+    let mut client = Harness::new();
+    assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (OUT_OF_ORDER, -1));
+    assert_eq!(send(&mut client, 7, 0, 0, &["a"]), (0, 0));
+    assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (0, 1));
+}
+
+#[test]
+fn short_timeout_does_not_fail_a_produce_that_waits_only_for_a_sync() {
+    let mut client = Harness::new();
+    for (offset, timeout_ms) in (0..).zip([0, -1, 1]) {
+        for partition in 0..2 {
+            let request = produce_to(ORDERS, partition, -1, batch(client.now, &["a"]));
+            let id = client.send(9, &ProduceRequest { timeout_ms, ..request }).later();
+            client.pass(Duration::from_secs(1));
+            client.run_jobs();
+            assert_eq!(produced(&client.take_response::<ProduceRequest>(id, 9).unwrap()), (0, offset));
+        }
+    }
 }

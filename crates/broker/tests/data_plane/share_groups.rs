@@ -236,3 +236,25 @@ fn without_the_feature_there_are_no_share_groups() {
     assert_eq!(client.ask_later(&beat("a", 0)).error_code, unsupported);
     assert_eq!(client.ask_later(&share_fetch("a", 0, &[])).error_code, unsupported);
 }
+
+#[test]
+fn backlog_of_one_partition_satisfies_min_bytes() {
+    let mut client = start();
+    for _ in 0..10 {
+        write(&mut client, 100);
+    }
+    let request = ShareFetchRequest { min_bytes: 10_000, max_bytes: 10_000, ..share_fetch("a", 0, &[]) };
+    let mut topics = request.topics.clone();
+    topics[0].partitions.push(FetchPartition { partition_index: 1, ..Default::default() });
+    assert!(!acquired(&client.ask_later(&ShareFetchRequest { topics, ..request })).is_empty());
+}
+
+#[test]
+fn half_close_ends_the_wait_of_a_share_fetch() {
+    let mut client = start();
+    let (connection, version) = (client.connect(), newest(ottla_protocol::api::ApiKey::ShareFetch));
+    let id = client.send(version, &share_fetch("a", 0, &[])).later();
+    client.settle();
+    client.handle_at(connection.shard(), ottla_broker::shard::ShardInput::ConnectionHalfClosed(connection));
+    assert_eq!(acquired(&client.take_response::<ShareFetchRequest>(id, version).unwrap()), []);
+}

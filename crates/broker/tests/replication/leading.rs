@@ -148,3 +148,22 @@ fn who_waits_for_replicas_that_are_taken_away_is_answered() {
         assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
     });
 }
+
+#[test]
+fn produce_with_timeout_zero_does_not_wait_for_followers() {
+    on_three_brokers(&[], |world| {
+        acknowledged(world, 1, &["a"]);
+        world.cut(1, 2);
+        world.after(seconds(1));
+        let mut builder = BatchBuilder::new(BatchOptions::default());
+        builder.append(world.now.wall, None, Some(b"b"), &[]).unwrap();
+        let partition_data = vec![PartitionProduceData { index: 0, records: Some(builder.build().into()) }];
+        let topic =
+            TopicProduceData { topic_id: world.id(0).topic_id.0, partition_data, ..Default::default() };
+        let request =
+            ProduceRequest { acks: -1, timeout_ms: 0, topic_data: vec![topic], ..Default::default() };
+        let ticket = world.send(1, PRODUCE_VERSION, &request);
+        world.after(millis(1));
+        assert_eq!(produced(world, ticket), Some((7, -1)), "REQUEST_TIMED_OUT");
+    });
+}

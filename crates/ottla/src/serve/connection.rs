@@ -1,6 +1,7 @@
 //! One client connection: frames in, responses out, in request order.
 //!
-//! A connection keeps reading while earlier requests wait, up to [`Limits::requests_in_flight`] requests and
+//! A request starts when its [`RequestClass`] allows it, which for most is after all earlier ones have completed.
+//! A connection keeps reading while requests may overlap, up to [`Limits::requests_in_flight`] requests and
 //! [`Limits::response_bytes`] of unsent responses; past that it stops reading, and TCP slows the client down.
 //! Small frames are read through a buffer that all connections of a shard share, so that an idle connection holds
 //! none; a frame that has not arrived whole waits in a buffer of its own, which grows only as bytes arrive.
@@ -9,7 +10,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
 use std::future::poll_fn;
 use std::io;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
@@ -17,12 +18,14 @@ use std::time::Duration;
 
 use ottla_broker::connection::ConnectionState;
 use ottla_broker::effect::RequestId;
+use ottla_broker::ordering::RequestClass;
 use ottla_broker::response::{Answer, ResponseSink};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
-use tokio::io::{AsyncRead, ReadBuf};
+use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
+use tokio::net::tcp::ReadHalf;
 
 use super::budget::{Awaited, Claim, Line};
 use super::output::Output;
@@ -56,6 +59,8 @@ pub(super) struct Mailbox {
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
     finishing: Cell<bool>,
+    /// The client has shut down its sending side, or has closed the connection: TCP shows no difference.
+    is_half_closed: Cell<bool>,
     claim: RefCell<Claim>,
     active_at: Cell<Monotonic>,
 }
@@ -73,13 +78,19 @@ struct Slots {
 struct Slot {
     /// Size of the request, and of what was answered to it at once.
     bytes: usize,
+    class: RequestClass,
     response: Option<ResponseSink>,
 }
 
 impl Slots {
-    fn push(&mut self, bytes: usize, response: Option<ResponseSink>) {
+    fn push(&mut self, class: RequestClass, bytes: usize, response: Option<ResponseSink>) {
         self.bytes += bytes;
-        self.queue.push_back(Slot { bytes, response });
+        self.queue.push_back(Slot { bytes, class, response });
+    }
+
+    /// Returns `true` if a request of this class may start now.
+    fn admits(&self, class: RequestClass) -> bool {
+        self.queue.iter().all(|earlier| class.may_overlap(earlier.class))
     }
 
     /// The response of the first slot, if it is there.
@@ -100,6 +111,7 @@ impl Mailbox {
             waker: RefCell::default(),
             closed: Cell::new(false),
             finishing: Cell::new(false),
+            is_half_closed: Cell::new(false),
             claim: RefCell::new(claim),
             active_at: Cell::new(now),
         }
@@ -151,6 +163,11 @@ impl Mailbox {
         self.active_at.get()
     }
 
+    /// Returns `true` if the connection only remains open to complete the requests it has received.
+    pub(super) fn is_draining(&self) -> bool {
+        self.finishing.get() || self.is_half_closed.get()
+    }
+
     /// Whether no request waits for its response.
     pub(super) fn is_idle(&self) -> bool {
         self.slots.borrow().queue.is_empty()
@@ -165,11 +182,15 @@ impl Mailbox {
 
 /// Serves one connection until either side closes it.
 pub(super) async fn serve(
-    stream: TcpStream,
+    mut stream: TcpStream,
     host: Rc<ShardHost>,
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
 ) {
+    let (stream, write_half) = stream.split();
+    // Clients send no priority data, so this completes at the client's FIN or reset. Unlike a read, it does
+    // so while requests that may not start yet are still in the socket.
+    let mut half_closed = pin!(write_half.ready(Interest::PRIORITY));
     let mut connection = Connection {
         stream,
         limits: host.limits(),
@@ -180,16 +201,25 @@ pub(super) async fn serve(
         output: Output::default(),
         sequence: 0,
         in_line: None,
+        blocked: None,
+        half_close_reported_at: None,
         ending: None,
     };
+    let served = poll_fn(|cx| {
+        let is_half_closed = &connection.mailbox.is_half_closed;
+        if !is_half_closed.get() && half_closed.as_mut().poll(cx).is_ready() {
+            is_half_closed.set(true);
+        }
+        connection.poll(cx)
+    });
     // An error here is the peer's going away or its nonsense: it ends this connection and concerns nobody else.
-    if let Err(reason) = poll_fn(|cx| connection.poll(cx)).await {
+    if let Err(reason) = served.await {
         tracing::debug!(peer = %connection.state.peer(), %reason, "connection closed");
     }
 }
 
-struct Connection {
-    stream: TcpStream,
+struct Connection<'a> {
+    stream: ReadHalf<'a>,
     limits: Limits,
     host: Rc<ShardHost>,
     state: ConnectionState,
@@ -200,6 +230,10 @@ struct Connection {
     sequence: u64,
     /// Sequence number of the last request that had to stand in line for memory.
     in_line: Option<u64>,
+    /// Class of the first frame in `partial`, if that frame waits for earlier requests to complete.
+    blocked: Option<RequestClass>,
+    /// Value of `sequence` when the shard was last notified that the connection is half closed.
+    half_close_reported_at: Option<u64>,
     /// Why the connection ends once the responses that are due have left.
     ending: Option<io::Error>,
 }
@@ -213,19 +247,20 @@ struct Partial {
     large: usize,
 }
 
-impl Connection {
+impl Connection<'_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         loop {
             self.host.end_round();
+            self.report_half_close();
             if self.mailbox.closed.get() {
                 return Poll::Ready(Err(io::Error::other("closed by the broker")));
             }
             if self.mailbox.finishing.get() && self.ending.is_none() {
-                self.ending = Some(io::Error::other("the broker stops"));
+                self.ending = Some(io::Error::other("the broker or the listener is shutting down"));
             }
             self.collect_due();
             let sent_before = self.output.sent_in_all;
-            let flushed = self.output.poll_flush(&self.stream, self.host.read_buffer(), cx)?;
+            let flushed = self.output.poll_flush(self.stream.as_ref(), self.host.read_buffer(), cx)?;
             if self.output.sent_in_all != sent_before {
                 self.moved(self.output.sent_in_all - sent_before);
             }
@@ -243,7 +278,7 @@ impl Connection {
             if !self.may_take() {
                 return self.park(cx);
             }
-            if self.partial.filled > 0 && self.take_buffered() {
+            if self.partial.filled > 0 && (self.take_buffered() || self.blocked.is_some()) {
                 continue;
             }
             self.count_held();
@@ -257,7 +292,7 @@ impl Connection {
                 self.poll_requests(cx)
             };
             match read? {
-                Poll::Ready(0) => return Poll::Ready(Ok(())),
+                Poll::Ready(0) => self.ending = Some(io::Error::other("closed by the client")),
                 Poll::Ready(_) => {
                     // First the others that have something to read. Then what all wrote shares a sync, and a client of many
                     // connections is woken once.
@@ -267,6 +302,14 @@ impl Connection {
                 }
                 Poll::Pending => return self.park(cx),
             }
+        }
+    }
+
+    /// Notifies the shard of a half close, again after every request that has started since.
+    fn report_half_close(&mut self) {
+        if self.mailbox.is_half_closed.get() && self.half_close_reported_at != Some(self.sequence) {
+            self.half_close_reported_at = Some(self.sequence);
+            self.host.half_closed(self.state.id());
         }
     }
 
@@ -342,7 +385,9 @@ impl Connection {
 
     fn may_take(&self) -> bool {
         let slots = self.mailbox.slots.borrow();
-        slots.queue.len() < self.limits.requests_in_flight && slots.bytes < self.limits.waiting_bytes
+        slots.queue.len() < self.limits.requests_in_flight
+            && slots.bytes < self.limits.waiting_bytes
+            && self.blocked.is_none_or(|class| slots.admits(class))
     }
 
     /// Moves the responses whose turn has come to the output.
@@ -418,6 +463,7 @@ impl Connection {
     /// Hands on every whole frame of `bytes`, as far as the bounds allow. Returns the number of bytes that are done with.
     fn take_frames(&mut self, bytes: &mut [u8]) -> usize {
         let mut consumed = 0;
+        self.blocked = None;
         while let Some(size) = bytes.get(consumed..consumed + 4) {
             let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
             let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
@@ -430,9 +476,14 @@ impl Connection {
             if end > bytes.len() || !self.may_take() || self.output.sink.size() > self.limits.response_bytes {
                 break;
             }
+            let class = RequestClass::of(&bytes[end - size..end]);
+            if !self.mailbox.slots.borrow().admits(class) {
+                self.blocked = Some(class);
+                break;
+            }
             self.partial.large = if size >= LARGE_FRAME { 4 + size } else { 0 };
             consumed = end;
-            if let Err(reason) = self.take_frame(&mut bytes[end - size..end]) {
+            if let Err(reason) = self.take_frame(class, &mut bytes[end - size..end]) {
                 self.ending = Some(reason);
                 consumed = bytes.len();
                 break;
@@ -441,7 +492,7 @@ impl Connection {
         consumed
     }
 
-    fn take_frame(&mut self, frame: &mut [u8]) -> io::Result<()> {
+    fn take_frame(&mut self, class: RequestClass, frame: &mut [u8]) -> io::Result<()> {
         let request = RequestId { connection: self.state.id(), sequence: self.sequence };
         let is_next = self.mailbox.slots.borrow().queue.is_empty();
         let mut later = ResponseSink::default();
@@ -456,8 +507,10 @@ impl Connection {
         match answer {
             Answer::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
             Answer::Ready | Answer::Nothing if is_next => slots.first = self.sequence,
-            Answer::Ready | Answer::Nothing => slots.push(frame.len() + later.memory_size(), Some(later)),
-            Answer::Later => slots.push(frame.len(), None),
+            Answer::Ready | Answer::Nothing => {
+                slots.push(class, frame.len() + later.memory_size(), Some(later))
+            }
+            Answer::Later => slots.push(class, frame.len(), None),
         }
         Ok(())
     }
@@ -528,7 +581,7 @@ mod tests {
     fn responses_that_wait_for_their_turn_are_counted_until_they_leave() {
         let mailbox = Mailbox::new("PLAINTEXT".into(), Claim::new(&Budget::new(0)), Monotonic(0));
         for _ in 0..3 {
-            mailbox.slots.borrow_mut().push(10, None);
+            mailbox.slots.borrow_mut().push(RequestClass::WriteTxnMarkers, 10, None);
         }
         mailbox.deliver(1, response(1000));
         mailbox.deliver(2, response(2000));

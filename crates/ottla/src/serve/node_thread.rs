@@ -145,6 +145,11 @@ impl NodeHost {
                     self.tell(shard, ShardInput::LogDirFailed { log_dir });
                 }
             }
+            NodeEffect::SessionExpiresAt(time) => {
+                for shard in 0..self.shard_count {
+                    self.tell(shard, ShardInput::SessionExpiresAt(time));
+                }
+            }
             NodeEffect::SetLogFilter(filter) => log_filter::set(&filter),
             NodeEffect::Ready => self.report(NodeEvent::Ready),
             NodeEffect::StopShards => {

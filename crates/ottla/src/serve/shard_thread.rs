@@ -34,6 +34,8 @@ use super::watchdog::Progress;
 const READ_BUFFER: usize = 256 * 1024;
 /// How often idle connections are looked for.
 const IDLE_SWEEP: Duration = Duration::from_secs(10);
+/// Time without traffic after which a draining connection is closed. Its client may be gone.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often connections are looked for that sit on memory.
 const MEMORY_SWEEP: Duration = Duration::from_secs(1);
 /// How long connections may take to finish when the broker stops.
@@ -309,6 +311,11 @@ impl ShardHost {
         }
     }
 
+    /// Notifies the shard that a client will send no more requests.
+    pub(super) fn half_closed(&self, connection: ConnectionId) {
+        self.handle(ShardInput::ConnectionHalfClosed(connection));
+    }
+
     fn handle(&self, input: ShardInput) {
         self.shard.borrow_mut().handle(input, self.clock.now());
         self.run_effects();
@@ -416,10 +423,13 @@ impl ShardHost {
 
     /// Closes connections that have been idle for too long.
     fn close_idle(&self, idle_max: Option<Duration>) {
-        let Some(idle_max) = idle_max else { return };
         let now = self.monotonic();
         for mailbox in self.mailboxes.borrow().values() {
-            if mailbox.is_idle() && now.since(mailbox.active_at()) > idle_max {
+            let timeout = match mailbox.is_draining() {
+                true => Some(DRAIN_TIMEOUT),
+                false => idle_max.filter(|_| mailbox.is_idle()),
+            };
+            if timeout.is_some_and(|timeout| now.since(mailbox.active_at()) > timeout) {
                 mailbox.close();
             }
         }

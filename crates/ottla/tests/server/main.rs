@@ -3,5 +3,6 @@
 mod harness;
 
 mod formation;
+mod connections;
 mod restart;
 mod shards;

@@ -26,6 +26,9 @@ const FOLLOWERS_SERVE_FROM: i16 = 11;
 pub(crate) struct Fetched {
     pub partition: PartitionData,
     pub region: Option<Region>,
+    /// Bytes within the request's limits that are left out because they are only part of a batch. They count
+    /// towards `min_bytes`, as in Kafka's `DelayedFetch`: waiting would not make the batch fit.
+    pub omitted_bytes: u64,
     /// Up to where there was something to read for whoever asked.
     pub end: Offset,
     /// It is copied to a throttled replica: the quota pays for what is sent.
@@ -111,11 +114,19 @@ pub(super) fn read_one(
         });
     }
     let is_throttled = kind == ReaderKind::Follower && shard.is_throttled_for(id, replica_id);
+    let beyond_log_end_error =
+        shard.beyond_log_end_error(reader.now).filter(|_| kind == ReaderKind::Consumer);
     let partition = shard.partitions.get_mut(&id).ok_or(missing)?;
     let access =
         if shard.log_dirs.get(partition.log_dir).is_stalled { Access::Overdue } else { reader.access };
     // Opening the log settles the high watermark.
     let log = partition.log(&disk, reader.now)?;
+    if let Some(error) = beyond_log_end_error
+        && (target.fetch_offset > log.log_end_offset()
+            || target.last_fetched_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN))
+    {
+        return Err(error);
+    }
     let diverging_epoch = divergence(log, target)?;
     if kind == ReaderKind::Follower && reader.params.is_new && diverging_epoch.is_none() {
         note_follower(partition, target, reader)?;
@@ -173,8 +184,7 @@ pub(super) fn read_one(
         Access::Wait => log.read(&request).map(|region| region.map_or(CachedRead::Empty, CachedRead::Region)),
     };
     let region = match read {
-        // Part of a batch is of no use to anybody who has something else to read.
-        Ok(CachedRead::Region(region)) => (!region.first_batch_is_cut).then_some(region),
+        Ok(CachedRead::Region(region)) => Some(region),
         Ok(CachedRead::Empty) => None,
         Ok(CachedRead::Cold(_)) if access == Access::Overdue => {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -200,6 +210,9 @@ pub(super) fn read_one(
     let active = log.active_segment_base_offset();
     let is_at_border = !is_throttled
         && region.as_ref().is_some_and(|it| it.segment_base_offset != active && it.end_offset < upper_bound);
+    // Part of a batch is of no use to a reader that gets other records.
+    let omitted_bytes = region.as_ref().filter(|it| it.first_batch_is_cut).map_or(0, |it| it.size.into());
+    let region = region.filter(|it| !it.first_batch_is_cut);
     let aborted = aborted(log, reader.params.isolation, target.fetch_offset, region.as_ref())?;
     let partition = PartitionData {
         partition_index: target.partition,
@@ -209,7 +222,7 @@ pub(super) fn read_one(
         aborted_transactions: aborted,
         ..PartitionData::default()
     };
-    Ok(Read::Done(Fetched { partition, region, end, is_throttled, held_until, is_at_border }))
+    Ok(Read::Done(Fetched { partition, region, omitted_bytes, end, is_throttled, held_until, is_at_border }))
 }
 
 /// The replica that a consumer should rather read from: one in its rack, unless the leader is there; of several the one that
@@ -304,6 +317,9 @@ pub(super) fn failed(shard: &Shard, version: i16, target: &FetchTarget, error: E
     let names_leader = matches!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
     let leader = resolve(shard, target).ok().and_then(|id| shard.image.topics.partition(id));
     let leader = leader.filter(|_| version >= 16 && names_leader);
+    // A hint that names the broker which has just denied being the leader would send the client back to it.
+    let leader =
+        leader.filter(|it| error != ErrorCode::NOT_LEADER_OR_FOLLOWER || it.leader != shard.identity.node_id);
     let partition = PartitionData {
         partition_index: target.partition,
         error_code: error.into(),

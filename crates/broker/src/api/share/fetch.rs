@@ -349,7 +349,8 @@ fn advance(shard: &mut Shard, waiter: ParkedId, now: Now) {
             records_max: fetch.records_left(),
             is_record_limit_strict: fetch.params.is_record_limit_strict,
             batch_size: fetch.params.batch_size,
-            bytes_max: fetch.params.bytes_max.saturating_sub(fetch.bytes()),
+            bytes_max: if fetch.is_look { fetch.params.bytes_min } else { fetch.params.bytes_max }
+                .saturating_sub(fetch.bytes()),
             targets: targets.clone(),
             at: 0,
             given: Vec::new(),
@@ -414,6 +415,17 @@ pub(crate) fn is_due(shard: &mut Shard, waiter: ParkedId, now: Now) -> bool {
     shard.purgatory.set_deadline(waiter, until);
     advance(shard, waiter, now);
     true
+}
+
+/// Ends a ShareFetch's wait for records. Reads and acknowledgements in flight still complete.
+pub(crate) fn end_wait(shard: &mut Shard, waiter: ParkedId, now: Now) {
+    if let Some(Waiting::Share(parked)) = shard.purgatory.get_mut(waiter)
+        && parked.fetch.is_some()
+        && now.mono < parked.deadline
+    {
+        parked.deadline = now.mono;
+        is_due(shard, waiter, now);
+    }
 }
 
 /// Answers with what there is.

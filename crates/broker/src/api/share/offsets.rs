@@ -234,7 +234,7 @@ pub(crate) fn summarized(
     for (leader, request) in requests {
         match leader {
             Some(leader) => {
-                let (channel, purpose) = (PeerChannel::Coordination, PeerPurpose::ShareEnds(waiter));
+                let (channel, purpose) = (PeerChannel::ShareState, PeerPurpose::ShareEnds(waiter));
                 shard.ask_peer(leader, channel, PeerBody::new(request), purpose);
             }
             // Whoever leads nothing says so himself.

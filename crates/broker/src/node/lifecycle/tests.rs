@@ -393,3 +393,19 @@ fn a_directory_failure_times_out_unless_the_controller_acknowledges_it() {
         assert_eq!(cluster.take_events(), expected);
     }
 }
+
+#[test]
+fn session_expires_one_timeout_after_the_last_successful_heartbeat() {
+    let mut cluster = Cluster::new(1);
+    let expires_at = |cluster: &Cluster| cluster.brokers[0].as_ref().unwrap().session_expires_at();
+    cluster.run(Duration::from_secs(30));
+    let last = expires_at(&cluster);
+    let left = last.since(cluster.now);
+    assert!((CONFIG.session_timeout - CONFIG.heartbeat_interval..=CONFIG.session_timeout).contains(&left));
+    cluster.is_reachable = false;
+    cluster.run(Duration::from_secs(30));
+    assert_eq!(expires_at(&cluster), last);
+    cluster.is_reachable = true;
+    cluster.run(Duration::from_secs(30));
+    assert!(expires_at(&cluster) > cluster.now);
+}

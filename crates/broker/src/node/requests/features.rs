@@ -34,8 +34,8 @@ impl Node {
                 control.quorum.upgrade(wanted, now)?;
             }
         }
-        let timeout = |request: &UpdateFeaturesRequest| request.timeout_ms;
-        self.decide_within(request, timeout, |controller, request, context| {
+        // Kafka ignores the timeout of this request.
+        self.decide(request, |controller, request, context| {
             controller.update_features(request, &kraft, context)
         })
     }

@@ -117,13 +117,35 @@ fn a_failed_sync_is_fatal_and_answers_nobody() {
 }
 
 #[test]
+fn timeout_of_zero_or_less_fails_without_effect() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    for timeout_ms in [0, -1] {
+        let response = harness.call(&CreateTopicsRequest { timeout_ms, ..create_topics(&[("a", 1)]) }, 7);
+        assert_eq!(response.topics[0].error_code, ErrorCode::REQUEST_TIMED_OUT.0);
+        assert!(topic_names(harness.node.image()).is_empty());
+    }
+}
+
+#[test]
+fn short_timeout_does_not_fail_a_change_that_is_being_committed() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    let id = harness.send(&CreateTopicsRequest { timeout_ms: 1, ..create_topics(&[("a", 1)]) }, 7);
+    harness.poll();
+    let sync = harness.jobs.remove(0);
+    harness.pass(Duration::from_secs(1));
+    harness.tell(NodeInput::JobDone(sync.run()));
+    harness.run();
+    assert_eq!(harness.response::<CreateTopicsRequest>(id, 7).unwrap().topics[0].error_code, 0);
+}
+
+#[test]
 fn a_request_that_takes_too_long_is_told_so() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    let id = harness.send(&CreateTopicsRequest { timeout_ms: 100, ..create_topics(&[("a", 1)]) }, 7);
+    let id = harness.send(&CreateTopicsRequest { timeout_ms: 10_000, ..create_topics(&[("a", 1)]) }, 7);
     harness.poll();
     let sync = harness.jobs.remove(0);
-    harness.pass(Duration::from_millis(99));
+    harness.pass(Duration::from_millis(9_999));
     assert!(harness.response::<CreateTopicsRequest>(id, 7).is_none());
     harness.pass(Duration::from_millis(1));
     let response = harness.response::<CreateTopicsRequest>(id, 7).unwrap();

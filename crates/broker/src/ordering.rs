@@ -1,0 +1,189 @@
+//! The order in which the requests of one connection take effect.
+//!
+//! Kafka handles one request of a connection at a time, and clients rely on that: an OffsetFetch sees the
+//! OffsetCommit that was sent before it. The host of a shard therefore starts a request only if it
+//! [may overlap](RequestClass::may_overlap) every request that is in flight on its connection
+//! (docs/decisions/0035). Source: Kafka `SocketServer`, which mutes a channel until its response is sent.
+
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::frame;
+use ottla_protocol::message::Message;
+use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
+use ottla_protocol::produce_view::ProduceView;
+use ottla_protocol::record::BatchHeader;
+use ottla_protocol::types::ProducerId;
+use ottla_protocol::wire::Reader;
+
+/// Size in bytes of the largest AddPartitionsToTxn body that is decoded to classify it.
+const ADD_PARTITIONS_BYTES_MAX: usize = 4096;
+
+/// The ordering class of a request, which determines the requests that it may overlap.
+///
+/// All classes but `Exclusive` are writes that reach each log in the order of the requests, and then only
+/// wait for replication or for a sync.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum RequestClass {
+    /// Starts after all earlier requests have completed, and completes before a later one starts.
+    Exclusive,
+    /// A Produce. Messages between two shards keep their order, so appends to a partition do too.
+    Produce {
+        /// `false` for acks=0, where an error closes the connection: that must neither discard the
+        /// response to an earlier request nor come after a later acknowledged append.
+        has_response: bool,
+        /// The producer of a transactional request. Its batches may wait for verification, in one queue
+        /// per producer, so the batches of any other producer could overtake them.
+        transactional_producer: Option<ProducerId>,
+    },
+    /// A broker's AddPartitionsToTxn for the transaction of one producer. A second one for the same
+    /// producer would get `CONCURRENT_TRANSACTIONS`.
+    AddPartitionsToTxn(ProducerId),
+    /// A WriteTxnMarkers.
+    WriteTxnMarkers,
+    /// A WriteShareGroupState.
+    WriteShareGroupState,
+}
+
+impl RequestClass {
+    /// Classifies a request frame without its size field. A malformed request is `Exclusive`.
+    #[must_use]
+    pub fn of(frame: &[u8]) -> Self {
+        let head = frame::decode_request_head(frame).ok().filter(|head| head.is_version_known());
+        let Some(head) = head else { return Self::Exclusive };
+        let version = head.api_version;
+        // No catch-all arm: a new API does not compile until it has a row.
+        match head.api_key {
+            ApiKey::Produce => produce(frame, head.body_start, version).unwrap_or(Self::Exclusive),
+            ApiKey::AddPartitionsToTxn => {
+                add_partitions(&frame[head.body_start..], version).unwrap_or(Self::Exclusive)
+            }
+            ApiKey::WriteTxnMarkers => Self::WriteTxnMarkers,
+            ApiKey::WriteShareGroupState => Self::WriteShareGroupState,
+            ApiKey::Fetch
+            | ApiKey::ListOffsets
+            | ApiKey::Metadata
+            | ApiKey::OffsetCommit
+            | ApiKey::OffsetFetch
+            | ApiKey::FindCoordinator
+            | ApiKey::JoinGroup
+            | ApiKey::Heartbeat
+            | ApiKey::LeaveGroup
+            | ApiKey::SyncGroup
+            | ApiKey::DescribeGroups
+            | ApiKey::ListGroups
+            | ApiKey::SaslHandshake
+            | ApiKey::ApiVersions
+            | ApiKey::CreateTopics
+            | ApiKey::DeleteTopics
+            | ApiKey::DeleteRecords
+            | ApiKey::InitProducerId
+            | ApiKey::OffsetForLeaderEpoch
+            | ApiKey::AddOffsetsToTxn
+            | ApiKey::EndTxn
+            | ApiKey::TxnOffsetCommit
+            | ApiKey::DescribeAcls
+            | ApiKey::CreateAcls
+            | ApiKey::DeleteAcls
+            | ApiKey::DescribeConfigs
+            | ApiKey::AlterConfigs
+            | ApiKey::AlterReplicaLogDirs
+            | ApiKey::DescribeLogDirs
+            | ApiKey::SaslAuthenticate
+            | ApiKey::CreatePartitions
+            | ApiKey::CreateDelegationToken
+            | ApiKey::RenewDelegationToken
+            | ApiKey::ExpireDelegationToken
+            | ApiKey::DescribeDelegationToken
+            | ApiKey::DeleteGroups
+            | ApiKey::ElectLeaders
+            | ApiKey::IncrementalAlterConfigs
+            | ApiKey::AlterPartitionReassignments
+            | ApiKey::ListPartitionReassignments
+            | ApiKey::OffsetDelete
+            | ApiKey::DescribeClientQuotas
+            | ApiKey::AlterClientQuotas
+            | ApiKey::DescribeUserScramCredentials
+            | ApiKey::AlterUserScramCredentials
+            | ApiKey::Vote
+            | ApiKey::BeginQuorumEpoch
+            | ApiKey::EndQuorumEpoch
+            | ApiKey::DescribeQuorum
+            | ApiKey::AlterPartition
+            | ApiKey::UpdateFeatures
+            | ApiKey::Envelope
+            | ApiKey::FetchSnapshot
+            | ApiKey::DescribeCluster
+            | ApiKey::DescribeProducers
+            | ApiKey::BrokerRegistration
+            | ApiKey::BrokerHeartbeat
+            | ApiKey::UnregisterBroker
+            | ApiKey::DescribeTransactions
+            | ApiKey::ListTransactions
+            | ApiKey::AllocateProducerIds
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::ConsumerGroupDescribe
+            | ApiKey::ControllerRegistration
+            | ApiKey::GetTelemetrySubscriptions
+            | ApiKey::PushTelemetry
+            | ApiKey::AssignReplicasToDirs
+            | ApiKey::ListConfigResources
+            | ApiKey::DescribeTopicPartitions
+            | ApiKey::ShareGroupHeartbeat
+            | ApiKey::ShareGroupDescribe
+            | ApiKey::ShareFetch
+            | ApiKey::ShareAcknowledge
+            | ApiKey::AddRaftVoter
+            | ApiKey::RemoveRaftVoter
+            | ApiKey::UpdateRaftVoter
+            | ApiKey::InitializeShareGroupState
+            | ApiKey::ReadShareGroupState
+            | ApiKey::DeleteShareGroupState
+            | ApiKey::ReadShareGroupStateSummary
+            | ApiKey::StreamsGroupHeartbeat
+            | ApiKey::StreamsGroupDescribe
+            | ApiKey::DescribeShareGroupOffsets
+            | ApiKey::AlterShareGroupOffsets
+            | ApiKey::DeleteShareGroupOffsets
+            | ApiKey::StreamsGroupTopologyDescriptionUpdate
+            | ApiKey::UnregisterController => Self::Exclusive,
+        }
+    }
+
+    /// Returns `true` if this request may start while `earlier` is in flight on the same connection.
+    #[must_use]
+    pub fn may_overlap(self, earlier: Self) -> bool {
+        match self {
+            Self::Exclusive => false,
+            Self::Produce { .. } | Self::WriteTxnMarkers | Self::WriteShareGroupState => self == earlier,
+            Self::AddPartitionsToTxn(producer) => {
+                matches!(earlier, Self::AddPartitionsToTxn(other) if other != producer)
+            }
+        }
+    }
+}
+
+/// Returns `None` if the request is malformed, or has a transactional id and batches that do not all belong
+/// to the transaction of one producer.
+fn produce(frame: &[u8], body_start: usize, version: i16) -> Option<RequestClass> {
+    let request = ProduceView::new(frame, body_start, version).ok()?;
+    let mut transactional_producer = None;
+    if request.transactional_id.is_some() {
+        for partition in request.topics().flat_map(|topic| topic.partitions()) {
+            let header = BatchHeader::parse(partition.records?).ok()?;
+            let producer = *transactional_producer.get_or_insert(header.producer_id);
+            if !header.attributes.is_transactional() || header.producer_id != producer {
+                return None;
+            }
+        }
+    }
+    Some(RequestClass::Produce { has_response: request.acks != 0, transactional_producer })
+}
+
+/// Returns `None` unless the request has the brokers' format (version 4 or later) and one transaction.
+fn add_partitions(body: &[u8], version: i16) -> Option<RequestClass> {
+    if body.len() > ADD_PARTITIONS_BYTES_MAX {
+        return None;
+    }
+    let request = AddPartitionsToTxnRequest::decode(&mut Reader::new(body), version).ok()?;
+    let [transaction] = &request.transactions[..] else { return None };
+    Some(RequestClass::AddPartitionsToTxn(ProducerId(transaction.producer_id)))
+}
