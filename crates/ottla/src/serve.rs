@@ -11,6 +11,7 @@
 //! moment on, while the others wait for the cluster's state and recover their logs.
 
 mod admission;
+mod broker_listeners;
 mod budget;
 mod buffers;
 mod clock;
@@ -46,6 +47,7 @@ use tokio::task::JoinSet;
 
 use crate::log_filter;
 use admission::Admission;
+use broker_listeners::BrokerListeners;
 use clock::Clock;
 use descriptors::Descriptors;
 use listener::BoundListener;
@@ -123,18 +125,17 @@ struct Listeners {
 
 impl Listeners {
     fn bind(config: &BrokerConfig) -> anyhow::Result<Self> {
-        let backlog = config.network.listen_backlog;
         let is_controller =
             |listener: &&Listener| config.node.controller_listener_names.contains(&listener.name);
         let (controller, clients): (Vec<_>, Vec<_>) = config.node.listeners.iter().partition(is_controller);
         let clients = clients
             .into_iter()
-            .map(|listener| listener::bind(listener, backlog))
+            .map(|listener| listener::bind_configured(listener, &config.network))
             .collect::<anyhow::Result<Vec<_>>>()?;
         let mut controllers = Vec::new();
         let mut advertised_controllers = Vec::new();
         for listener in controller {
-            let bound = listener::bind(listener, backlog)?;
+            let bound = listener::bind_configured(listener, &config.network)?;
             let said = config.node.advertised_controller_listeners.iter().find(|it| it.name == listener.name);
             let said = said.unwrap_or(listener);
             let port = if said.port == 0 { bound.address.port() } else { said.port };
@@ -201,7 +202,9 @@ async fn supervise(
     let mut terminate = signal(SignalKind::terminate())?;
     let mut interrupt = signal(SignalKind::interrupt())?;
     let mut acceptors = Acceptors::default();
-    let Listeners { clients, mut controllers, controller: _ } = listeners;
+    let Listeners { mut clients, mut controllers, controller: _ } = listeners;
+    let mut broker_listeners =
+        BrokerListeners::new(&threads.config, &mut clients, threads.for_clients(), &threads.admission);
     let mut clients = Some(clients);
     let mut is_stopping = false;
     let to_node = threads.to_node.clone();
@@ -227,32 +230,32 @@ async fn supervise(
             event = inboxes.events.recv() => match event {
                 Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
                 Some(NodeEvent::Ready) => {
-                    let mut clients = clients.take().unwrap_or_default();
+                    let clients = clients.take().unwrap_or_default();
                     announce(if clients.is_empty() { &controllers } else { &clients }, clock)?;
-                    for listener in &mut clients {
-                        acceptors.open(listener, threads.for_clients(), &threads.admission)?;
-                    }
+                    broker_listeners.start_accepting();
                     for listener in &mut controllers {
                         acceptors.open(listener, threads.for_nodes(), &threads.admission)?;
                     }
                 }
                 Some(NodeEvent::Stopping) => is_stopping = true,
+                Some(NodeEvent::Configured(config)) => broker_listeners.configure(&config),
                 Some(NodeEvent::Stopped) => return Ok(threads),
                 Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
                 None => bail!("the control plane is gone"),
             },
             Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*answers),
-            _ = terminate.recv() => stop(&threads, &mut acceptors),
-            _ = interrupt.recv() => stop(&threads, &mut acceptors),
+            _ = terminate.recv() => stop(&threads, &mut acceptors, &mut broker_listeners),
+            _ = interrupt.recv() => stop(&threads, &mut acceptors, &mut broker_listeners),
         }
     }
 }
 
-fn stop(threads: &Threads, acceptors: &mut Acceptors) {
+fn stop(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
     tracing::info!("stopping");
     // Other nodes are served to the end: this one may lead them.
     if !threads.serves_nodes_apart() {
         acceptors.tasks.abort_all();
+        broker_listeners.stop();
     }
     // If the control plane is gone its event has said so.
     let _ = threads.to_node.send(NodeInput::Stop);
@@ -267,7 +270,7 @@ fn announce(clients: &[BoundListener], clock: Clock) -> std::io::Result<()> {
     out.flush()
 }
 
-/// The tasks that take connections.
+/// The tasks that accept connections on the controller listeners.
 #[derive(Default)]
 struct Acceptors {
     tasks: JoinSet<()>,
@@ -296,6 +299,7 @@ impl Acceptors {
 }
 
 /// Takes the connections of one listening socket, and hands them to the shards in turn.
+#[derive(Clone)]
 struct Acceptor {
     listener: Arc<str>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,

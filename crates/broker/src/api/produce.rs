@@ -190,7 +190,14 @@ pub(crate) fn handle(
     let allowance = if elsewhere.is_empty() { Duration::ZERO } else { PEER_ALLOWANCE };
     let acks = request.acks;
     let final_deadline = now.mono + timeout.max(LOCAL_TIMEOUT_MIN) + allowance;
-    let parked = Parked { asker: Asker::Client(origin), acks, outcomes, by_partition: Vec::new(), waiting, final_deadline };
+    let parked = Parked {
+        asker: Asker::Client(origin),
+        acks,
+        outcomes,
+        by_partition: Vec::new(),
+        waiting,
+        final_deadline,
+    };
     let waiter = park(shard, parked, now.mono + timeout);
     for (other, batches) in elsewhere {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));

@@ -20,7 +20,6 @@ const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const QUOTAS: &str = "quotas are not enforced yet";
 const SASL: &str = "SASL is not served yet";
-const SOCKETS: &str = "sockets have the sizes that the system gives them";
 const TELEMETRY: &str = "client telemetry is not collected yet";
 const TIERED: &str = "tiered storage is not served yet";
 const TLS: &str = "TLS is not served yet";
@@ -186,7 +185,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("kafka.metrics.reporters", List, Text(""), ListOf(AllowEmpty, &[]), ReadOnly, "Yammer reporter classes", NotApplicable(METRICS)),
     key("leader.imbalance.check.interval.seconds", Long, Text("300"), AtLeast(1.0), ReadOnly, "period of that check", Implemented),
     key("listener.security.protocol.map", String, Text("SASL_SSL:SASL_SSL,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT"), Any, PerBroker, "listener name to protocol", Implemented),
-    key("listeners", List, Text("PLAINTEXT://:9092"), ListOf(NotEmpty, &[]), PerBroker, "NAME://host:port list to bind", Implemented),
+    key("listeners", List, Text("PLAINTEXT://:9092"), ListOf(NotEmpty, &[]), PerBroker, "NAME://host:port list to bind; dynamic changes are limited to listeners that are neither advertised nor controller listeners", Implemented),
     key("log.cleaner.backoff.ms", Long, Text("15000"), AtLeast(0.0), ClusterWide, "sleep when nothing to clean", Implemented),
     key("log.cleaner.dedupe.buffer.size", Long, Text("134217728"), Any, ClusterWide, "total offset-map memory", Implemented),
     key("log.cleaner.delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), ClusterWide, "default delete.retention.ms", Implemented),
@@ -383,9 +382,9 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("socket.connection.setup.timeout.max.ms", Long, Text("30000"), Any, ReadOnly, "longest connect wait", Implemented),
     key("socket.connection.setup.timeout.ms", Long, Text("10000"), Any, ReadOnly, "first connect wait of inter-node clients", Implemented),
     key("socket.listen.backlog.size", Int, Text("50"), AtLeast(1.0), ReadOnly, "accept backlog", Implemented),
-    key("socket.receive.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_RCVBUF; -1 OS", NotYet(SOCKETS)),
+    key("socket.receive.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_RCVBUF of listeners; if unset or -1, the operating system tunes it", Implemented),
     key("socket.request.max.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "largest request frame", Implemented),
-    key("socket.send.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_SNDBUF; -1 OS", NotYet(SOCKETS)),
+    key("socket.send.buffer.bytes", Int, Text("102400"), Any, ReadOnly, "SO_SNDBUF of listeners; if unset or -1, the operating system tunes it", Implemented),
     key("ssl.allow.dn.changes", Boolean, Text("false"), Any, ReadOnly, "allow new keystore with another DN on reload", NotYet(TLS)),
     key("ssl.allow.san.changes", Boolean, Text("false"), Any, ReadOnly, "allow new keystore with other SANs on reload", NotYet(TLS)),
     key("ssl.cipher.suites", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "TLS: cipher suites", NotYet(TLS)),

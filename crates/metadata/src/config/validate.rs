@@ -4,6 +4,7 @@
 //! `DynamicBrokerConfig.validateConfigs`, `ControllerConfigurationValidator`.
 
 mod groups;
+mod listeners;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -275,6 +276,7 @@ pub fn broker_as_a_whole(
         // Others have other directories.
         return Ok(());
     }
+    listeners::check_change(present, &config.node)?;
     let (cordoned, log_dirs) = (&config.node.cordoned_log_dirs, &config.node.log_dirs);
     if cordoned.iter().any(|dir| dir == "*") {
         if cordoned.len() > 1 {

@@ -5,7 +5,7 @@ use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow};
-use ottla_broker::config::Listener;
+use ottla_broker::config::{Listener, NetworkConfig};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// A bound listener, with the port that the system gave it.
@@ -15,9 +15,26 @@ pub(super) struct BoundListener {
     pub sockets: Vec<TcpListener>,
 }
 
+/// Binds one listener and sets the socket options that its connections inherit.
+pub(super) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> anyhow::Result<BoundListener> {
+    let bound = bind(listener, network.listen_backlog)?;
+    let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
+    for socket in &bound.sockets {
+        // Detects clients that have vanished while a request of theirs is parked.
+        sockopt::set_socket_keepalive(socket, true)?;
+        if let Some(bytes) = size(network.socket_send_buffer_bytes) {
+            sockopt::set_socket_send_buffer_size(socket, bytes).context("socket.send.buffer.bytes")?;
+        }
+        if let Some(bytes) = size(network.socket_receive_buffer_bytes) {
+            sockopt::set_socket_recv_buffer_size(socket, bytes).context("socket.receive.buffer.bytes")?;
+        }
+    }
+    Ok(bound)
+}
+
 /// Binds one listener, with so many connections waiting to be taken (`socket.listen.backlog.size`). A host with several addresses
 /// (such as `localhost`) is bound on all of them that work; no host is every interface, by IPv6 too.
-pub(super) fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
+fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
     let shown = ottla_client::Address::new(host, listener.port);
     let addresses =
@@ -97,6 +114,33 @@ mod tests {
             let is_reached = std::net::TcpStream::connect((host, bound.address.port())).is_ok();
             assert_eq!(is_reached, TcpListener::bind((host, 0)).is_ok(), "{host}, if the machine has it");
         }
+    }
+
+    #[test]
+    fn connections_get_the_configured_buffer_sizes() {
+        use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
+        let buffer_sizes = |extra: &str| {
+            let text = format!(
+                "node.id=1\nprocess.roles=broker\ncontroller.listener.names=C\ncontroller.quorum.voters=2@h:1\n\
+                 listeners=PLAINTEXT://127.0.0.1:0\n{extra}"
+            );
+            let layers = ConfigLayers::of_static(Arc::new(StaticConfig::from_properties(&text).unwrap()));
+            let config = BrokerConfig::resolve(&layers).unwrap();
+            let bound = bind_configured(&config.node.listeners[0], &config.network).unwrap();
+            let _client = std::net::TcpStream::connect(bound.address).unwrap();
+            let (accepted, _) = bound.sockets[0].accept().unwrap();
+            let send = sockopt::socket_send_buffer_size(&accepted).unwrap();
+            (send, sockopt::socket_recv_buffer_size(&accepted).unwrap())
+        };
+        // Linux doubles the requested size.
+        assert_eq!(
+            buffer_sizes("socket.send.buffer.bytes=20000\nsocket.receive.buffer.bytes=30000"),
+            (40_000, 60_000)
+        );
+        assert_eq!(
+            buffer_sizes(""),
+            buffer_sizes("socket.send.buffer.bytes=-1\nsocket.receive.buffer.bytes=-1")
+        );
     }
 
     #[test]

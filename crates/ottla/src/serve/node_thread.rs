@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
+use ottla_broker::config::BrokerConfig;
 use ottla_broker::effect::ShardId;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
@@ -24,6 +25,8 @@ const INPUTS_AT_ONCE: usize = 256;
 pub(super) enum NodeEvent {
     /// The cluster's state is known: the shards may open their logs.
     StartShards(Box<BrokerStart>),
+    /// The configuration with its dynamic values: at the start, and after every change.
+    Configured(Box<BrokerConfig>),
     /// Clients may be served.
     Ready,
     /// The broker has given up its leaderships, and closes its logs.
@@ -121,6 +124,7 @@ impl NodeHost {
                     && let Ok(config) = self.settings.broker(&image)
                 {
                     self.admission.configure(&config, &self.settings.layers(&image));
+                    self.report(NodeEvent::Configured(Box::new(config)));
                 }
                 // Shards that have yet to start begin with an image of their own.
                 let first = if self.has_started { 0 } else { self.shard_count };

@@ -50,6 +50,8 @@ pub(super) enum ShardMessage {
     Input(ShardInput),
     /// A connection that the shard shall serve.
     Connection(std::net::TcpStream, Admitted),
+    /// The listener of this name was removed: its connections end after the requests in flight.
+    ListenerClosed(String),
 }
 
 /// Messages that are taken before the effects are performed, so that they share a sync and a wake-up.
@@ -326,6 +328,13 @@ impl ShardHost {
         for message in messages.drain(..) {
             match message {
                 ShardMessage::Input(input) => self.shard.borrow_mut().handle(input, self.clock.now()),
+                ShardMessage::ListenerClosed(name) => {
+                    let mailboxes = self.mailboxes.borrow();
+                    mailboxes
+                        .values()
+                        .filter(|it| it.listener() == name)
+                        .for_each(|mailbox| mailbox.finish());
+                }
                 ShardMessage::Connection(stream, admitted) => {
                     if let Err(error) = open(self, connections, stream, admitted) {
                         tracing::debug!(%error, "connection could not be set up");

@@ -54,7 +54,8 @@ pub(super) struct Threads {
     identity: Identity,
     disk: Arc<dyn Disk>,
     static_config: Arc<StaticConfig>,
-    config: BrokerConfig,
+    /// The static configuration, resolved.
+    pub(super) config: BrokerConfig,
     log_levels: Arc<LogLevels>,
     budgets: BrokerBudgets,
     clock: Clock,
@@ -85,11 +86,9 @@ impl Threads {
         let (to_shards, mut waiting): (Vec<_>, Vec<_>) =
             (0..with_nodes).map(|_| mpsc::unbounded_channel()).unzip();
         let settings = SettingsSource::new(Arc::clone(&static_config), config.node.id);
-        let admission = Admission::new(
-            &settings.broker_at_start(&booted.image)?,
-            &settings.layers(&booted.image),
-            descriptors,
-        );
+        let dynamic_config = settings.broker_at_start(&booted.image)?;
+        let admission = Admission::new(&dynamic_config, &settings.layers(&booted.image), descriptors);
+        to_main.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
         let node = node_thread::NodeSetup {
             node: booted.node,

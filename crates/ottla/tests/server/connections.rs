@@ -65,7 +65,7 @@ fn version<R: Request>() -> i16 {
 
 async fn start(mut server: Server) -> Server {
     server.start().await;
-    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS.try_into().unwrap());
+    let topic = NewTopic::new(TOPIC).partitions(PARTITIONS);
     server.client().await.admin().create_topic(&topic).await.unwrap();
     server
 }

@@ -2,7 +2,8 @@
 
 mod harness;
 
-mod formation;
 mod connections;
+mod dynamic_listeners;
+mod formation;
 mod restart;
 mod shards;

@@ -206,7 +206,8 @@ impl Keys<'_> {
     }
 
     fn network(&self) -> NetworkConfig {
-        let buffer = |key| Some(self.int(key)).filter(|bytes| *bytes >= 0);
+        // A fixed size turns off the kernel's autotuning, so Kafka's default is not applied.
+        let buffer = |key| Some(self.int(key)).filter(|bytes| *bytes >= 0 && self.is_set(key));
         NetworkConfig {
             request_bytes_max: self.int("socket.request.max.bytes"),
             memory_bytes_max: ["queued.max.request.bytes", "ottla.memory.max.bytes"]

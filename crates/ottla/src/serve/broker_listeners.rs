@@ -1,0 +1,159 @@
+//! The broker's listeners, which follow the dynamic config `listeners` (docs/decisions/0035).
+//!
+//! Controller listeners are not among them: those never change while the node runs.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::task::Poll;
+use std::time::Duration;
+
+use ottla_broker::config::{BrokerConfig, Listener, NetworkConfig};
+use ottla_broker::image::SecurityProtocol;
+use tokio::net::TcpListener;
+use tokio::sync::{mpsc, watch};
+use tokio::task::{AbortHandle, JoinSet};
+
+use super::Acceptor;
+use super::admission::Admission;
+use super::listener::{self, BoundListener};
+use super::shard_thread::ShardMessage;
+
+/// Time between attempts to bind a listener that was added dynamically.
+const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(500);
+
+/// One task for each broker listener, which binds it if necessary and accepts its connections.
+pub(super) struct BrokerListeners {
+    running: Vec<(Listener, AbortHandle)>,
+    tasks: JoinSet<()>,
+    is_ready: watch::Sender<bool>,
+    is_stopped: bool,
+    network: NetworkConfig,
+    to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    admission: Arc<Admission>,
+}
+
+impl BrokerListeners {
+    /// Takes the sockets of `bound`, the listeners of the static configuration. No connection is accepted
+    /// before [`start_accepting`](Self::start_accepting).
+    pub(super) fn new(
+        config: &BrokerConfig,
+        bound: &mut [BoundListener],
+        to_shards: &[mpsc::UnboundedSender<ShardMessage>],
+        admission: &Arc<Admission>,
+    ) -> Self {
+        let mut listeners = Self {
+            running: Vec::new(),
+            tasks: JoinSet::new(),
+            is_ready: watch::Sender::new(false),
+            is_stopped: false,
+            network: config.network,
+            to_shards: to_shards.to_vec(),
+            admission: Arc::clone(admission),
+        };
+        for listener in &config.node.listeners {
+            if let Some(bound) = bound.iter_mut().find(|bound| *bound.name == *listener.name) {
+                listeners.open(listener.clone(), std::mem::take(&mut bound.sockets));
+            }
+        }
+        listeners
+    }
+
+    /// Lets all listeners accept connections.
+    pub(super) fn start_accepting(&self) {
+        self.is_ready.send_replace(true);
+    }
+
+    /// Closes all listening sockets for good. Established connections remain.
+    pub(super) fn stop(&mut self) {
+        self.is_stopped = true;
+        self.tasks.abort_all();
+    }
+
+    /// Opens the listeners that `config` adds, and closes those that it removes, with their connections.
+    pub(super) fn configure(&mut self, config: &BrokerConfig) {
+        if self.is_stopped || !config.node.roles.broker {
+            return;
+        }
+        while self.tasks.try_join_next().is_some() {}
+        let mut wanted = config.node.listeners.clone();
+        wanted.retain(|listener| !config.node.controller_listener_names.contains(&listener.name));
+        // A change that was sent directly to a controller has not been validated by this broker.
+        for listener in wanted.extract_if(.., |it| it.security_protocol != SecurityProtocol::PLAINTEXT) {
+            let protocol = listener.security_protocol.name();
+            tracing::error!(
+                listener = listener.name,
+                protocol,
+                "unsupported protocol: the listener is closed"
+            );
+        }
+        for (listener, task) in self.running.extract_if(.., |(listener, _)| !wanted.contains(listener)) {
+            tracing::info!(listener = listener.name, port = listener.port, "closing listener");
+            task.abort();
+            for shard in &self.to_shards {
+                // A shard only ends when the broker does.
+                let _ = shard.send(ShardMessage::ListenerClosed(listener.name.clone()));
+            }
+        }
+        wanted.retain(|listener| self.running.iter().all(|(running, _)| running != listener));
+        for listener in wanted {
+            self.open(listener, Vec::new());
+        }
+    }
+
+    /// Starts the task of a listener. It binds the listener if `sockets` is empty.
+    fn open(&mut self, listener: Listener, mut sockets: Vec<std::net::TcpListener>) {
+        let acceptor = Acceptor {
+            listener: listener.name.as_str().into(),
+            to_shards: self.to_shards.clone(),
+            admission: Arc::clone(&self.admission),
+        };
+        let (config, network, mut is_ready) = (listener.clone(), self.network, self.is_ready.subscribe());
+        let task = self.tasks.spawn(async move {
+            if sockets.is_empty() {
+                sockets = bind_with_retries(&config, network).await;
+            }
+            if is_ready.wait_for(|is_ready| *is_ready).await.is_ok()
+                && let Err(error) = accept(acceptor, sockets).await
+            {
+                tracing::error!(listener = config.name, %error, "cannot accept connections");
+            }
+        });
+        self.running.push((listener, task));
+    }
+}
+
+async fn bind_with_retries(listener: &Listener, network: NetworkConfig) -> Vec<std::net::TcpListener> {
+    let mut has_failed = false;
+    loop {
+        // Binding resolves the host name, which must not block the thread that sends the heartbeats.
+        let config = listener.clone();
+        let bound = tokio::task::spawn_blocking(move || listener::bind_configured(&config, &network)).await;
+        match bound.unwrap_or_else(|error| Err(error.into())) {
+            Ok(bound) => {
+                tracing::info!(listener = listener.name, address = %bound.address, "opened listener");
+                return bound.sockets;
+            }
+            Err(_) if has_failed => {}
+            Err(error) => {
+                has_failed = true;
+                let error = format!("{error:#}");
+                tracing::error!(listener = listener.name, error, "cannot open listener; retrying");
+            }
+        }
+        tokio::time::sleep(BIND_RETRY_BACKOFF).await;
+    }
+}
+
+/// Accepts on all sockets in the calling task, so that aborting it stops all of them at once.
+async fn accept(acceptor: Acceptor, sockets: Vec<std::net::TcpListener>) -> std::io::Result<()> {
+    let mut loops = Vec::new();
+    for socket in sockets {
+        socket.set_nonblocking(true)?;
+        loops.push(Box::pin(acceptor.clone().run(TcpListener::from_std(socket)?)));
+    }
+    poll_fn(|cx| {
+        let has_ended = loops.iter_mut().any(|accepting| accepting.as_mut().poll(cx).is_ready());
+        if has_ended { Poll::Ready(Ok(())) } else { Poll::Pending }
+    })
+    .await
+}
