@@ -50,6 +50,12 @@ pub enum Bug {
     VoteTwice,
     /// Metadata counts as committed before it is on the disk.
     CommitUnsyncedMetadata,
+    /// Followers report records that they have not synced, although the topic's durability requires it.
+    FetchBeforeSync,
+    /// A replica whose log was removed while its broker was down stays eligible to lead.
+    TrustMissingLog,
+    /// Disabling eligible leader replicas also stops the upkeep of the sets that exist.
+    AbandonElr,
 }
 
 impl Bug {
@@ -73,13 +79,16 @@ impl Bug {
     ];
 
     /// Those that take several nodes.
-    pub const OF_CLUSTERS: [Self; 6] = [
+    pub const OF_CLUSTERS: [Self; 9] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
         Self::ForgetFence,
         Self::VoteTwice,
         Self::CommitUnsyncedMetadata,
+        Self::FetchBeforeSync,
+        Self::TrustMissingLog,
+        Self::AbandonElr,
     ];
 }
 

@@ -75,6 +75,8 @@ pub enum Event {
     Replace,
     /// The operator looks after a damaged replica.
     Mend,
+    /// The next step of a feature change is due.
+    ChangeFeature,
     /// The world moves on to its next phase.
     NextPhase,
 }

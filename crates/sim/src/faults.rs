@@ -3,18 +3,22 @@
 use std::rc::Rc;
 
 use ottla_protocol::api::ApiKey;
-use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::{Disk, Operation};
 
 use crate::event::{Event, Relief};
 use crate::kernel::{MS, Phase, SECOND};
-use crate::machine::{Cut, Machine};
+use crate::machine::Cut;
 use crate::network::{CLIENTS, Weather};
 use crate::parts::Part;
+use crate::workload::TOPICS;
 use crate::world::World;
 
 /// The wall clock is wrong by at most so many milliseconds: less than half of what producer ids live.
 const WALL_ERROR_MAX: i64 = 11 * 3_600_000;
+
+/// Maximum downtime of a node in an outage, in nanoseconds: long enough for the controller to fence it.
+const OUTAGE_MAX: u64 = 15 * SECOND;
 
 /// Answers that promise something which must outlive the power that fails with them.
 const PROMISES: [ApiKey; 6] = [
@@ -61,6 +65,12 @@ pub enum Disaster {
     Replacement,
     /// A bit flips in the log of one replica.
     BitFlip,
+    /// One node loses power while others are killed or stopped.
+    Outage,
+    /// A partition directory, or its segments, are removed while the broker is down.
+    RemovedReplica,
+    /// `eligible.leader.replicas.version` is switched on or off.
+    FeatureChange,
 }
 
 const ALL: [Disaster; 12] = [
@@ -91,12 +101,23 @@ impl Disaster {
         if sim.nodes() > 1 && sim.chance(200) {
             chosen.push(Self::KillAll);
         }
+        if sim.nodes() > 1 && sim.chance(500) {
+            chosen.extend([Self::Outage; 2]);
+        }
         chosen
     }
 
     /// Whether the node may lose what it has written.
     const fn may_forget(self) -> bool {
-        matches!(self, Self::PowerLoss | Self::FullDisk | Self::DiskError | Self::BitFlip)
+        matches!(
+            self,
+            Self::PowerLoss
+                | Self::FullDisk
+                | Self::DiskError
+                | Self::BitFlip
+                | Self::Outage
+                | Self::RemovedReplica
+        )
     }
 
     const fn name(self) -> &'static str {
@@ -117,6 +138,9 @@ impl Disaster {
             Self::KillAll => "kill -9 of all",
             Self::Replacement => "replacement",
             Self::BitFlip => "bit flip",
+            Self::Outage => "power loss during an outage",
+            Self::RemovedReplica => "removed replica",
+            Self::FeatureChange => "feature change",
         }
     }
 }
@@ -139,7 +163,7 @@ impl World {
         let sim = Rc::clone(&self.sim);
         if self.is_wanting().is_none() {
             for machine in &mut self.machines {
-                (machine.has_ended, machine.has_forgotten) = (false, false);
+                machine.has_forgotten = false;
             }
         }
         let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
@@ -151,30 +175,25 @@ impl World {
         if disaster.may_forget() && !self.may_forget(index) {
             disaster = Disaster::Kill;
         }
-        if disaster == Disaster::KillAll && !self.may_all_end() {
+        if disaster == Disaster::BitFlip && self.is_wanting().is_some() {
             disaster = Disaster::Kill;
-        }
-        if disaster == Disaster::Kill && !self.may_end(index) {
-            disaster = Disaster::Pause;
         }
         sim.take_part(part, &format!("fault {part} on node {}: {}", index + 1, disaster.name()));
         *self.faults.entry(disaster.name()).or_default() += 1;
         match disaster {
             Disaster::Kill => self.cut_power(index, Survival::Everything),
-            // In a cluster it is not known how the others will be by then.
-            Disaster::PowerLoss if self.machines.len() == 1 && sim.chance(500) => {
+            Disaster::PowerLoss if sim.chance(if self.machines.len() == 1 { 500 } else { 200 }) => {
                 if let Some(process) = &mut self.machines[index].process {
                     process.falls_with = Some(PROMISES[sim.index(PROMISES.len())]);
                 }
             }
-            Disaster::PowerLoss => {
-                let survival = match sim.index(4) {
-                    0 | 1 => Survival::Nothing,
-                    2 => Survival::Prefix,
-                    _ => Survival::Sectors { size: 512 },
-                };
-                self.cut_power(index, survival);
+            Disaster::PowerLoss => self.cut_power(index, self.choose_survival()),
+            Disaster::Outage => {
+                self.crash(index, self.choose_survival(), sim.range(10 * MS, OUTAGE_MAX));
+                self.take_down_others(index);
             }
+            Disaster::RemovedReplica => self.plan_replica_removal(index),
+            Disaster::FeatureChange => self.begin_feature_change(),
             Disaster::Restart => self.machines[index].stop(&sim),
             Disaster::Pause => {
                 self.machines[index].paused_until = sim.now() + sim.range(50 * MS, 20 * SECOND);
@@ -217,33 +236,73 @@ impl World {
         }
     }
 
-    /// Whether a node may forget what it has not synced: acknowledged records survive that of one node at a time, so the others must
-    /// have everything.
+    /// Returns `true` if the node may lose data now. Acknowledged records survive that on any one node, whatever
+    /// state the others are in. The next node may follow once all replicas have been in sync again.
     fn may_forget(&self, index: usize) -> bool {
-        let is_sound = |machine: &Machine| machine.cut.is_none() && !machine.has_trouble;
-        let others = self.present().filter(|(other, _)| *other != index);
-        self.machines.len() == 1
-            || (others.map(|(_, machine)| machine).all(is_sound) && self.is_wanting().is_none())
+        let mut others = self.present().filter(|(other, _)| *other != index);
+        !self.is_disabling_elr()
+            && others.all(|(_, machine)| !machine.has_forgotten && !machine.may_forget_soon())
     }
 
-    /// Whether all nodes may end without a word. The controller hears only from a broker that comes back that it has everything; if all of
-    /// them end before they could say so, the last known leader leads again, and it must have everything. Source: KIP-966.
-    fn may_all_end(&self) -> bool {
-        let may_have_forgotten = |machine: &Machine| {
-            let will_forget = machine.cut.is_some_and(|cut| cut.survival != Survival::Everything);
-            machine.has_forgotten || machine.has_trouble || will_forget
+    fn choose_survival(&self) -> Survival {
+        match self.sim.index(4) {
+            0 | 1 => Survival::Nothing,
+            2 => Survival::Prefix,
+            _ => Survival::Sectors { size: 512 },
+        }
+    }
+
+    /// Kills or stops most of the other nodes. Elections depend on the order in which they come back.
+    fn take_down_others(&mut self, index: usize) {
+        let sim = Rc::clone(&self.sim);
+        let others: Vec<usize> =
+            self.present().map(|(other, _)| other).filter(|other| *other != index).collect();
+        let share = [500, 1000][sim.index(2)];
+        for other in others.into_iter().filter(|_| sim.chance(share)) {
+            if sim.chance(250) {
+                self.machines[other].stop(&sim);
+            } else {
+                self.crash(other, Survival::Everything, sim.range(10 * MS, OUTAGE_MAX));
+            }
+        }
+    }
+
+    /// Takes a node down, which finds one of its replicas gone when it starts again.
+    fn plan_replica_removal(&mut self, index: usize) {
+        let sim = Rc::clone(&self.sim);
+        let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
+        let directory = format!("/data/{topic}-{}", sim.index(partitions as usize));
+        self.machines[index].replica_to_remove = Some(directory.into());
+        if sim.chance(400) {
+            self.machines[index].stop(&sim);
+        } else {
+            self.crash(index, Survival::Everything, sim.range(10 * MS, 3 * SECOND));
+        }
+        self.take_down_others(index);
+    }
+
+    /// Removes the replica that is planned for this node, whose broker is down.
+    pub(crate) fn maybe_remove_replica(&mut self, index: usize) {
+        let (sim, machine) = (&self.sim, &mut self.machines[index]);
+        let Some(directory) = machine.replica_to_remove.take() else { return };
+        // Faults that were meant for the broker must not hit the operator.
+        machine.cut = None;
+        machine.disk.crash(Survival::Everything);
+        machine.has_forgotten = true;
+        let (disk, is_whole) = (&machine.disk, sim.chance(700));
+        let removed = if is_whole {
+            disk.remove_dir_all(&directory).and_then(|_| disk.sync_dir("/data".as_ref()))
+        } else {
+            disk.list(&directory).and_then(|entries| {
+                let mut segments = entries.iter().filter(|entry| entry.name.ends_with(".log"));
+                segments.try_for_each(|entry| disk.remove_file(&directory.join(&entry.name)).map(drop))?;
+                disk.sync_dir(&directory)
+            })
         };
-        self.machines.len() == 1 || !self.present().any(|(_, machine)| may_have_forgotten(machine))
-    }
-
-    /// Whether a node may end without a word: all may, or of any three, which may be a partition's, one has lived on since all
-    /// replicas were in sync.
-    fn may_end(&self, index: usize) -> bool {
-        let lives_on =
-            |machine: &Machine| !machine.has_ended && !machine.has_trouble && machine.cut.is_none();
-        let others = self.present().filter(|(other, _)| *other != index);
-        let (living, ended): (Vec<_>, Vec<_>) = others.partition(|(_, machine)| lives_on(machine));
-        self.may_all_end() || (!living.is_empty() && ended.len() <= 1)
+        let what = if is_whole { "the directory" } else { "the segments of" };
+        sim.say(|| {
+            format!("the operator removes {what} {} on node {}: {removed:?}", directory.display(), index + 1)
+        });
     }
 
     /// Cuts a node off, from everybody or somebody, in both directions or one.

@@ -155,7 +155,9 @@ fn check_fences(image: &MetadataImage, history: &mut History) {
     let is_fenced = |id: &&BrokerId| image.cluster.broker(**id).is_none_or(|broker| broker.fenced);
     for topic in image.topics.iter() {
         for (index, partition) in &topic.partitions {
-            if let Some(id) = partition.isr.iter().find(is_fenced) {
+            // Without eligible leader replicas, the last member stays in the ISR of an offline partition.
+            let is_last_member = partition.isr.len() == 1 && !partition.has_leader();
+            if let Some(id) = partition.isr.iter().find(is_fenced).filter(|_| !is_last_member) {
                 let detail = format!("broker {id} is fenced and in sync with {}-{index}", topic.name);
                 history.fail("replicas in sync are not fenced", detail);
             }

@@ -12,6 +12,7 @@ mod agenda;
 pub mod client;
 pub mod event;
 pub mod faults;
+mod feature_change;
 pub mod history;
 pub mod inspector;
 pub mod kernel;

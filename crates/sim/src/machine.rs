@@ -2,7 +2,7 @@
 //! broker again.
 
 use std::collections::BTreeMap;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker::budget::BrokerBudgets;
@@ -20,6 +20,7 @@ use ottla_storage::io::Disk;
 use ottla_storage::io::simulated::{SimulatedDisk, Survival};
 
 use crate::event::Event;
+use crate::feature_change::ELR_FEATURE;
 use crate::kernel::{MS, Sim};
 use crate::network::Door;
 use crate::process::{Message, Process};
@@ -43,6 +44,10 @@ pub struct Design {
     pub quorum: Quorum,
     /// Whether the metadata log is dropped soon after a snapshot: who is new, or was away, must fetch that.
     pub has_short_metadata_log: bool,
+    /// `min.insync.replicas`.
+    pub isr_size_min: usize,
+    /// Whether the cluster is formatted with eligible leader replicas (KIP-966).
+    pub has_elr: bool,
 }
 
 /// Who votes.
@@ -110,10 +115,10 @@ pub struct Machine {
     pub cut: Option<Cut>,
     /// Whether the disk is full or may fail: an excuse for not starting.
     pub has_trouble: bool,
-    /// Whether its process has ended since all replicas were in sync last.
-    pub has_ended: bool,
-    /// Whether it has lost something since then that was not synced.
+    /// Whether it has lost data since all replicas were last in sync.
     pub has_forgotten: bool,
+    /// The partition directory that is removed, or emptied, before the broker starts again.
+    pub replica_to_remove: Option<PathBuf>,
     /// Whether it has no power: nobody even says that nobody listens.
     pub is_dark: bool,
     /// How many shards the broker has.
@@ -134,8 +139,8 @@ impl Machine {
         // The disk is new: nothing of it can fail.
         let _ = disk.create_dir_all(Path::new("/data"));
         let _ = disk.sync_dir(Path::new("/"));
-        let directory_id =
-            if design.quorum == Quorum::Static { Uuid::ZERO } else { format_dynamic(index, &disk, sim) };
+        let formats_itself = design.quorum == Quorum::Static && design.has_elr;
+        let directory_id = if formats_itself { Uuid::ZERO } else { format_disk(index, &disk, sim, design) };
         Self {
             index,
             disk,
@@ -146,14 +151,23 @@ impl Machine {
             disk_delay: 2 * MS,
             cut: None,
             has_trouble: false,
-            has_ended: false,
             has_forgotten: false,
+            replica_to_remove: None,
             is_dark: false,
             shard_count: 1 + sim.index(3) as u16,
             design,
             duty: Duty::Serving,
             directory_id,
         }
+    }
+
+    /// Returns `true` if a fault that loses data is planned and has not happened yet.
+    #[must_use]
+    pub fn may_forget_soon(&self) -> bool {
+        self.has_trouble
+            || self.replica_to_remove.is_some()
+            || self.cut.is_some_and(|cut| cut.survival != Survival::Everything)
+            || self.process.as_ref().is_some_and(|process| process.falls_with.is_some())
     }
 
     /// Wall-clock time on this machine.
@@ -250,7 +264,7 @@ impl Machine {
             true => ("broker,controller", listeners.join(",")),
             false => ("broker", listeners[0].clone()),
         };
-        let enough = replicas.min(2).to_string();
+        let enough = replicas.min(self.design.isr_size_min).to_string();
         let mut configs = vec![
             ("node.id", id.to_string()),
             ("process.roles", text(roles)),
@@ -302,7 +316,7 @@ impl Machine {
     }
 
     fn quorum_configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
-        let Design { election_timeout_ms, quorum, has_short_metadata_log } = self.design;
+        let Design { election_timeout_ms, quorum, has_short_metadata_log, .. } = self.design;
         let (ids, port) = (1..=sim.nodes().min(VOTERS_MAX), Door::Nodes.port());
         let (key, voters): (_, Vec<String>) = match quorum {
             Quorum::Static => {
@@ -333,12 +347,13 @@ impl Machine {
     }
 }
 
-/// `ottla storage format` for a node of a dynamic quorum. Answers the id of its directory.
-fn format_dynamic(index: usize, disk: &SimulatedDisk, sim: &Sim) -> Uuid {
+/// Runs `ottla storage format` for a node. Returns the id of its directory.
+fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, design: Design) -> Uuid {
     let voter = |index| {
         (ReplicaKey::from_wire(broker_id(index).0, Uuid([index as u8 + 1; 16])), voter_endpoint(index))
     };
     let quorum = match index < VOTERS_MAX {
+        _ if design.quorum == Quorum::Static => InitialQuorum::Static,
         true => InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect()),
         false => InitialQuorum::Unknown,
     };
@@ -348,7 +363,7 @@ fn format_dynamic(index: usize, disk: &SimulatedDisk, sim: &Sim) -> Uuid {
         log_dirs: vec!["/data".into()],
         metadata_log_dir: "/data".into(),
         metadata_version: format::newest_metadata_version(),
-        features: BTreeMap::new(),
+        features: BTreeMap::from([(ELR_FEATURE.to_owned(), i16::from(design.has_elr))]),
         quorum,
         scram_credentials: Vec::new(),
         ignore_formatted: false,

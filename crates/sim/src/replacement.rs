@@ -215,7 +215,7 @@ impl World {
     }
 
     /// Asks any node once, as a command does.
-    fn ask<R: Request + 'static>(&self, request: R, hear: impl FnOnce(R::Response) + 'static) {
+    pub(crate) fn ask<R: Request + 'static>(&self, request: R, hear: impl FnOnce(R::Response) + 'static) {
         let mut client = Client::new(&self.scene, "replacement");
         self.sim.spawn(R::NAME, async move {
             if let Ok(answer) = client.ask(client.any_node(), &request).await {

@@ -48,7 +48,7 @@ impl World {
         let is_at_once = rot.is_segment_closed && self.sim.chance(700);
         self.rot = Some(rot);
         let machine = &mut self.machines[index];
-        (machine.has_ended, machine.has_forgotten) = (true, true);
+        machine.has_forgotten = true;
         if is_at_once {
             // A region that leaves the page cache between its check and its sending is not checked again
             // (docs/decisions/0013), so no response may be pending when the bit flips.

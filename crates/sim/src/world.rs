@@ -9,6 +9,7 @@ use ottla_storage::io::simulated::Survival;
 
 use crate::event::{Event, Relief, Work};
 use crate::faults::Disaster;
+use crate::feature_change::FeatureChange;
 use crate::history::{History, Scene, Violation};
 use crate::inspector::Inspector;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
@@ -60,6 +61,7 @@ pub struct World {
     pub(crate) replacing_fault: Option<u32>,
     pub(crate) replacement: Option<Replacement>,
     pub(crate) rot: Option<Rot>,
+    pub(crate) feature_change: Option<FeatureChange>,
     pub(crate) inspector: Inspector,
 }
 
@@ -134,8 +136,21 @@ impl World {
     fn new(sim: &Sim, scene: &Scene) -> Self {
         // Where it is short, several nodes want to lead at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
-        let mut design =
-            Design { election_timeout_ms, quorum: Quorum::Static, has_short_metadata_log: false };
+        // Each way of keeping acknowledged records has its share of the seeds (docs/decisions/0029).
+        let (isr_size_min, has_elr, changes_feature) = match if sim.nodes() > 1 { sim.index(20) } else { 0 } {
+            0..11 => (2, true, false),
+            11..15 => (1, true, false),
+            15 => (2, false, false),
+            16 => (2, false, true),
+            _ => (2, true, true),
+        };
+        let mut design = Design {
+            election_timeout_ms,
+            quorum: Quorum::Static,
+            has_short_metadata_log: false,
+            isr_size_min,
+            has_elr,
+        };
         let replacing_fault = (sim.nodes() >= VOTERS_MAX && sim.chance(250)).then(|| sim.index(5) as u32);
         if replacing_fault.is_some() {
             design.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
@@ -144,9 +159,17 @@ impl World {
         sim.say(|| format!("{design:?}"));
         let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, design)).collect();
         let mut disasters = Disaster::choose(sim);
+        // Synced data may be destroyed only where a second replica is always eligible to lead.
+        let has_second_copy = sim.nodes() >= VOTERS_MAX && isr_size_min > 1 && has_elr && !changes_feature;
         // Two operators would stop and start nodes behind each other's backs.
-        if sim.nodes() >= VOTERS_MAX && replacing_fault.is_none() && sim.chance(300) {
+        if has_second_copy && replacing_fault.is_none() && sim.chance(400) {
             disasters.extend([Disaster::BitFlip; 2]);
+        }
+        if has_second_copy && sim.chance(400) {
+            disasters.extend([Disaster::RemovedReplica; 3]);
+        }
+        if changes_feature {
+            disasters.extend([Disaster::FeatureChange, Disaster::Outage].repeat(4));
         }
         Self {
             sim: Rc::clone(sim),
@@ -158,6 +181,7 @@ impl World {
             replacing_fault,
             replacement: None,
             rot: None,
+            feature_change: None,
             inspector: Inspector::default(),
         }
     }
@@ -270,6 +294,7 @@ impl World {
             Event::Relief(relief) => self.relieve(relief),
             Event::Replace => self.replace(),
             Event::Mend => self.mend(),
+            Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
                 Phase::Trouble => {
                     sim.enter(Phase::Healed);
@@ -449,7 +474,6 @@ impl World {
         let machine = &mut self.machines[index];
         machine.cut = None;
         machine.disk.crash(survival);
-        machine.has_ended = true;
         machine.has_forgotten |= survival != Survival::Everything;
         let Some(process) = machine.process.take() else { return };
         let life = process.life();
@@ -480,6 +504,7 @@ impl World {
         if machine.process.is_some() || machine.duty != Duty::Serving {
             return;
         }
+        self.maybe_remove_replica(index);
         self.maybe_flip(index);
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
@@ -495,6 +520,7 @@ impl World {
                 machine.process = None;
                 let survival = machine.cut.take().map_or(Survival::Everything, |cut| cut.survival);
                 machine.disk.crash(survival);
+                machine.has_forgotten |= survival != Survival::Everything;
                 if has_excuse {
                     sim.after(SECOND, Event::Start(index));
                 } else {

@@ -18,6 +18,8 @@ pub struct ReplicaStanding {
     pub log_start_offset: Offset,
     /// Offset below which it knows everything to be committed.
     pub high_watermark: Offset,
+    /// Offset below which its log is synced.
+    pub recovery_point: Offset,
     /// Where its log ends.
     pub log_end_offset: Offset,
 }
@@ -33,6 +35,7 @@ impl Shard {
                 is_leader: partition.is_leader,
                 log_start_offset: log.log_start_offset(),
                 high_watermark: partition.high_watermark,
+                recovery_point: log.recovery_point(),
                 log_end_offset: log.log_end_offset(),
             })
         })
