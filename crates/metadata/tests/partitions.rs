@@ -12,6 +12,7 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
 };
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 use scenario::{Scenario, assigned, with_configs};
@@ -413,4 +414,82 @@ fn partition_that_is_named_twice_in_a_request_is_changed_once() {
     let response = scenario.run(|controller, context| controller.alter_partition(&request, context));
     let codes: Vec<_> = response.topics[0].partitions.iter().map(|result| result.error_code).collect();
     assert_eq!(codes, [0, 42]);
+}
+
+fn set_fenced(scenario: &mut Scenario, id: i32, want_fence: bool) {
+    scenario.heartbeat(id, BrokerHeartbeatRequest { want_fence, ..Default::default() });
+}
+
+/// `leader / isr / elr` of a partition of topic `a`.
+fn electable(scenario: &Scenario, index: i32) -> String {
+    scenario.partition("a", index).split(" / ").take(3).collect::<Vec<_>>().join(" / ")
+}
+
+fn disable_elr(scenario: &mut Scenario) {
+    let record = FeatureLevelRecord { name: "eligible.leader.replicas.version".into(), feature_level: 0 };
+    scenario.append(&[record.into()]);
+}
+
+fn move_partition_0(scenario: &mut Scenario, replicas: &[i32]) {
+    let partitions = vec![ReassignablePartition { partition_index: 0, replicas: Some(replicas.to_vec()) }];
+    let topics = vec![ReassignableTopic { name: "a".into(), partitions }];
+    let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
+    let response = scenario.run(|controller, _| controller.alter_partition_reassignments(&request));
+    assert_eq!(response.responses[0].partitions[0].error_code, 0);
+}
+
+#[test]
+fn elr_of_offline_partition_is_maintained_after_the_feature_is_disabled() {
+    let mut scenario = three_brokers();
+    [3, 2, 1].into_iter().for_each(|id| set_fenced(&mut scenario, id, true));
+    disable_elr(&mut scenario);
+    set_fenced(&mut scenario, 3, false);
+    assert_eq!(electable(&scenario, 0), "-1 /  / 1,2", "an unrelated broker changes nothing");
+    scenario.controller.end_session(BrokerId(1));
+    let unclean =
+        BrokerRegistrationRequest { incarnation_id: Uuid::from_u128(7), ..Scenario::registration(1) };
+    assert_eq!(scenario.register_with(&unclean), 0);
+    set_fenced(&mut scenario, 1, false);
+    assert_eq!(electable(&scenario, 0), "-1 /  / 2");
+    set_fenced(&mut scenario, 2, false);
+    assert_eq!(electable(&scenario, 0), "2 / 2 / ");
+    set_fenced(&mut scenario, 2, true);
+    assert_eq!(electable(&scenario, 0), "-1 / 2 / ", "from here on the feature is off");
+}
+
+#[test]
+fn elr_depends_on_the_replica_count_of_its_own_partition() {
+    let mut scenario = Scenario::new(&[1, 2]);
+    let topic = assigned("a", &[&[1, 2], &[1, 2]]);
+    scenario.create_ok(with_configs(topic, &[("min.insync.replicas", Some("2"))]));
+    move_partition_0(&mut scenario, &[1]);
+    set_fenced(&mut scenario, 2, true);
+    assert_eq!([0, 1].map(|index| electable(&scenario, index)), ["1 / 1 / ", "1 / 1 / 2"]);
+}
+
+#[test]
+fn reassignment_does_not_complete_with_isr_below_minimum() {
+    let mut scenario = Scenario::new(&[1, 2, 3]);
+    scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
+    move_partition_0(&mut scenario, &[3, 2]);
+    let mut step = |isr: &[i32], expected: &str| {
+        let wish = wish(&scenario, isr);
+        alter(&mut scenario, 1, wish);
+        assert_eq!(electable(&scenario, 0), expected);
+    };
+    step(&[1], "1 / 1 / 2");
+    step(&[1, 3], "1 / 1,3 / ");
+    step(&[1, 3, 2], "3 / 3,2 / ");
+}
+
+#[test]
+fn replaced_reassignment_keeps_an_added_replica_that_is_eligible() {
+    let mut scenario = Scenario::new(&[1, 2, 3, 4]);
+    scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
+    move_partition_0(&mut scenario, &[3, 4]);
+    let wish = wish(&scenario, &[1, 3]);
+    assert_eq!(alter(&mut scenario, 1, wish), 0);
+    set_fenced(&mut scenario, 3, true);
+    move_partition_0(&mut scenario, &[1, 2]);
+    assert_eq!(electable(&scenario, 0), "1 / 1 / 3");
 }

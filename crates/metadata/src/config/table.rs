@@ -506,7 +506,7 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 /// Broker keys of Ottla's own.
 #[rustfmt::skip]
 pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 5] = [
-    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "what an acknowledged acks=all record has survived: synced = an fdatasync on the leader too, replicated = the in-sync replicas only, auto = synced while min.insync.replicas is 1, else replicated", Implemented),
+    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "what an acknowledged acks=all record has survived: synced = an fdatasync on every in-sync replica, replicated = their page caches, auto = synced while min.insync.replicas is 1 or ELR is off, else replicated", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "room on a log directory's file system that clients' records leave alone, so that the broker itself can go on; at most a twentieth of the file system", Implemented),
     key("ottla.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ReadOnly, "bytes that connections may hold for their clients; 0 = a quarter of the memory", Implemented),
     key("ottla.replication.factor.max", Int, Text("0"), Between(0.0, 32767.0), ReadOnly, "internal topics and topics without a replication factor get one replica per registered broker, up to this number, unless Kafka's key for them is set; internal topics grow as brokers join; 0 = off", Implemented),
@@ -516,7 +516,7 @@ pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 5] = [
 /// Topic keys of Ottla's own.
 #[rustfmt::skip]
 pub(super) static OTTLA_TOPIC_CONFIGS: [ConfigDef; 1] = [
-    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), OnResource, "what an acknowledged acks=all record has survived: synced = an fdatasync on the leader too, replicated = the in-sync replicas only, auto = synced while min.insync.replicas is 1, else replicated", Implemented),
+    key("ack.durability", String, Text("auto"), OneOf(DURABILITY), OnResource, "what an acknowledged acks=all record has survived: synced = an fdatasync on every in-sync replica, replicated = their page caches, auto = synced while min.insync.replicas is 1 or ELR is off, else replicated", Implemented),
 ];
 
 const DURABILITY: &[&str] = &["auto", "replicated", "synced"];

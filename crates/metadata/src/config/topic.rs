@@ -137,7 +137,7 @@ impl TopicConfig {
         config
     }
 
-    /// Whether an acks=all response must wait for a sync of the leader's disk.
+    /// Whether an acks=all response must wait for a sync on the in-sync replicas.
     #[must_use]
     pub fn ack_needs_sync(&self) -> bool {
         match self.ack_durability {

@@ -65,7 +65,7 @@ impl Controller {
         check_epochs(leader, partition, asked)?;
         self.check_isr(partition, &isr, recovery)?;
         let layers = self.layers();
-        let min_isr = self.effective_min_isr(topic, &layers);
+        let min_isr = self.configured_min_isr(topic, &layers);
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);

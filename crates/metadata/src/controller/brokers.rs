@@ -194,7 +194,8 @@ impl Controller {
         if has_bug(Bug::TrustUncleanReplicas) {
             return Vec::new();
         }
-        if self.latest.features.is_elr_enabled() && !is_clean {
+        // Also with the feature disabled: an ELR from before then still elects leaders.
+        if !is_clean && (self.latest.features.is_elr_enabled() || !has_bug(Bug::AbandonElr)) {
             let transition = BrokerTransition { unclean_shutdown: Some(id), ..Default::default() };
             return self.leader_and_isr_updates(transition, |_, partition| {
                 partition.isr.contains(&id) || partition.elr.contains(&id)

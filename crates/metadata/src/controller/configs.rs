@@ -341,18 +341,20 @@ impl Controller {
     /// With eligible leader replicas on, another `min.insync.replicas` makes what they promise void. But where nobody leads, nothing is
     /// committed meanwhile: there they keep their place, or nobody could lead again. Apache Kafka forgets them, too.
     fn clear_elr_records(&self, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
-        if !self.latest.features.is_elr_enabled() {
+        let mut cleared = self.cleared_elrs(records);
+        // ELRs outlive the feature until their partitions have recovered.
+        let mut partitions = self.latest.topics.iter().flat_map(|topic| topic.partitions.values());
+        let mut has_elr = || partitions.any(|partition| !partition.elr.is_empty());
+        if cleared.is_empty() || !(self.latest.features.is_elr_enabled() || has_elr()) {
             return Vec::new();
         }
-        let mut cleared = self.cleared_elrs(records);
         let names = cleared.iter().filter_map(|record| match record {
             MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
             _ => None,
         });
         let names: BTreeSet<&str> = names.collect();
         let is_concerned = |name: &str| names.contains("") || names.contains(name);
-        let topics =
-            self.latest.topics.iter().filter(|topic| !cleared.is_empty() && is_concerned(&topic.name));
+        let topics = self.latest.topics.iter().filter(|topic| is_concerned(&topic.name));
         let kept = topics.flat_map(|topic| {
             let waiting = topic.partitions.iter().filter(|(_, partition)| partition.isr.is_empty());
             waiting.map(|(index, partition)| {

@@ -82,10 +82,15 @@ impl Controller {
         let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
         let replica = partition.replicas.iter().position(|replica| *replica == id);
         let replica = replica.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
-        let min_isr = self.effective_min_isr(topic, &self.layers());
+        let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_lost = partition.directory(id) == Some(DirectoryId::LOST) && partition.replicas.len() > 1;
         let is_there = self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
+        // A broker takes back a replica's assignment if its log may be incomplete (docs/decisions/0019). The replica
+        // then gives way to any other that is eligible; the last one stays, so that the partition gets a leader.
+        let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);
+        let successor = partition.other_electable_replica(id).filter(|_| is_withdrawn);
         let has_replica = |other: BrokerId| match other == id {
+            true if successor.is_some() => false,
             true => (is_there && !is_lost) || self.has_online_replica(partition, id),
             false => self.has_online_replica(partition, other),
         };
@@ -97,7 +102,18 @@ impl Controller {
             // nobody else has anything: it may.
             change.set_unclean_shutdown(id);
         }
+        if successor.is_some() {
+            change.set_isr(partition.isr.iter().copied().filter(|member| *member != id).collect());
+            change.set_unclean_shutdown(id);
+        }
         let mut record = change.build();
+        if let Some((record, successor)) = record.as_mut().zip(successor) {
+            let becomes_last_known = record.last_known_elr.as_ref().is_some_and(|ids| ids.contains(&id.0));
+            let stays_last_known = record.last_known_elr.is_none() && partition.last_known_elr.contains(&id);
+            if becomes_last_known || stays_last_known {
+                record.last_known_elr = Some(vec![successor.0]);
+            }
+        }
         if let Some(record) = record.as_mut().filter(|_| is_lost && partition.last_known_elr.contains(&id)) {
             record.last_known_elr = Some(Vec::new());
         }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId};
 
 use super::Controller;
@@ -159,6 +160,10 @@ impl PartitionChange<'_> {
         if nobody_stays || !all_added || (shrinks && !replicas.iter().all(|id| isr.contains(id))) {
             return;
         }
+        // The removed replicas delete their logs, so enough copies of the acknowledged records must stay.
+        if !self.removing.is_empty() && isr.len() < self.min_isr.min(replicas.len()) {
+            return;
+        }
         let directory = |id: &BrokerId| {
             let index = self.replicas.iter().position(|replica| replica == id);
             index.and_then(|index| self.directories.get(index)).copied().unwrap_or(DirectoryId::UNASSIGNED)
@@ -174,7 +179,7 @@ impl PartitionChange<'_> {
         if !self.elr_enabled {
             return;
         }
-        if self.isr.len() >= self.min_isr {
+        if self.isr.len() >= self.min_isr.min(self.replicas.len()) {
             self.elr.clear();
             return;
         }
@@ -322,7 +327,7 @@ impl Controller {
             if concerned.peek().is_none() {
                 continue;
             }
-            let min_isr = self.effective_min_isr(topic, &layers);
+            let min_isr = self.configured_min_isr(topic, &layers);
             let election = self.automatic_election(topic, &layers);
             for (index, partition) in concerned {
                 let is_up = |id: BrokerId| {
@@ -350,7 +355,7 @@ impl Controller {
         election: Election,
     ) -> Option<MetadataRecord> {
         let partition = topic.partition(index)?;
-        let min_isr = self.effective_min_isr(topic, &self.layers());
+        let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
@@ -373,12 +378,16 @@ impl Controller {
         min_isr: usize,
         is_acceptable_leader: &'a dyn Fn(BrokerId) -> bool,
     ) -> PartitionChange<'a> {
+        // A partition that depends on its ELR keeps it after the feature is disabled, until its ISR has recovered:
+        // nothing else records which replicas have the acknowledged records.
+        let depends_on_elr = !partition.elr.is_empty() || partition.isr.is_empty();
         PartitionChange {
             partition,
             id: PartitionId { topic_id, partition: index },
             metadata_version: self.metadata_version(),
             min_isr,
-            elr_enabled: self.latest.features.is_elr_enabled(),
+            elr_enabled: self.latest.features.is_elr_enabled()
+                || (depends_on_elr && !has_bug(Bug::AbandonElr)),
             election: Election::Online,
             is_acceptable_leader,
             unclean_shutdown: None,
@@ -392,15 +401,12 @@ impl Controller {
         }
     }
 
-    /// `min.insync.replicas`, but never more than there are replicas.
-    pub(super) fn effective_min_isr(&self, topic: &TopicImage, layers: &ConfigLayers) -> usize {
-        let configured = match self.topic_config(layers, &topic.name, "min.insync.replicas") {
+    /// The topic's `min.insync.replicas`. A partition with fewer replicas requires all of them instead.
+    pub(super) fn configured_min_isr(&self, topic: &TopicImage, layers: &ConfigLayers) -> usize {
+        match self.topic_config(layers, &topic.name, "min.insync.replicas") {
             Some(ConfigValue::Int(count)) => usize::try_from(count).unwrap_or(1),
             _ => 1,
-        };
-        let replicas =
-            topic.partitions.values().next().map_or(configured, |partition| partition.replicas.len());
-        configured.min(replicas)
+        }
     }
 
     pub(super) fn automatic_election(&self, topic: &TopicImage, layers: &ConfigLayers) -> Election {

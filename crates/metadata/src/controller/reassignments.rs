@@ -113,13 +113,14 @@ impl Controller {
         };
         let mut removing = without(&partition.replicas, &target);
         // Whoever was on its way here and is not wanted any more has nothing that must be kept until the others have come.
-        removing.retain(|id| !partition.adding_replicas.contains(id) || partition.isr.contains(id));
+        let is_complete = |id: &BrokerId| partition.isr.contains(id) || partition.elr.contains(id);
+        removing.retain(|id| !partition.adding_replicas.contains(id) || is_complete(id));
         let mut adding = without(&target, &partition.replicas);
         // Whoever is on its way already has not arrived.
         adding.extend(partition.adding_replicas.iter().copied().filter(|id| target.contains(id)));
         adding.sort_unstable();
         let replicas: Vec<_> = target.into_iter().chain(removing.iter().copied()).collect();
-        let min_isr = self.effective_min_isr(topic, &self.layers());
+        let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_acceptable =
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
@@ -161,7 +162,7 @@ impl Controller {
             }
             isr.push(*first);
         }
-        let min_isr = self.effective_min_isr(topic, &layers);
+        let min_isr = self.configured_min_isr(topic, &layers);
         if isr.len() < min_isr.min(replicas.len()) && election != Election::Unclean {
             // New replicas may hold what was acknowledged and too few of the old ones have: they go when those have caught up.
             let old: Vec<i32> = replicas.iter().map(|id| id.0).collect();

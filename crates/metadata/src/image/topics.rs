@@ -65,6 +65,13 @@ pub struct PartitionRegistration {
 }
 
 impl PartitionRegistration {
+    /// A member of the ISR or the ELR other than `id` that has not reported the loss of its log.
+    #[must_use]
+    pub fn other_electable_replica(&self, id: BrokerId) -> Option<BrokerId> {
+        let mut electable = self.isr.iter().chain(&self.elr).copied();
+        electable.find(|other| *other != id && self.directory(*other) != Some(DirectoryId::LOST))
+    }
+
     /// Whether the partition has a leader.
     #[must_use]
     pub fn has_leader(&self) -> bool {
