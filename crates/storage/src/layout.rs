@@ -9,6 +9,7 @@
 //!     <20-digit base offset>.log .index .timeindex .txnindex     <20-digit offset>.snapshot
 //!     any of these with .deleted (to be unlinked), .cleaned (compaction at work), .swap (compaction's result)
 //!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, for seconds)
+//!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
 //!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      on its way out | not ours | on its way in
 //! ```
 //!
@@ -57,6 +58,8 @@ pub const DELETED_SUFFIX: &str = ".deleted";
 /// An empty file named for the offset at which a log was cut: what follows it may not be on the disk, whatever the recovery point
 /// checkpoint says. Apache Kafka takes no notice of it.
 pub const TRUNCATED_SUFFIX: &str = ".truncated";
+/// An empty file named for the log start offset, which DeleteRecords has moved into a segment.
+pub const LOG_START_SUFFIX: &str = ".start";
 /// An empty file named for the segment from which on each one ends where the next begins. Apache Kafka, whose cleaner would make it
 /// untrue, removes it at its start because of how it ends.
 pub const GAPLESS_SUFFIX: &str = ".gapless.deleted";
@@ -79,6 +82,18 @@ pub fn mark_of_truncation(offset: Offset) -> String {
 #[must_use]
 pub fn truncation_of_mark(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(TRUNCATED_SUFFIX)?)
+}
+
+/// Name of the marker file for the log start offset `offset`.
+#[must_use]
+pub fn mark_of_log_start(offset: Offset) -> String {
+    format!("{:020}{LOG_START_SUFFIX}", offset.0)
+}
+
+/// The offset in the name of a log start marker; `None` for any other file.
+#[must_use]
+pub fn log_start_of_mark(name: &str) -> Option<Offset> {
+    offset_of(name.strip_suffix(LOG_START_SUFFIX)?)
 }
 
 /// Name of the mark that there are no gaps between the segments from `offset` on.

@@ -21,6 +21,7 @@ mod examine;
 mod fence;
 mod flush;
 mod gapless;
+mod log_start;
 mod lookup;
 mod marks;
 mod open;
@@ -158,6 +159,13 @@ impl Log {
     #[must_use]
     pub fn is_log_start_known(&self) -> bool {
         self.log_start_checkpoint().max(self.segments[0].base_offset) >= self.log_start_offset
+            && !self.has_unsynced_deletion()
+    }
+
+    /// Returns `true` if a crash could undo a call of [`Self::delete_records_before`].
+    #[must_use]
+    pub fn has_unsynced_deletion(&self) -> bool {
+        self.log_start_checkpoint() < self.sync.deleted_before().min(self.log_start_offset)
     }
 
     /// Offset of the next append.
@@ -281,6 +289,13 @@ impl Log {
         self.epochs.truncate_from_start(offset);
         self.producers.forget_replicated(offset);
         true
+    }
+
+    /// Like [`Self::advance_log_start_offset`], but durable with the next flush, without waiting for the log start
+    /// offset checkpoint. [`Self::log_start_checkpoint`] has reached `offset` once it is.
+    pub fn delete_records_before(&mut self, offset: Offset) {
+        self.advance_log_start_offset(offset);
+        self.sync.note_deletion(offset);
     }
 
     /// Lets go of files and index blocks that were opened for reading; they are opened again when needed.

@@ -64,7 +64,7 @@ impl Log {
         self.producers = original.producers.clone();
         self.epochs = original.epochs.clone();
         self.cleaned_up_to = original.cleaned_up_to;
-        self.advance_log_start_offset(original.log_start_offset);
+        self.delete_records_before(original.log_start_offset);
         if self.active().size == 0 {
             self.write_snapshot(self.log_end_offset);
         }

@@ -9,9 +9,9 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::Offset;
 
-use super::Log;
 use super::doubtful::DoubtfulSnapshots;
 use super::marks::{MarksRemoval, TruncationMarks};
+use super::{Log, log_start};
 use crate::checkpoint::format_epochs;
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, replace_file};
@@ -31,6 +31,8 @@ pub(super) struct SyncState {
     recovery_point: Offset,
     /// The log start offset that the leader epochs on the disk bear out.
     log_start_offset: Offset,
+    /// The highest log start offset that must survive a crash even if no checkpoint has it.
+    deleted_before: Offset,
     /// Counts truncations and renames: tickets from before one prove nothing.
     generation: u32,
     /// The active segment was cut, and that may not be on the disk yet.
@@ -58,6 +60,7 @@ impl SyncState {
         Self {
             recovery_point,
             log_start_offset: Offset::ZERO,
+            deleted_before: Offset::ZERO,
             generation: 0,
             is_cut: false,
             dir_changes: u64::from(is_new),
@@ -96,6 +99,14 @@ impl SyncState {
 
     pub(super) const fn set_log_start_offset(&mut self, log_start_offset: Offset) {
         self.log_start_offset = log_start_offset;
+    }
+
+    pub(super) const fn deleted_before(&self) -> Offset {
+        self.deleted_before
+    }
+
+    pub(super) fn note_deletion(&mut self, offset: Offset) {
+        self.deleted_before = self.deleted_before.max(offset);
     }
 
     pub(super) const fn generation(&self) -> u32 {
@@ -166,6 +177,8 @@ pub struct FlushTicket {
     doubtful_snapshots: DoubtfulSnapshots,
     truncation_marks: MarksRemoval,
     epochs: Option<EpochsWrite>,
+    /// The log start offset to leave a marker file for.
+    log_start_mark: Option<Offset>,
     syncs_dir: bool,
     syncs_parent: bool,
     flushed: Flushed,
@@ -231,6 +244,9 @@ impl FlushTicket {
                 synced => synced?,
             }
         }
+        if let Some(offset) = self.log_start_mark {
+            log_start::mark(&*self.disk, &self.dir, offset)?;
+        }
         let mut syncs_dir = self.syncs_dir;
         if let Some(epochs) = &self.epochs {
             let mut written = epochs.writer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -247,6 +263,9 @@ impl FlushTicket {
             && let Some(parent) = self.dir.parent()
         {
             self.disk.sync_dir(parent)?;
+        }
+        if let Some(offset) = self.log_start_mark {
+            log_start::remove_older_marks(&*self.disk, &self.dir, offset)?;
         }
         self.truncation_marks.run(&*self.disk, &self.dir, self.flushed.up_to)?;
         Ok(self.flushed)
@@ -273,6 +292,9 @@ impl FlushTicket {
         let mut renames = Vec::new();
         for ticket in &tickets {
             ticket.doubtful_snapshots.remove(disk, &ticket.dir)?;
+            if let Some(offset) = ticket.log_start_mark {
+                log_start::mark(disk, &ticket.dir, offset)?;
+            }
             let Some(epochs) = &ticket.epochs else { continue };
             let mut written = epochs.writer.lock().unwrap_or_else(PoisonError::into_inner);
             if *written < epochs.version {
@@ -407,6 +429,7 @@ impl Log {
             doubtful_snapshots: DoubtfulSnapshots::default(),
             truncation_marks: TruncationMarks::default().removal(),
             epochs: None,
+            log_start_mark: None,
             syncs_dir: false,
             syncs_parent: false,
             flushed: Flushed {
@@ -454,7 +477,9 @@ impl Log {
         if self.sync.is_new && self.topic_id.is_some() {
             paths.push(dir.join(PARTITION_METADATA));
         }
-        if !self.doubtful_snapshots.is_empty() {
+        // At the first offset of a segment, the segment's name is enough.
+        let needs_mark = self.has_unsynced_deletion() && self.log_start_offset > self.segments[0].base_offset;
+        if !self.doubtful_snapshots.is_empty() || self.has_unsynced_deletion() {
             self.sync.note_dir_change();
         }
         let with_records = self.epochs_with_records().len();
@@ -473,6 +498,7 @@ impl Log {
             doubtful_snapshots: self.doubtful_snapshots.clone(),
             truncation_marks: self.truncation_marks.removal(),
             epochs,
+            log_start_mark: needs_mark.then_some(self.log_start_offset),
             syncs_dir: is_closing || sync.dir_changes > sync.dir_changes_synced,
             syncs_parent: sync.is_new,
             flushed: Flushed {

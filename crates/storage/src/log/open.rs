@@ -8,12 +8,12 @@ use std::sync::Arc;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{Offset, TopicId};
 
-use super::Log;
 use super::doubtful::DoubtfulSnapshots;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
 use super::marks::TruncationMarks;
 use super::recent::RecentBatches;
+use super::{Log, log_start};
 use crate::checkpoint::{CheckpointError, read_epochs};
 use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
@@ -141,9 +141,13 @@ impl Log {
         }
         let cut_at = truncation_marks.first();
         log.truncation_marks = truncation_marks;
+        let checkpointed_start = log.borne_out_start(context.log_start_offset, &mut report);
+        let marked_start = log_start::marked(&entries).zip(log.epochs.entries().first());
+        let marked_start =
+            marked_start.map_or(Offset::ZERO, |(marked, first)| marked.min(first.start_offset));
         let context = &OpenContext {
             recovery_point: cut_at.map_or(context.recovery_point, |cut| cut.min(context.recovery_point)),
-            log_start_offset: log.borne_out_start(context.log_start_offset, &mut report),
+            log_start_offset: checkpointed_start.max(marked_start),
             ..context.clone()
         };
         log.find_end(context, extent, &mut report)?;
@@ -158,6 +162,15 @@ impl Log {
         log.sync.set_recovery_point(recovery_point.min(log.log_end_offset));
         log.log_start_offset = context.log_start_offset.max(log.segments[0].base_offset);
         log.sync.set_log_start_offset(log.log_start_offset);
+        if marked_start > checkpointed_start && !context.had_clean_shutdown {
+            // After a kill, the marker may be in the page cache only.
+            log.sync.set_log_start_offset(checkpointed_start);
+            log.sync.note_deletion(marked_start);
+        }
+        if log.log_end_offset < context.recovery_point {
+            // Synced records were removed. Until the checkpoint is rewritten, it must not cover their replacements.
+            log.truncation_marks.add(&*log.disk, dir, log.log_end_offset, context.recovery_point)?;
+        }
         if !context.had_clean_shutdown {
             // Whoever was killed may have cut the log, and no scan of the unsynced would meet what comes back behind its end.
             log.sync.set_cut(recovery_point >= log.log_end_offset);

@@ -1,5 +1,6 @@
 //! From a timestamp to an offset. The search reads and may decompress batches, so it is handed out as a job.
 
+use std::cell::Cell;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
@@ -169,8 +170,16 @@ impl TimestampLookup {
 
     fn find_largest(&self) -> Result<Option<TimestampedOffset>, StorageError> {
         let mut largest: Option<(MaxTimestamp, &SegmentView)> = None;
-        for segment in &self.segments {
-            let Some(max) = self.max_timestamp(segment)? else { continue };
+        for (index, segment) in self.segments.iter().enumerate() {
+            let next = self.segments.get(index + 1);
+            let max = if next.is_some_and(|next| next.base_offset <= self.log_start_offset) {
+                None
+            } else if segment.base_offset < self.log_start_offset {
+                self.max_timestamp_after_log_start(segment)?
+            } else {
+                self.max_timestamp(segment)?
+            };
+            let Some(max) = max else { continue };
             if largest.is_none_or(|(so_far, _)| max.timestamp > so_far.timestamp) {
                 largest = Some((max, segment));
             }
@@ -180,7 +189,50 @@ impl TimestampLookup {
         };
         let Some(file) = self.open(segment, FileKind::Log)? else { return Ok(None) };
         let position = self.position_of(segment, &file, max.offset)?;
-        self.scan(segment, &file, position, |timestamp| timestamp == max.timestamp)
+        // The batch at the log start may have a larger timestamp, in a deleted record.
+        self.scan(segment, &file, position, |timestamp| timestamp >= max.timestamp)
+    }
+
+    /// The largest timestamp of the records that are left in the segment that holds the log start offset.
+    fn max_timestamp_after_log_start(
+        &self,
+        segment: &SegmentView,
+    ) -> Result<Option<MaxTimestamp>, StorageError> {
+        let Some(file) = self.open(segment, FileKind::Log)? else { return Ok(None) };
+        let of_segment = self.max_timestamp(segment)?;
+        let mut position = self.position_of(segment, &file, self.log_start_offset)?;
+        let mut buffer = vec![0; CHUNK_SIZE];
+        let mut reader = HeaderReader::new(&file, segment.size, Access::Wait, &mut buffer);
+        let mut largest: Option<MaxTimestamp> = None;
+        while position < segment.size {
+            let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
+            let offset = header.last_offset();
+            if offset >= self.log_start_offset {
+                let timestamp = Cell::new(header.max_timestamp());
+                if largest.is_none() {
+                    // Only the first batch can be deleted in part.
+                    timestamp.set(Timestamp::NONE);
+                    first_record(
+                        &read_batch(&file, position, header.size_bytes())?,
+                        &header,
+                        |time, offset| {
+                            if offset >= self.log_start_offset {
+                                timestamp.set(timestamp.get().max(time));
+                            }
+                            false
+                        },
+                    );
+                } else if let Some(max) = of_segment.filter(|max| max.offset >= offset) {
+                    // No record of the batch that has the segment's largest timestamp is deleted.
+                    return Ok(Some(max));
+                }
+                if largest.is_none_or(|largest| timestamp.get() > largest.timestamp) {
+                    largest = Some(MaxTimestamp { timestamp: timestamp.get(), offset });
+                }
+            }
+            position += header.size_bytes() as u32;
+        }
+        Ok(largest)
     }
 
     /// The first record from `position` on, at or above the log start, that `is_wanted`.

@@ -211,6 +211,27 @@ fn a_record_is_found_inside_of_its_batch() {
 }
 
 #[test]
+fn max_timestamp_ignores_deleted_records() {
+    let timestamps = [900, 100, 800, 300, 700, 200, 400, 400];
+    // All batches in one segment, and each in its own.
+    for segment_bytes in [10_000, 100] {
+        let mut log = Fixture::new(small_segments(segment_bytes));
+        for pair in timestamps.chunks(2) {
+            let mut builder = ottla_protocol::record::BatchBuilder::new(Default::default());
+            pair.iter().for_each(|time| builder.append(Timestamp(*time), None, Some(b"v"), &[]).unwrap());
+            log.append(&builder.build());
+        }
+        let expected = [(900, 0), (800, 2), (800, 2), (700, 4), (700, 4), (400, 6), (400, 6), (400, 7)];
+        for start in 0..=8 {
+            log.log().delete_records_before(Offset(start));
+            let expected = expected.get(start as usize).and_then(|(time, offset)| found(*time, *offset));
+            let max = log.log().offset_of_max_timestamp().unwrap().run().unwrap();
+            assert_eq!(max, expected, "log start offset {start}, segments of {segment_bytes} bytes");
+        }
+    }
+}
+
+#[test]
 fn an_empty_log_has_no_record_of_any_time() {
     let mut log = Fixture::new(small_segments(10_000));
     assert_eq!(search(&mut log, 0), None);
