@@ -32,7 +32,7 @@ pub(crate) struct Position {
     pub offset: Offset,
     /// Epoch of its last record.
     pub last_epoch: LeaderEpoch,
-    /// Where it begins.
+    /// Where it begins, even after a crash.
     pub log_start: Offset,
 }
 
@@ -45,6 +45,8 @@ pub(crate) enum Readiness {
     Unusable,
     /// It is copied at a limited rate, which allows nothing more before.
     Throttled(Monotonic),
+    /// Its log must be synced before the leader may count it; the host calls [`Fetcher::synced`] then.
+    Syncing,
 }
 
 /// What becomes of a partition after an answer.
@@ -69,6 +71,8 @@ enum State {
     Waiting(Monotonic),
     /// The host asks for the leader's bounds.
     AwaitsBounds,
+    /// Left out of requests until the host has synced the log.
+    AwaitsSync,
 }
 
 #[derive(Debug)]
@@ -102,6 +106,10 @@ pub(crate) struct Fetcher {
     next_wake: Monotonic,
     /// When there may be something to send.
     next_poll: Monotonic,
+    /// Partitions whose syncs the next request waits for, and until when at most. A request without them could wait at
+    /// the leader for `replica.fetch.wait.max.ms`, and their acknowledgements with it.
+    syncing: BTreeSet<PartitionId>,
+    sync_deadline: Option<Monotonic>,
 }
 
 /// Who fetches.
@@ -125,6 +133,8 @@ impl Fetcher {
             failures: 0,
             next_wake: Monotonic::NEVER,
             next_poll: Monotonic::NEVER,
+            syncing: BTreeSet::new(),
+            sync_deadline: None,
         }
     }
 
@@ -141,8 +151,24 @@ impl Fetcher {
     /// Lets go of a partition.
     pub fn forget(&mut self, id: PartitionId) {
         self.changed.remove(&id);
+        if self.syncing.remove(&id) {
+            self.next_poll = Monotonic(0);
+        }
         if self.partitions.remove(&id).is_some_and(|followed| followed.told.is_some()) {
             self.forgotten.insert(id);
+        }
+    }
+
+    /// The log of a partition is synced: the next request reports its position.
+    pub fn synced(&mut self, id: PartitionId) {
+        let Some(followed) = self.partitions.get_mut(&id) else { return };
+        if followed.state == State::AwaitsSync {
+            followed.state = State::Ready;
+        }
+        self.changed.insert(id);
+        self.syncing.remove(&id);
+        if self.syncing.is_empty() {
+            self.next_poll = Monotonic(0);
         }
     }
 
@@ -190,12 +216,20 @@ impl Fetcher {
             self.forgotten.clear();
             self.partitions.values_mut().for_each(|followed| followed.told = None);
         }
+        let is_ready = |id| self.partitions.get(id).is_some_and(|followed| followed.state == State::Ready);
+        let changed: Vec<_> =
+            self.changed.iter().map(|id| (*id, is_ready(id).then(|| position(*id)))).collect();
+        if self.waits_for_syncs(&changed, config, now) {
+            return None;
+        }
+        self.changed.clear();
         let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
-        for id in std::mem::take(&mut self.changed) {
+        for (id, at) in changed {
             let Some(followed) = self.partitions.get_mut(&id) else { continue };
-            let at = (followed.state == State::Ready).then(|| position(id));
             let Some(Readiness::At(at)) = at else {
-                if let Some(reason) = at {
+                if at == Some(Readiness::Syncing) {
+                    followed.state = State::AwaitsSync;
+                } else if let Some(reason) = at {
                     let until = match reason {
                         Readiness::Throttled(until) => until,
                         _ => now + backoff(config),
@@ -251,6 +285,25 @@ impl Fetcher {
         Some((self.requests, request))
     }
 
+    /// Returns `true` if the next request is put off for syncs. A slow disk delays the other partitions only once.
+    fn waits_for_syncs(
+        &mut self,
+        changed: &[(PartitionId, Option<Readiness>)],
+        config: &ReplicationConfig,
+        now: Monotonic,
+    ) -> bool {
+        self.syncing =
+            changed.iter().filter(|(_, at)| *at == Some(Readiness::Syncing)).map(|(id, _)| *id).collect();
+        let wait_max = Duration::from_millis(u64::try_from(config.fetch_wait_ms_max).unwrap_or(0));
+        let deadline = self.sync_deadline.take().unwrap_or(now + wait_max);
+        if self.syncing.is_empty() || deadline <= now {
+            self.syncing.clear();
+            return false;
+        }
+        (self.sync_deadline, self.next_poll) = (Some(deadline), deadline);
+        true
+    }
+
     /// Partitions whose wait is over are ready.
     fn wake(&mut self, now: Monotonic) {
         self.next_wake = Monotonic::NEVER;
@@ -261,7 +314,7 @@ impl Fetcher {
                     self.changed.insert(*id);
                 }
                 State::Waiting(until) => self.next_wake = self.next_wake.min(until),
-                State::Ready | State::AwaitsBounds => {}
+                State::Ready | State::AwaitsBounds | State::AwaitsSync => {}
             }
         }
     }

@@ -73,6 +73,8 @@ pub struct LogDirs {
     dirs: Vec<LogDirState>,
     found: BTreeMap<(String, i32), FoundReplica>,
     copies: BTreeMap<(String, i32), FoundCopy>,
+    /// Recovery points of the replicas that the checkpoint files listed and whose directories were gone at start.
+    missing: BTreeMap<(String, i32), Offset>,
     /// Where replicas shall go that are not here yet.
     wishes: BTreeMap<(String, i32), usize>,
 }
@@ -103,6 +105,9 @@ impl LogDirs {
             for replica in &dir.replicas {
                 dirs.found.insert((replica.topic.clone(), replica.partition), found(replica));
             }
+            for (partition, recovery_point) in &dir.missing {
+                dirs.missing.insert((partition.topic.to_string(), partition.partition), *recovery_point);
+            }
             for copy in &dir.copies {
                 let found = FoundCopy { folder: dir.path.join(&copy.name), replica: found(copy) };
                 dirs.copies.insert((copy.topic.clone(), copy.partition), found);
@@ -131,6 +136,12 @@ impl LogDirs {
     /// Takes the folder that was found for a partition at start; there is none after the first call.
     pub fn take_found(&mut self, topic: &str, partition: i32) -> Option<FoundReplica> {
         self.found.remove(&(topic.to_owned(), partition))
+    }
+
+    /// The checkpointed recovery point of a replica whose directory was gone at start; 0 if there was none.
+    #[must_use]
+    pub fn former_recovery_point(&self, topic: &str, partition: i32) -> Offset {
+        self.missing.get(&(topic.to_owned(), partition)).copied().unwrap_or(Offset::ZERO)
     }
 
     /// Takes the copy of a replica that was found at start; there is none after the first call.
@@ -253,6 +264,7 @@ mod tests {
             is_offline: offline.contains(&index),
             replicas: Vec::new(),
             copies: Vec::new(),
+            missing: Vec::new(),
         };
         let mut dirs = LogDirs::new(&(0..replicas.len()).map(dir).collect::<Vec<_>>());
         for (at, count) in replicas.iter().enumerate() {

@@ -19,8 +19,11 @@ use crate::purgatory::ParkedId;
 use crate::settings::TopicSettings;
 use crate::verification::Verifications;
 
+mod log_check;
 mod replicas;
 
+pub(crate) use log_check::LogCheck;
+use replicas::LeaderLog;
 pub(crate) use replicas::Replicas;
 
 /// A partition's log, as far as it has been opened.
@@ -69,6 +72,12 @@ pub(crate) struct Partition {
     pub fetch_seen: Offset,
     /// Acks=all writes that wait: the offset that must be acknowledgeable, ascending.
     pub produce_waiters: VecDeque<(Offset, ParkedId)>,
+    /// DeleteRecords requests that wait until the log start offset is durable on all replicas, with that offset.
+    pub delete_waiters: Vec<(Offset, ParkedId)>,
+    /// Whether the fetcher has more to report to the leader once the log is synced.
+    pub is_fetcher_waiting: bool,
+    /// Present while the controller still trusts the log that this replica had before the broker started.
+    pub log_check: Option<LogCheck>,
     /// Fetches that wait for records.
     pub fetch_waiters: Vec<ParkedId>,
     /// When the log was last wanted.
@@ -131,6 +140,9 @@ impl Partition {
             synced_by_time: Monotonic(0),
             fetch_seen: Offset::ZERO,
             produce_waiters: VecDeque::new(),
+            delete_waiters: Vec::new(),
+            is_fetcher_waiting: false,
+            log_check: None,
             fetch_waiters: Vec::new(),
             last_used: Monotonic(0),
             disk_failure: None,
@@ -156,6 +168,9 @@ impl Partition {
     pub fn log(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Result<&mut Log, ErrorCode> {
         self.last_used = now.mono;
         if let LogState::Closed { folder, open, is_new } = &self.log {
+            if self.is_quarantined() {
+                return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+            }
             let on_damage = if self.is_spare { OnDamage::Cut } else { open.on_damage };
             let open = OpenContext { now, on_damage, ..open.clone() };
             let open_log = || Log::open(Arc::clone(disk), folder, Arc::clone(&self.settings.log), &open);
@@ -176,6 +191,12 @@ impl Partition {
                     if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default()
                     {
                         tracing::info!(partition = self.name(), ?report, "log recovered");
+                    }
+                    if let Some(check) = self.log_check.take() {
+                        self.log_check = check.opened(&open, log.log_end_offset(), self.high_watermark);
+                        if self.is_quarantined() {
+                            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+                        }
                     }
                     if let Some(offset) = self.cleaned_up_to {
                         log.restore_cleaned_up_to(offset);
@@ -208,6 +229,11 @@ impl Partition {
             LogState::Open(log) => Ok(log),
             LogState::Closed { .. } | LogState::Offline => Err(ErrorCode::KAFKA_STORAGE_ERROR),
         }
+    }
+
+    /// Returns `true` if the log lacks records and stays closed until the controller no longer relies on it.
+    pub fn is_quarantined(&self) -> bool {
+        self.log_check.is_some_and(LogCheck::is_quarantined)
     }
 
     /// The log if it is open.
@@ -294,25 +320,15 @@ impl Partition {
         }
     }
 
-    /// Takes what the controller has decided of the replicas. If others were to delete records and are replicas no more, answers who waits
-    /// for them.
-    #[must_use]
-    pub fn take_replicas(
-        &mut self,
-        replicas: Option<Box<Replicas>>,
-        now: Monotonic,
-    ) -> Vec<(Offset, ParkedId)> {
+    /// Takes what the controller has decided of the replicas.
+    pub fn take_replicas(&mut self, replicas: Option<Box<Replicas>>, now: Monotonic) {
         let before = std::mem::replace(&mut self.replicas, replicas);
         match (&mut self.replicas, before) {
             (Some(replicas), before) => replicas.succeed(before, now),
             // Whoever waits as a follower is none any more, and will be told so.
-            (None, Some(mut before)) => {
-                self.fetch_waiters.append(&mut before.waiters);
-                return before.deletes;
-            }
+            (None, Some(mut before)) => self.fetch_waiters.append(&mut before.waiters),
             (None, None) => {}
         }
-        Vec::new()
     }
 
     /// Settles the high watermark of a leader whose log is open.
@@ -320,35 +336,39 @@ impl Partition {
         if !self.is_leader {
             return;
         }
-        let epoch = self.leader_epoch;
-        if let LogState::Open(log) = &mut self.log {
+        let (epoch, offsets) = (self.leader_epoch, self.leader_log());
+        if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
             log.assign_leader_epoch(epoch);
-            let end = log.log_end_offset();
             self.high_watermark = match &mut self.replicas {
-                None => end,
-                Some(replicas) => replicas.reign(end, self.high_watermark, now),
+                None => offsets.end,
+                Some(replicas) => replicas.reign(offsets, self.high_watermark, now),
             };
             log.on_high_watermark(self.high_watermark);
-            if self.replicas.is_none() {
-                // What other replicas kept, or were to keep, the disk must keep now.
-                self.want_sync(end);
-            }
+            // What other replicas kept, or were to keep, the disk must keep now.
+            self.want_sync(offsets.end);
         }
     }
 
-    /// Something was appended, or followers have come further: raises the high watermark to what is on all in-sync replicas.
+    /// Something was appended or synced, or followers have come further: raises the high watermark to what is on all
+    /// in-sync replicas.
     pub fn advance_high_watermark(&mut self, now: Monotonic) {
-        if let LogState::Open(log) = &mut self.log {
-            let end = log.log_end_offset();
+        let offsets = self.leader_log();
+        if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
             let from = self.high_watermark;
             let to = match &mut self.replicas {
-                None => end,
-                Some(replicas) => replicas.appended(end, now).unwrap_or(from),
+                None => offsets.end,
+                Some(replicas) => replicas.appended(offsets, now).unwrap_or(from),
             };
             assert!(to >= from, "high watermark went back: {from} -> {to}");
             self.high_watermark = to;
             log.on_high_watermark(to);
         }
+    }
+
+    fn leader_log(&self) -> Option<LeaderLog> {
+        let LogState::Open(log) = &self.log else { return None };
+        let synced_end = self.replicates_synced().then(|| log.recovery_point());
+        Some(LeaderLog { start: log.log_start_offset(), end: log.log_end_offset(), synced_end })
     }
 
     /// How far a follower's readers see. It goes back when what they saw is cut.
@@ -401,8 +421,34 @@ impl Partition {
     /// Whether acks=all writes wait for a sync of this broker's disk: where the topic says so, and where there is no other
     /// replica to keep its promise.
     fn waits_for_sync(&self) -> bool {
-        let is_alone = self.replicas.is_none() && self.settings.topic.ack_durability == AckDurability::Auto;
-        self.settings.ack_waits_for_sync || is_alone
+        let is_alone = self.replicas.as_ref().is_none_or(|replicas| replicas.is_shrinking_to_one);
+        self.settings.ack_waits_for_sync
+            || (is_alone && self.settings.topic.ack_durability == AckDurability::Auto)
+    }
+
+    /// Returns `true` if a record counts as replicated to this replica only once it is synced. The controller may
+    /// shrink the ISR to any one member at any time, so each needs the record on its disk (docs/decisions/0029).
+    fn replicates_synced(&self) -> bool {
+        self.replicas.is_some() && self.waits_for_sync() && (self.is_leader || !has_bug(Bug::FetchBeforeSync))
+    }
+
+    /// Returns `true` if a follower must not report its log end offset to the leader before the next sync.
+    pub fn must_sync_before_fetch(&self) -> bool {
+        let is_unsynced =
+            matches!(&self.log, LogState::Open(log) if log.recovery_point() < log.log_end_offset());
+        is_unsynced && self.replicates_synced()
+    }
+
+    /// Requests a sync of the whole log if the records in it have come to depend on this broker's disk: the topic's
+    /// durability requires it, or the ISR is below `min.insync.replicas`. Returns `true` if a sync is due.
+    pub fn sync_if_exposed(&mut self) -> bool {
+        let LogState::Open(log) = &self.log else { return false };
+        let is_auto = self.settings.topic.ack_durability == AckDurability::Auto;
+        let is_exposed = self.waits_for_sync() || (is_auto && !self.has_enough_replicas());
+        if is_exposed && !has_bug(Bug::FetchBeforeSync) {
+            self.sync_wanted = self.sync_wanted.max(log.log_end_offset());
+        }
+        self.wants_sync()
     }
 
     /// Whether somebody waits for a sync that has not begun.
@@ -424,12 +470,13 @@ impl Partition {
         }
     }
 
-    /// Asks for a sync if as many records as `flush.messages` says are not known to be on the disk.
+    /// Asks for a sync if as many records as `flush.messages` says are not known to be on the disk, or if replication
+    /// waits for one.
     /// Source: Kafka `UnifiedLog.append`.
     pub fn limit_unsynced(&mut self) {
         let LogState::Open(log) = &self.log else { return };
         let (from, end) = (log.recovery_point(), log.log_end_offset());
-        if end.0 - from.0 >= self.settings.topic.flush_messages {
+        if end.0 - from.0 >= self.settings.topic.flush_messages || self.replicates_synced() {
             self.sync_wanted = self.sync_wanted.max(end);
         }
     }
@@ -482,8 +529,8 @@ impl Partition {
         let mut fetches = std::mem::take(&mut self.fetch_waiters);
         if let Some(replicas) = &mut self.replicas {
             fetches.append(&mut replicas.waiters);
-            produces.extend(replicas.deletes.drain(..));
         }
+        produces.extend(self.delete_waiters.drain(..));
         PartitionWaiters { produces, fetches }
     }
 

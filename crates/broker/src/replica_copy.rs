@@ -101,7 +101,7 @@ impl CopyTask {
         if log.log_end_offset() < start {
             log.truncate_fully_and_start_at(start, None, now.wall)?.run(&*disk)?;
         }
-        log.advance_log_start_offset(start);
+        log.delete_records_before(start);
         if let Some(warm) = step.warm {
             warm.run().map_err(CopyError::Original)?;
         }

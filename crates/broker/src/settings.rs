@@ -83,7 +83,7 @@ pub struct TopicSettings {
     pub log: Arc<LogConfig>,
     /// What is asked of clients' batches.
     pub rules: BatchRules,
-    /// Whether an acks=all write waits for a sync of this broker's disk (`ack.durability`, `flush.messages=1`).
+    /// Whether an acks=all write waits for a sync on every in-sync replica (`ack.durability`, `flush.messages=1`).
     pub ack_waits_for_sync: bool,
 }
 
@@ -93,6 +93,9 @@ impl TopicSettings {
     pub fn of_topic(name: &str, image: &MetadataImage, broker: &BrokerConfig) -> Self {
         let overrides = image.configs.get_or_empty(&ConfigResource::topic(name));
         let mut settings = Self::new(broker.topic_config.with_overrides(&overrides), broker);
+        // Without eligible leader replicas, the last member of the ISR is elected even after it has lost power.
+        settings.ack_waits_for_sync |=
+            settings.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
         // Kafka's tools read the logs of coordinators, and complain of what lies behind the last batch.
         if internal_topics::is_internal(name) {
             Arc::make_mut(&mut settings.log).reserve_bytes = 0;

@@ -467,10 +467,10 @@ impl Shard {
         while let Some(id) = self.touched.pop() {
             self.settle(id, now);
         }
-        self.start_turns(now);
         self.release_cleaner_threads();
         self.ask_isr_changes(now);
         self.run_fetchers(now);
+        self.start_turns(now);
     }
 
     /// The next thing that the host must do, or `None` if there is nothing more for now.

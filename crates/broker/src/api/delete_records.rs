@@ -1,4 +1,5 @@
-//! DeleteRecords: raises the log start offset, on every replica that is alive before it is answered.
+//! DeleteRecords: raises the log start offset. The response waits until the new offset is on the disk of every replica
+//! that is alive or could be elected, so that neither a crash nor a leader change brings the records back.
 //!
 //! Source: KIP-107; Kafka `ReplicaManager.deleteRecords`, `Partition.deleteRecordsOnLeader`.
 
@@ -15,11 +16,15 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
 
 use crate::internal_topics;
+use crate::partition::{LogState, Partition};
 use crate::purgatory::ParkedId;
 use crate::shard::{RequestOrigin, Shard, Waiting};
 
 /// "Everything below the high watermark".
 const HIGH_WATERMARK: i64 = -1;
+
+/// Minimum wait for the sync of a partition without followers, which Kafka acknowledges whatever the timeout is.
+const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A request that waits until every replica that is alive has deleted the same.
 pub(crate) struct Parked {
@@ -39,7 +44,7 @@ pub(crate) fn answer(
     let mut response = DeleteRecordsResponse::default();
     let mut waiting = BTreeMap::new();
     let mut needs = Vec::new();
-    let deadline = now.mono + Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     for topic in request.topics {
         let topic_id = shard.image.topics.by_name(&topic.name).map(|topic| topic.id);
         // Of a partition that is named twice the last offset counts.
@@ -53,7 +58,7 @@ pub(crate) fn answer(
                 .and_then(|_| delete(shard, &topic.name, id, offset, now));
             let (mut error, mut low_watermark) = (result.err().unwrap_or(ErrorCode::NONE), -1);
             if let Ok(log_start) = result {
-                let reached = low_watermark_of(shard, id, log_start);
+                let reached = shard.partitions.get(&id).map_or(Offset::UNKNOWN, low_watermark_of);
                 low_watermark = reached.0;
                 if reached < log_start {
                     error = ErrorCode::REQUEST_TIMED_OUT;
@@ -74,44 +79,42 @@ pub(crate) fn answer(
     if waiting.is_empty() {
         return Some(response);
     }
-    let connection = origin.request.connection;
+    if waiting.keys().all(|id| shard.partitions.get(id).is_some_and(|it| it.replicas.is_none())) {
+        timeout = timeout.max(LOCAL_SYNC_TIMEOUT);
+    }
+    let (connection, deadline) = (origin.request.connection, now.mono + timeout);
     let parked = Box::new(Parked { origin, response, waiting });
     let waiter = shard.purgatory.park(Waiting::DeleteRecords(parked), deadline, Some(connection));
     for (id, log_start) in needs {
-        if let Some(replicas) = shard.partitions.get_mut(&id).and_then(|it| it.replicas.as_mut()) {
-            replicas.deletes.push((log_start, waiter));
+        if let Some(partition) = shard.partitions.get_mut(&id) {
+            // Requests that have timed out must not pile up while a replica is away.
+            partition.delete_waiters.retain(|(_, waiter)| shard.purgatory.contains(*waiter));
+            partition.delete_waiters.push((log_start, waiter));
         }
     }
     None
 }
 
-/// Below this offset every replica that is alive has deleted everything.
-fn low_watermark_of(shard: &Shard, id: PartitionId, log_start: Offset) -> Offset {
-    let replicas = shard.partitions.get(&id).and_then(|partition| partition.replicas.as_ref());
-    let reign = replicas.and_then(|replicas| replicas.leading());
-    reign.map_or(log_start, |reign| reign.low_watermark(log_start))
+/// The offset below which records are deleted for good, whichever replica leads next.
+fn low_watermark_of(partition: &Partition) -> Offset {
+    let LogState::Open(log) = partition.log_state() else { return Offset::UNKNOWN };
+    let durable = log.log_start_checkpoint();
+    let Some(replicas) = &partition.replicas else { return durable };
+    // Below `min.insync.replicas`, a replica that is down stays eligible to lead.
+    let reign = replicas.leading().filter(|reign| reign.has_enough_replicas());
+    reign.map_or(Offset::ZERO, |reign| reign.low_watermark(durable))
 }
 
-/// Followers of a partition have deleted, too: answers whoever waited for the last of them.
+/// Completes the requests whose offsets the low watermark has reached.
 pub(crate) fn advance(shard: &mut Shard, id: PartitionId) {
-    let Some(partition) = shard.partitions.get_mut(&id) else { return };
-    let Some(replicas) = partition.replicas.as_mut().filter(|replicas| !replicas.deletes.is_empty()) else {
+    let Some(partition) = shard.partitions.get_mut(&id).filter(|it| !it.delete_waiters.is_empty()) else {
         return;
     };
-    let Some(reign) = replicas.leading() else { return };
-    let reached = reign.low_watermark(Offset(i64::MAX));
-    let deletes = std::mem::take(&mut replicas.deletes);
-    let (done, rest) = deletes.into_iter().partition(|(needed, _)| *needed <= reached);
-    replicas.deletes = rest;
-    let done: Vec<(Offset, ParkedId)> = done;
+    let reached = low_watermark_of(partition);
+    let done: Vec<_> = partition.delete_waiters.extract_if(.., |(needed, _)| *needed <= reached).collect();
     for (log_start, waiter) in done {
-        self::done(shard, waiter, id, log_start);
+        settle(shard, waiter, id, log_start.0, ErrorCode::NONE);
     }
-}
-
-/// Nobody else has to delete anything.
-pub(crate) fn done(shard: &mut Shard, waiter: ParkedId, id: PartitionId, log_start: Offset) {
-    settle(shard, waiter, id, log_start.0, ErrorCode::NONE);
 }
 
 /// The partition is led elsewhere, or gone.
@@ -167,10 +170,20 @@ fn delete(
         return Err(retriable.unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
     }
     // What is deleted already is no error: the answer says where the log begins.
-    if offset > log.log_start_offset() {
-        log.advance_log_start_offset(offset);
+    let log_start = offset.max(log.log_start_offset());
+    let is_raised = log_start > log.log_start_offset();
+    log.delete_records_before(log_start);
+    if is_raised {
+        notify_followers(shard, id, now);
     }
-    let log_start = log.log_start_offset();
     shard.touch(id);
     Ok(log_start)
+}
+
+/// Completes the followers' pending fetches, so that they learn the log start offset without waiting for records.
+fn notify_followers(shard: &mut Shard, id: PartitionId, now: Now) {
+    let replicas = shard.partitions.get(&id).and_then(|partition| partition.replicas.as_ref());
+    for waiter in replicas.map(|replicas| replicas.waiters.clone()).unwrap_or_default() {
+        super::fetch::conclude(shard, waiter, now);
+    }
 }

@@ -88,6 +88,7 @@ impl World {
             is_offline: false,
             replicas: Vec::new(),
             copies: Vec::new(),
+            missing: Vec::new(),
         };
         let configs = [
             ("node.id", "1"),

@@ -26,6 +26,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
+use ottla_storage::layout::TopicPartition;
 
 use self::directories::open_directories;
 pub(crate) use self::directories::why_stray;
@@ -111,6 +112,8 @@ pub struct BootedLogDir {
     pub replicas: Vec<ReplicaFolder>,
     /// Copies of replicas that lie in another directory: they were on their way here.
     pub copies: Vec<ReplicaFolder>,
+    /// Replicas that the recovery point checkpoint listed and whose directories are gone, with their recovery points.
+    pub missing: Vec<(TopicPartition, Offset)>,
 }
 
 impl BootedLogDir {
@@ -124,6 +127,7 @@ impl BootedLogDir {
             is_offline: true,
             replicas: Vec::new(),
             copies: Vec::new(),
+            missing: Vec::new(),
         }
     }
 }

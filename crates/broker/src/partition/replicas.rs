@@ -15,6 +15,15 @@ use crate::effect::ConnectionId;
 use crate::purgatory::ParkedId;
 use crate::settings::TopicSettings;
 
+/// The offsets of the leader's own log.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LeaderLog {
+    pub start: Offset,
+    pub end: Offset,
+    /// The recovery point, if only synced records may be committed.
+    pub synced_end: Option<Offset>,
+}
+
 /// What a partition with several replicas has beside its log. One that is alone needs none of it.
 #[derive(Debug)]
 pub(crate) struct Replicas {
@@ -32,8 +41,8 @@ pub(crate) struct Replicas {
     pub waiters: Vec<ParkedId>,
     /// Where the log ended when they were last looked at.
     pub waiters_seen: Offset,
-    /// Who waits for the followers to have deleted everything below an offset.
-    pub deletes: Vec<(Offset, ParkedId)>,
+    /// Whether a reassignment is in progress that leaves a single replica.
+    pub is_shrinking_to_one: bool,
 }
 
 impl Replicas {
@@ -62,7 +71,7 @@ impl Replicas {
             fetched_on: Vec::new(),
             waiters: Vec::new(),
             waiters_seen: Offset::ZERO,
-            deletes: Vec::new(),
+            is_shrinking_to_one: registration.replicas.len() < registration.removing_replicas.len() + 2,
         };
         replicas.active = replicas.find_active(image);
         Some(Box::new(replicas))
@@ -83,7 +92,6 @@ impl Replicas {
     pub fn succeed(&mut self, before: Option<Box<Self>>, now: Monotonic) {
         let Some(before) = before else { return };
         (self.waiters, self.waiters_seen) = (before.waiters, before.waiters_seen);
-        self.deletes = before.deletes;
         if before.assignment.leader_epoch == self.assignment.leader_epoch {
             (self.reign, self.fetched_on) = (before.reign, before.fetched_on);
             if let Some(reign) = &mut self.reign {
@@ -116,17 +124,18 @@ impl Replicas {
     }
 
     /// Leads with this log, unless it does already. Returns the high watermark.
-    pub fn reign(&mut self, log_end: Offset, high_watermark: Offset, now: Monotonic) -> Offset {
+    pub fn reign(&mut self, log: LeaderLog, high_watermark: Offset, now: Monotonic) -> Offset {
         if self.reign.is_none() {
             let setup = LeaderSetup {
                 local: self.local,
                 assignment: self.assignment.clone(),
                 isr_size_min: self.isr_size_min,
                 lag_max: self.lag_max,
-                log_end,
+                log_end: log.end,
                 high_watermark,
+                synced_end: log.synced_end,
             };
-            self.reign = Some(Leader::new(setup, now));
+            self.reign.insert(Leader::new(setup, now)).set_log_start(log.start);
             self.tell_active();
         }
         self.reign.as_ref().map_or(high_watermark, Leader::high_watermark)
@@ -147,10 +156,12 @@ impl Replicas {
         self.reign.as_mut()
     }
 
-    /// The log ends here by now. Returns the high watermark.
-    pub fn appended(&mut self, log_end: Offset, now: Monotonic) -> Option<Offset> {
+    /// Passes the log's current offsets to the leader. Returns the high watermark.
+    pub fn appended(&mut self, log: LeaderLog, now: Monotonic) -> Option<Offset> {
         let reign = self.reign.as_mut()?;
-        reign.appended(log_end, now);
+        reign.set_log_start(log.start);
+        reign.set_synced_end(log.synced_end);
+        reign.appended(log.end, now);
         Some(reign.high_watermark())
     }
 

@@ -119,7 +119,33 @@ impl Shard {
         }
         match self.budgets.replication.arriving.exceeded_until(now.mono) {
             Some(until) if self.is_throttled(id) => Readiness::Throttled(until),
-            _ => self.fetch_position(id, now).map_or(Readiness::Unusable, Readiness::At),
+            _ => match self.fetch_position(id, now) {
+                Some(position) => self.sync_before_fetch(id, position, now),
+                None => Readiness::Unusable,
+            },
+        }
+    }
+
+    /// Starts the sync that the leader must wait for, if there is one: it takes a fetch position as durable.
+    fn sync_before_fetch(&mut self, id: PartitionId, position: Position, now: Now) -> Readiness {
+        let Some(partition) = self.partitions.get_mut(&id) else { return Readiness::Unusable };
+        let must_sync = partition.must_sync_before_fetch();
+        partition.is_fetcher_waiting =
+            must_sync || partition.open_log().is_some_and(|log| log.has_unsynced_deletion());
+        partition.limit_unsynced();
+        if partition.is_fetcher_waiting && partition.wants_sync() {
+            self.sync_in_turn(id, now);
+        }
+        if must_sync { Readiness::Syncing } else { Readiness::At(position) }
+    }
+
+    /// Notifies the partition's fetcher if the sync that it waits for has ended.
+    pub(super) fn maybe_resume_fetching(&mut self, id: PartitionId) {
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if partition.is_fetcher_waiting && !partition.must_sync_before_fetch() {
+            partition.is_fetcher_waiting =
+                partition.open_log().is_some_and(|log| log.has_unsynced_deletion());
+            self.fetchers.values_mut().for_each(|fetcher| fetcher.synced(id));
         }
     }
 
@@ -160,7 +186,9 @@ impl Shard {
             bounds = bounds_of(partition.open_log()?, high_watermark);
         }
         let last_epoch = bounds.latest_epoch.unwrap_or(LeaderEpoch::UNKNOWN);
-        Some(Position { offset: bounds.log_end, last_epoch, log_start: bounds.log_start })
+        // The leader acknowledges a DeleteRecords once its followers report the offset.
+        let log_start = self.partitions.get_mut(&id)?.open_log()?.log_start_checkpoint();
+        Some(Position { offset: bounds.log_end, last_epoch, log_start })
     }
 
     /// A leader has answered a fetch; `None` if it did not.
@@ -269,7 +297,7 @@ impl Shard {
         let bounds = (log.log_start_offset(), log.log_end_offset());
         let high_watermark = follower::high_watermark(high_watermark, bounds);
         // What the leader has deleted was committed: it is below the high watermark there.
-        log.advance_log_start_offset(log_start.min(high_watermark));
+        log.delete_records_before(log_start.min(high_watermark));
         partition.follow_high_watermark(high_watermark);
         self.touch(id);
     }

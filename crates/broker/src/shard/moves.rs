@@ -540,8 +540,9 @@ impl Shard {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let delay = partition.settings.log.file_delete_delay;
         // Where the copy was cut since, it has nothing to wait for behind its end.
-        let is_synced =
-            partition.open_log().is_some_and(|log| log.recovery_point() >= until.min(log.log_end_offset()));
+        let is_synced = partition.open_log().is_some_and(|log| {
+            log.recovery_point() >= until.min(log.log_end_offset()) && !log.has_unsynced_deletion()
+        });
         let Some(it) = self.moves.moves.get_mut(&id).filter(|_| is_synced) else { return };
         let Phase::Retiring(original, _) = &it.phase else { return };
         let path: Option<PathBuf> = original.dir().parent().map(Into::into);

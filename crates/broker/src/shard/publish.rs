@@ -10,6 +10,7 @@ use ottla_coordinator::transaction::TransactionCoordinator;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{MetadataImage, PartitionRegistration, TopicImage};
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
 use ottla_storage::io::StorageError;
@@ -25,7 +26,7 @@ use crate::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_ST
 use crate::job::{Job, Removal};
 use crate::log_dirs::{self, Place};
 use crate::node::NodeInput;
-use crate::partition::{LogState, Partition, PartitionWaiters, ReaderKind, Replicas};
+use crate::partition::{LogCheck, LogState, Partition, PartitionWaiters, ReaderKind, Replicas};
 use crate::settings::TopicSettings;
 
 /// How long checkpoints of recovered logs wait for each other.
@@ -42,12 +43,29 @@ impl Shard {
         for topic in image.topics.iter() {
             self.take_partitions(topic, topic.partitions.keys(), now);
         }
+        self.begin_log_checks();
         self.resume_moves(now);
         self.recover_large_logs(now);
         self.report_replicas(image.topics.iter());
         self.adopt_coordinators::<GroupCoordinator>(now);
         self.adopt_coordinators::<TransactionCoordinator>(now);
         self.adopt_coordinators::<ShareStateCoordinator>(now);
+    }
+
+    /// Begins to check the logs for which this broker is still eligible to lead. No log may have been opened yet.
+    fn begin_log_checks(&mut self) {
+        // The loss of a whole log directory is reported in a way of its own.
+        for partition in self.partitions.values_mut().filter(|it| !it.has_lost_log) {
+            let LogState::Closed { is_new, .. } = *partition.log_state() else { continue };
+            let registration = self.image.topics.partition(partition.id);
+            let check = registration.and_then(|it| LogCheck::at_start(it, self.identity.node_id));
+            let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
+            partition.log_check = if is_new {
+                check.missing(self.log_dirs.former_recovery_point(&partition.topic, partition.id.partition))
+            } else {
+                Some(check)
+            };
+        }
     }
 
     /// Takes a new image: opens what has become ours, drops what is deleted, and lets config changes take effect.
@@ -62,7 +80,8 @@ impl Shard {
             // What is known of these logs is not true of others of their names.
             self.report_checkpoints();
         }
-        if !changes.configs.is_empty() {
+        // The ELR feature decides which topics need syncs.
+        if !changes.configs.is_empty() || changes.features {
             self.apply_configs(now);
             self.configure_share_partitions();
         }
@@ -147,7 +166,14 @@ impl Shard {
         let is_new_reign = registration.leader_epoch > partition.leader_epoch;
         let replicas = Replicas::of(registration, &image, &partition.settings, &config);
         let (had_followers, has_followers) = (partition.replicas.is_some(), replicas.is_some());
-        let deletes = partition.take_replicas(replicas, now.mono);
+        partition.take_replicas(replicas, now.mono);
+        let was_quarantined = partition.is_quarantined();
+        let local = self.identity.node_id;
+        partition.log_check = partition.log_check.and_then(|check| check.updated(registration, local));
+        if was_quarantined && !partition.is_quarantined() {
+            self.unopened.push_back(id);
+        }
+        let needs_sync = partition.sync_if_exposed();
         let is_spare = !leads && registration.has_leader() && !may_lead(registration, self.identity.node_id);
         if partition.set_spare(is_spare) {
             self.unopened.push_back(id);
@@ -173,14 +199,7 @@ impl Shard {
         if resigns {
             self.release_resigned(id, now);
         }
-        for (log_start, waiter) in deletes {
-            if leads {
-                api::delete_records::done(self, waiter, id, log_start);
-            } else {
-                api::delete_records::fail(self, waiter, id, ErrorCode::NOT_LEADER_OR_FOLLOWER);
-            }
-        }
-        if had_followers && !has_followers && leads {
+        if needs_sync || (had_followers && !has_followers && leads) {
             self.touch(id);
         }
         if has_followers && leads {
@@ -337,6 +356,8 @@ impl Shard {
                 if let Some(log) = partition.open_log() {
                     log.set_config(Arc::clone(&settings.log));
                 }
+                partition.sync_if_exposed();
+                self.touched.push(partition.id);
             }
             if let Some(replicas) = &mut partition.replicas {
                 replicas.configured(settings, &self.config, now.mono);
@@ -347,15 +368,25 @@ impl Shard {
     /// Opens some of the logs that nobody has touched yet, so that every partition has its folder soon.
     pub(super) fn open_some(&mut self, count: usize, now: Now) {
         let disk = Arc::clone(&self.disk);
+        let mut unusable = Vec::new();
         for _ in 0..count {
-            let Some(id) = self.unopened.pop_front() else { return };
+            let Some(id) = self.unopened.pop_front() else { break };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             // Failures are logged there, and the partition is offline.
-            let Ok(log) = partition.log(&disk, now) else { continue };
-            if let Some(lookup) = log.read_timestamps_ahead() {
+            let Ok(log) = partition.log(&disk, now) else {
+                unusable.push(id);
+                continue;
+            };
+            let lookup = log.read_timestamps_ahead();
+            // A leader may need a sync before it commits what it has recovered.
+            if partition.replicas.is_some() && partition.wants_sync() {
+                self.touch(id);
+            }
+            if let Some(lookup) = lookup {
                 self.push(ShardEffect::Run(Job::ReadTimestamps(lookup)));
             }
         }
+        self.report_quarantined_replicas(&unusable);
     }
 
     /// Notes that a partition has something for whoever waits.
@@ -370,9 +401,13 @@ impl Shard {
         self.go_on_moving(id, now);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         partition.limit_unsynced();
+        if partition.is_leader && partition.replicas.is_some() {
+            partition.advance_high_watermark(now.mono);
+        }
         if partition.wants_sync() {
             self.sync_in_turn(id, now);
         }
+        self.maybe_resume_fetching(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         if partition.replicas.as_ref().is_some_and(|replicas| replicas.wants_change()) {
             self.isr_changes.want(id);

@@ -9,6 +9,7 @@ use ottla_protocol::types::{DirectoryId, PartitionId};
 
 use super::{Shard, ShardEffect};
 use crate::node::NodeInput;
+use crate::partition::LogCheck;
 
 impl Shard {
     /// Tells where the cluster's state is wrong, or not yet right, about the replicas of these topics.
@@ -47,6 +48,10 @@ impl Shard {
     /// Tells of damaged logs whose replicas are eligible to lead and not in sync: once the controller knows that they are lost, what is
     /// damaged can be cut off and fetched again.
     pub(super) fn report_damaged_replicas(&mut self) {
+        // The first report of a quarantined log may not have arrived.
+        let quarantined = self.partitions.values().filter(|partition| partition.is_quarantined());
+        let quarantined: Vec<_> = quarantined.map(|partition| partition.id).collect();
+        self.report_quarantined_replicas(&quarantined);
         let me = self.identity.node_id;
         let damaged = self.partitions.values().filter(|partition| partition.damaged_log().is_some());
         let eligible = damaged.filter(|partition| {
@@ -62,11 +67,41 @@ impl Shard {
         }
     }
 
+    /// Reports those of the partitions whose logs are quarantined, unless the controller knows of them.
+    pub(super) fn report_quarantined_replicas(&mut self, ids: &[PartitionId]) {
+        let mut replicas = Vec::new();
+        for partition in ids.iter().filter_map(|id| self.partitions.get(id)).filter(|it| it.is_quarantined())
+        {
+            let Some(registration) = self.image.topics.partition(partition.id) else { continue };
+            replicas.extend(
+                self.misplaced(partition.id, registration).map(|directory| (partition.id, directory)),
+            );
+            if registration.other_electable_replica(self.identity.node_id).is_some() {
+                tracing::info!(
+                    partition = partition.name(),
+                    "log may lack records: another replica will lead"
+                );
+            } else {
+                tracing::error!(
+                    partition = partition.name(),
+                    "log has lost records and no other replica is eligible: the partition is offline until an unclean \
+                     leader election, or until this broker is restarted"
+                );
+            }
+        }
+        if !replicas.is_empty() {
+            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }));
+        }
+    }
+
     /// The directory that a replica lies in, if the cluster's state has another. Of one that has lost what it had the controller must know
     /// that first: others may have it.
     fn misplaced(&self, id: PartitionId, registration: &PartitionRegistration) -> Option<DirectoryId> {
         let partition = self.partitions.get(&id).filter(|partition| partition.is_online())?;
         let known = registration.directory(self.identity.node_id)?;
+        if let Some(directory) = partition.log_check.and_then(LogCheck::directory_to_report) {
+            return (known != directory).then_some(directory);
+        }
         if partition.has_lost_log && registration.replicas.len() > 1 && self.log_dirs.has_lost(Some(known)) {
             return Some(DirectoryId::LOST);
         }

@@ -278,7 +278,7 @@ fn records_of_all_partitions_are_deleted_and_reported_by_index() {
         DeleteRecordsTopic { name: "orders".to_owned(), partitions: partitions.to_vec() },
         DeleteRecordsTopic { name: "nothing".to_owned(), partitions: Vec::new() },
     ];
-    let answer = client.ask(&DeleteRecordsRequest { topics, timeout_ms: 1000 });
+    let answer = client.ask_later(&DeleteRecordsRequest { topics, timeout_ms: 1000 });
     let seen: Vec<_> =
         answer.topics.iter().map(|topic| (topic.name.as_str(), topic.partitions.len())).collect();
     assert_eq!(seen, [("orders", 3)]);

@@ -539,6 +539,7 @@ fn make_shards(
         is_offline: options.offline_dir == Some(index),
         replicas: replicas(path, disk, image, &checkpoints_of(index, checkpoints)),
         copies: copies(path, disk, &checkpoints_of(index, checkpoints)),
+        missing: Vec::new(),
     });
     let mut dirs: Vec<BootedLogDir> = dirs.collect();
     let unneeded = settle_interrupted_moves(disk, image, BrokerId(1), &mut dirs).unwrap();

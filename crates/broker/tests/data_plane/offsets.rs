@@ -13,11 +13,11 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use ottla_storage::io::Operation;
-use ottla_storage::io::simulated::{Fault, FaultKind};
+use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 
 use crate::harness::cluster::{self, OFFSETS, ORDERS, PAYMENTS};
 use crate::harness::requests::{batch, fetch, fetched, list_offsets, produce};
-use crate::harness::{Harness, Options, TOPIC};
+use crate::harness::{Got, Harness, Options, TOPIC};
 
 /// Error, offset and timestamp of the only partition of an answer.
 fn found(answer: &ListOffsetsResponse) -> (i16, i64, i64) {
@@ -128,7 +128,13 @@ fn delete(topic: &str, partitions: &[(i32, i64)]) -> DeleteRecordsRequest {
 
 /// Low watermark and error of every partition of the answer.
 fn deleted(client: &mut Harness, topic: &str, partitions: &[(i32, i64)]) -> Vec<(i64, i16)> {
-    let answer = client.ask(&delete(topic, partitions));
+    let answer = match client.send(2, &delete(topic, partitions)) {
+        Got::Waits(id) => {
+            client.run_jobs();
+            client.take_response::<DeleteRecordsRequest>(id, 2).expect("a response after the sync")
+        }
+        got => got.now(),
+    };
     let partitions = answer.topics.iter().flat_map(|topic| &topic.partitions);
     partitions.map(|p| (p.low_watermark, p.error_code)).collect()
 }
@@ -154,6 +160,42 @@ fn deleted_records_are_gone_for_good() {
         [(3, 0), (0, 0)],
         "the last offset counts"
     );
+}
+
+#[test]
+fn acknowledged_deletion_survives_a_crash_in_every_offset_query() {
+    for survival in [Survival::Everything, Survival::Nothing] {
+        let mut client = Harness::new();
+        let first = three_records(&mut client);
+        assert_eq!(deleted(&mut client, TOPIC, &[(0, 2)]), [(2, 0)]);
+        client.crash(survival);
+        assert_eq!(found(&client.ask(&list_offsets(0, -2))), (0, 2, -1), "{survival:?}");
+        for timestamp in [0, -3] {
+            assert_eq!(found(&client.ask_later(&list_offsets(0, timestamp))), (0, 2, first + 2000));
+        }
+        let response = client.send(12, &fetch(1, 0, 1)).now();
+        assert_eq!(fetched(&response).error_code, ErrorCode::OFFSET_OUT_OF_RANGE.0);
+        assert_eq!(deleted(&mut client, TOPIC, &[(0, -1)]), [(3, 0)]);
+        client.crash(survival);
+        assert_eq!([-2, -1].map(|timestamp| found(&client.ask(&list_offsets(0, timestamp))).1), [3, 3]);
+        assert_eq!(found(&client.ask_later(&list_offsets(0, -3))), (0, -1, -1));
+        let partition = OffsetForLeaderPartition { partition: 0, current_leader_epoch: -1, leader_epoch: 0 };
+        let topics = vec![OffsetForLeaderTopic { topic: TOPIC.to_owned(), partitions: vec![partition] }];
+        let response = client.ask(&OffsetForLeaderEpochRequest { replica_id: -1, topics });
+        assert_eq!(response.topics[0].partitions[0].end_offset, 3);
+    }
+}
+
+#[test]
+fn deletion_on_the_only_replica_waits_for_the_sync_even_without_a_timeout() {
+    let mut client = Harness::new();
+    three_records(&mut client);
+    let id = client.send(2, &DeleteRecordsRequest { timeout_ms: 0, ..delete(TOPIC, &[(0, 2)]) }).later();
+    client.handle_all(|| ottla_broker::shard::ShardInput::Tick);
+    assert_eq!(client.take_response::<DeleteRecordsRequest>(id, 2), None);
+    client.run_jobs();
+    let response = client.take_response::<DeleteRecordsRequest>(id, 2).unwrap();
+    assert_eq!(response.topics[0].partitions[0].error_code, 0);
 }
 
 #[test]

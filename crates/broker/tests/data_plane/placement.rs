@@ -163,7 +163,7 @@ fn a_new_topic_has_nothing_of_a_deleted_one_of_its_name() {
     client.ask(&produce(1, batch(client.now, &["a", "b", "c"])));
     let deleted = DeleteRecordsPartition { partition_index: 0, offset: 2 };
     let deleted = DeleteRecordsTopic { name: ORDERS.name.to_owned(), partitions: vec![deleted] };
-    client.ask(&DeleteRecordsRequest { topics: vec![deleted], timeout_ms: 1000 });
+    client.ask_later(&DeleteRecordsRequest { topics: vec![deleted], timeout_ms: 1000 });
     client.restart();
     let mut last = ORDERS;
     for topic in lives() {

@@ -69,7 +69,7 @@ fn a_leader_that_does_not_know_that_it_was_replaced_acknowledges_nothing() {
 }
 
 /// What a consumer is told that asks where the records from `timestamp` on begin: error and offset.
-fn list_offsets(world: &mut World, from: i32, timestamp: i64) -> (i16, i64) {
+pub fn list_offsets(world: &mut World, from: i32, timestamp: i64) -> (i16, i64) {
     let partition = ListOffsetsPartition { timestamp, current_leader_epoch: -1, ..Default::default() };
     let topics = vec![ListOffsetsTopic { name: TOPIC.into(), partitions: vec![partition] }];
     let request = ListOffsetsRequest { replica_id: -1, topics, ..Default::default() };

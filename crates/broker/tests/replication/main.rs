@@ -1,6 +1,8 @@
 //! Partitions with several replicas, on brokers as values: what is acknowledged stays, whoever fails.
 
+mod deletion;
 mod disks;
+mod durability;
 mod failing;
 mod following;
 mod groups;

@@ -26,6 +26,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
 use ottla_protocol::message::{Message, Request};
 use ottla_protocol::messages::alter_partition_request::AlterPartitionRequest;
+use ottla_protocol::messages::assign_replicas_to_dirs_request as assign;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Listener};
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -34,6 +35,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Producer
 use ottla_protocol::wire::{Reader, Writer};
 use ottla_storage::io::simulated::{SimulatedDisk, Survival};
 use ottla_storage::io::{Disk, read_file};
+use ottla_storage::layout::TopicPartition;
 
 use crate::scenario::Scenario;
 
@@ -80,6 +82,8 @@ pub struct World {
     tickets: u64,
     /// What clients send next comes at once: nobody hears of anything in between.
     pub holds_mail: bool,
+    /// AssignReplicasToDirs requests do not reach the controller.
+    pub loses_assignments: bool,
     answers: BTreeMap<u64, Vec<u8>>,
     /// Requests between brokers, by API.
     pub delivered: BTreeMap<ApiKey, usize>,
@@ -109,6 +113,7 @@ impl World {
             cuts: BTreeSet::new(),
             tickets: 0,
             holds_mail: false,
+            loses_assignments: false,
             answers: BTreeMap::new(),
             delivered: BTreeMap::new(),
             timeouts: BTreeMap::new(),
@@ -143,6 +148,24 @@ impl World {
 
     /// Starts a broker on what its disk has, and has it registered and unfenced.
     pub fn start(&mut self, id: i32) {
+        self.start_after(id, -1);
+    }
+
+    /// Starts a broker that reports its previous epoch, as it does after a clean stop or a kill.
+    pub fn start_trusted(&mut self, id: i32) {
+        self.start_after(id, self.broker_epoch(id));
+    }
+
+    fn broker_epoch(&self, id: i32) -> i64 {
+        self.controller.image().cluster.broker(BrokerId(id)).unwrap().epoch.0
+    }
+
+    /// A broker's disk.
+    pub fn disk(&self, id: i32) -> &SimulatedDisk {
+        &self.brokers[&id].disk
+    }
+
+    fn start_after(&mut self, id: i32, previous_broker_epoch: i64) {
         let lives = {
             let broker = self.brokers.get_mut(&id).unwrap();
             broker.lives += 1;
@@ -157,7 +180,7 @@ impl World {
                 port: PORT + u16::try_from(id).unwrap(),
                 security_protocol: 0,
             }],
-            previous_broker_epoch: -1,
+            previous_broker_epoch,
             rack: Some(format!("rack{id}")),
             ..Scenario::registration(id)
         };
@@ -191,6 +214,7 @@ impl World {
             is_offline: false,
             replicas: found(&broker.disk, &image, &broker.checkpoints),
             copies: Vec::new(),
+            missing: missing(&broker.disk, &broker.checkpoints),
         }];
         let config = Arc::new(StaticConfig::from_iter(configs));
         let budgets = BrokerBudgets::default();
@@ -417,6 +441,9 @@ impl World {
                 let block = ProducerIdBlock { first: ProducerId(self.blocks * 1000), count: 1000 };
                 self.tell(id, shard, ShardInput::ProducerIds(Ok(block)));
             }
+            ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }) => {
+                self.assign_replicas(id, &replicas)
+            }
             ShardEffect::ToNode(_) | ShardEffect::Stopped => {}
             ShardEffect::ToShard { shard, message } => self.mail.push_back(Mail::ToShard(id, shard, message)),
             ShardEffect::Run(job) => self.tell(id, at, ShardInput::JobDone(job.run())),
@@ -523,6 +550,25 @@ impl World {
         self.show_image();
     }
 
+    /// The controller receives a broker's AssignReplicasToDirs, unless the network is partitioned.
+    fn assign_replicas(&mut self, id: i32, replicas: &[(PartitionId, DirectoryId)]) {
+        if self.loses_assignments || self.is_cut(0, id) {
+            return;
+        }
+        let directories = replicas.iter().map(|(partition, directory)| {
+            let partitions = vec![assign::PartitionData { partition_index: partition.partition }];
+            let topics = vec![assign::TopicData { topic_id: partition.topic_id.0, partitions }];
+            assign::DirectoryData { id: directory.0, topics }
+        });
+        let request = assign::AssignReplicasToDirsRequest {
+            broker_id: id,
+            broker_epoch: self.broker_epoch(id),
+            directories: directories.collect(),
+        };
+        self.controller().run(|controller, _| controller.assign_replicas_to_dirs(&request));
+        self.show_image();
+    }
+
     /// Sends a client's request. The answer is there as soon as [`Self::take`] finds it.
     pub fn send<R: Request>(&mut self, to: i32, version: i16, request: &R) -> Ticket {
         self.tickets += 1;
@@ -595,6 +641,17 @@ fn found(
         })
     });
     found.collect()
+}
+
+/// The checkpointed replicas whose directories a boot would not find.
+fn missing(
+    disk: &SimulatedDisk,
+    checkpoints: &BTreeMap<ShardId, Vec<PartitionCheckpoint>>,
+) -> Vec<(TopicPartition, Offset)> {
+    let entries = checkpoints.values().flatten();
+    let gone =
+        entries.filter(|it| disk.list(Path::new(&format!("/data/{}-{}", it.topic, it.partition))).is_err());
+    gone.map(|entry| (TopicPartition::new(&entry.topic, entry.partition), entry.recovery_point)).collect()
 }
 
 /// The bytes of a response with those of the files in their places.

@@ -31,6 +31,8 @@ pub struct LeaderSetup {
     pub log_end: Offset,
     /// The last high watermark that this replica knew.
     pub high_watermark: Offset,
+    /// See [`Leader::set_synced_end`].
+    pub synced_end: Option<Offset>,
 }
 
 /// What a follower's fetch tells of it.
@@ -108,7 +110,10 @@ pub struct Leader {
     lag_max: Duration,
     /// First offset of this reign.
     epoch_start: Offset,
+    log_start: Offset,
     log_end: Offset,
+    /// Upper bound of the high watermark, if records must be on this broker's disk to be committed.
+    synced_end: Option<Offset>,
     /// Offset below which every record is on every in-sync replica. Invariant: `high_watermark <= log_end`; never goes back.
     high_watermark: Offset,
     followers: Vec<Follower>,
@@ -119,7 +124,8 @@ impl Leader {
     /// Begins a reign.
     #[must_use]
     pub fn new(setup: LeaderSetup, now: Monotonic) -> Self {
-        let LeaderSetup { local, assignment, isr_size_min, lag_max, log_end, high_watermark } = setup;
+        let LeaderSetup { local, assignment, isr_size_min, lag_max, log_end, high_watermark, synced_end } =
+            setup;
         assert!(high_watermark <= log_end, "high watermark {high_watermark} above log end {log_end}");
         let others = assignment.replicas.iter().filter(|id| **id != local);
         let followers =
@@ -131,7 +137,9 @@ impl Leader {
             isr_size_min,
             lag_max,
             epoch_start: log_end,
+            log_start: Offset::ZERO,
             log_end,
+            synced_end,
             high_watermark,
             followers,
             isr: InSyncReplicas::new(assignment.isr),
@@ -179,7 +187,8 @@ impl Leader {
     /// Source: Kafka `Partition.lowWatermarkIfLeader`.
     #[must_use]
     pub fn low_watermark(&self, log_start: Offset) -> Offset {
-        let alive = self.followers.iter().filter(|follower| follower.active_epoch.is_some());
+        let counts = |it: &&Follower| it.active_epoch.is_some() || self.isr.may_contain(it.id);
+        let alive = self.followers.iter().filter(counts);
         alive.map(|follower| follower.log_start).min().map_or(log_start, |lowest| lowest.min(log_start))
     }
 
@@ -190,6 +199,17 @@ impl Leader {
         let holds =
             in_sync.filter(move |follower| follower.log_start <= offset && offset <= follower.log_end);
         holds.map(|follower| (follower.id, follower.log_end))
+    }
+
+    /// Sets the offset up to which the leader's log is synced, or `None` if the topic commits unsynced records.
+    /// Takes effect with the next call of [`Self::appended`].
+    pub fn set_synced_end(&mut self, synced_end: Option<Offset>) {
+        self.synced_end = synced_end;
+    }
+
+    /// Sets the leader's log start offset. A follower joins the ISR only once it has deleted as much.
+    pub fn set_log_start(&mut self, log_start: Offset) {
+        self.log_start = log_start;
     }
 
     /// Records were appended.
@@ -235,8 +255,9 @@ impl Leader {
             return;
         }
         let least = self.high_watermark.max(self.epoch_start);
-        let joins =
-            |follower: &Follower| follower.id == id && follower.log_end >= least && follower.is_eligible();
+        // As the next leader, a follower that has missed a DeleteRecords would serve the deleted records again.
+        let has_deleted = |it: &Follower| it.log_start >= self.log_start || it.log_start == Offset::UNKNOWN;
+        let joins = |it: &Follower| it.id == id && it.log_end >= least && has_deleted(it) && it.is_eligible();
         if self.followers.iter().any(joins) {
             let mut members = self.isr.committed().to_vec();
             members.push(id);
@@ -367,7 +388,7 @@ impl Leader {
         if !self.has_enough_replicas() {
             return;
         }
-        let mut committed = self.log_end;
+        let mut committed = self.synced_end.map_or(self.log_end, |synced| synced.min(self.log_end));
         for follower in &self.followers {
             // Waiting for a follower that has caught up lets it join; without that it would never reach a busy leader.
             let counts = || {

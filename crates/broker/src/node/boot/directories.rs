@@ -266,7 +266,9 @@ pub(in crate::node) fn take_inventory(
     if clean_shutdown.is_none() {
         forget_deleted(dir, &folders, &mut checkpoints)?;
     }
+    let mut missing: Vec<_> = checkpoints.recovery_points.clone().into_iter().collect();
     forget_absent(dir, &folders, &mut checkpoints)?;
+    missing.retain(|(partition, _)| !checkpoints.recovery_points.contains_key(partition));
     lower_recovery_points(dir, &mut checkpoints)?;
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is not readable: logs are recovered whole");
@@ -322,6 +324,7 @@ pub(in crate::node) fn take_inventory(
         is_offline: false,
         replicas,
         copies,
+        missing,
     };
     Ok(Inventory { booted, checkpoints, to_remove })
 }

@@ -83,6 +83,7 @@ impl World {
             lag_max: get(words, "lag").map_or(Duration::from_secs(30), seconds),
             log_end,
             high_watermark: Offset(number("hw", 0)),
+            synced_end: None,
         };
         let mut leader = Leader::new(setup, now);
         for id in &assignment.replicas {
