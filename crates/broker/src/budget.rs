@@ -4,10 +4,8 @@
 //! number of CPUs. So usage is counted once per broker. The counters are atomic and never block; on the simulator's single
 //! thread they are deterministic.
 
-use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
-
 use ottla_metadata::config::BrokerConfig;
+pub use ottla_protocol::budget::{Budget, Reservation};
 
 use crate::cleaner_threads::CleanerThreads;
 use crate::replication_quota::{ReplicationQuota, ReplicationQuotas};
@@ -37,6 +35,10 @@ pub struct BrokerBudgets {
     pub session_bytes: Budget,
     /// Number of producer state entries in all open logs.
     pub producer_entries: Budget,
+    /// Estimated bytes of the state of all coordinators.
+    pub coordinator_state: Budget,
+    /// Estimated bytes of coordinator responses that are not yet encoded.
+    pub coordinator_responses: Budget,
 }
 
 impl BrokerBudgets {
@@ -69,106 +71,9 @@ impl ProcessMemory {
     pub(crate) fn for_sessions(self, config: &BrokerConfig) -> usize {
         (self.for_connections(config) / 4).max(32 << 20)
     }
-}
 
-/// Usage counter of one resource, in the resource's own unit (bytes, sessions, file descriptors). Clones share the counter.
-///
-/// The limit is an argument of each reservation, so a dynamic config change applies at once.
-#[derive(Clone, Debug, Default)]
-pub struct Budget {
-    used: Arc<AtomicUsize>,
-}
-
-impl Budget {
-    /// The sum of all live reservations.
-    #[must_use]
-    pub fn used(&self) -> usize {
-        self.used.load(Ordering::Relaxed)
-    }
-
-    /// Reserves `amount`. Returns `None`, and reserves nothing, if usage would exceed `limit`.
-    #[must_use]
-    pub fn try_reserve(&self, amount: usize, limit: usize) -> Option<Reservation> {
-        let mut reservation = self.reserve(0);
-        reservation.try_resize(amount, limit).then_some(reservation)
-    }
-
-    /// Reserves `amount` regardless of any limit, for usage that cannot be rejected (such as state loaded from a log).
-    #[must_use]
-    pub fn reserve(&self, amount: usize) -> Reservation {
-        let mut reservation = Reservation { budget: self.clone(), amount: 0 };
-        reservation.resize(amount);
-        reservation
-    }
-}
-
-/// A part of a [`Budget`], released when this value is dropped.
-#[derive(Debug)]
-pub struct Reservation {
-    budget: Budget,
-    amount: usize,
-}
-
-impl Reservation {
-    /// The reserved amount.
-    #[must_use]
-    pub fn amount(&self) -> usize {
-        self.amount
-    }
-
-    /// Changes the reserved amount. Returns `false`, and changes nothing, if growing would take usage above `limit`.
-    /// Shrinking always succeeds.
-    #[must_use]
-    pub fn try_resize(&mut self, amount: usize, limit: usize) -> bool {
-        if amount <= self.amount {
-            self.resize(amount);
-            return true;
-        }
-        let grow = |used: usize| used.checked_add(amount - self.amount).filter(|&used| used <= limit);
-        let fits = self.budget.used.fetch_update(Ordering::Relaxed, Ordering::Relaxed, grow).is_ok();
-        if fits {
-            self.amount = amount;
-        }
-        fits
-    }
-
-    /// Changes the reserved amount regardless of any limit.
-    pub fn resize(&mut self, amount: usize) {
-        // Atomic addition wraps, so one operation serves both directions.
-        self.budget.used.fetch_add(amount.wrapping_sub(self.amount), Ordering::Relaxed);
-        self.amount = amount;
-    }
-}
-
-impl Drop for Reservation {
-    fn drop(&mut self) {
-        self.resize(0);
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::Budget;
-
-    #[test]
-    fn clones_share_one_limit_and_dropping_releases() {
-        let (first, limit) = (Budget::default(), 10);
-        let second = first.clone();
-        let held = first.try_reserve(7, limit).unwrap();
-        assert!(second.try_reserve(4, limit).is_none());
-        assert!(second.try_reserve(usize::MAX, usize::MAX).is_none());
-        assert_eq!(second.used(), 7);
-        drop(held);
-        assert_eq!(second.try_reserve(10, limit).unwrap().amount(), 10);
-        assert_eq!(first.used(), 0);
-    }
-
-    #[test]
-    fn reservation_above_the_limit_can_shrink_but_not_grow() {
-        let (budget, limit) = (Budget::default(), 10);
-        let mut held = budget.reserve(20);
-        assert!(!held.try_resize(21, limit));
-        assert!(held.try_resize(15, limit));
-        assert_eq!((held.amount(), budget.used()), (15, 15));
+    /// Limit of [`BrokerBudgets::coordinator_state`]: `ottla.coordinator.memory.max.bytes`, or a quarter of the memory.
+    pub(crate) fn for_coordinators(self, config: &BrokerConfig) -> usize {
+        config.groups.coordinator_memory_bytes_max.unwrap_or(self.0 / 4)
     }
 }

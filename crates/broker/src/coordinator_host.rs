@@ -38,6 +38,7 @@ mod consumer_groups;
 mod gathering;
 mod groups;
 mod loading;
+mod memory;
 mod share_states;
 mod streams_groups;
 mod transactions;
@@ -111,6 +112,10 @@ pub(crate) trait Coordinator: Sized {
     fn is_urgent(&self) -> bool {
         false
     }
+    /// Estimated bytes that the response to `request` copies from the coordinator's state.
+    fn response_size(&self, request: &Self::Request) -> usize;
+    /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
+    fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize);
     /// One that knows nothing yet.
     fn new(shard: &Shard, partition: &Partition) -> Self;
     /// Replays a record, which may be part of a producer's transaction.
@@ -163,6 +168,8 @@ struct Hosted<C> {
     /// How often its log could not be read.
     failures: u32,
     state: HostedState,
+    /// Topics that were deleted while it was active. Each notification visits all groups, so they are passed together.
+    deleted_topics: DeletedTopics,
 }
 
 type DeletedTopics = Vec<(String, TopicId)>;
@@ -221,14 +228,14 @@ impl<C: Coordinator> Host<C> {
     }
 
     /// A topic is gone: so is what is known of its partitions.
-    pub fn topic_deleted(&mut self, name: &str, id: TopicId, now: Now) {
+    pub fn topic_deleted(&mut self, name: &str, id: TopicId) {
         for (index, hosted) in &mut self.hosted {
             match &mut hosted.state {
                 HostedState::Loading(_, deleted)
                 | HostedState::Syncing(_, deleted)
                 | HostedState::Failed(_, deleted) => deleted.push((name.to_owned(), id)),
                 HostedState::Active => {
-                    hosted.coordinator.topics_deleted(vec![(name.to_owned(), id)], now);
+                    hosted.deleted_topics.push((name.to_owned(), id));
                     self.dirty.insert(*index);
                 }
                 HostedState::Leaving => {}
@@ -348,6 +355,7 @@ impl Shard {
             told: Offset::ZERO,
             failures,
             state: HostedState::Loading(Loading::new(), deleted),
+            deleted_topics: DeletedTopics::new(),
         };
         C::host(self).0.hosted.insert(id.partition, hosted);
     }
@@ -419,11 +427,15 @@ impl Shard {
         let Question { gather, index, context, partition, request } = question;
         let part = Part { shard: from, gather, index };
         self.load_now::<C>(partition, now);
-        if !C::host(self).0.hosted.contains_key(&partition) {
-            let response = C::refuse(&request, ErrorCode::NOT_COORDINATOR, &context);
-            return self.deliver::<C>(part, response);
-        }
-        let token = C::gathering(self).ask(part);
+        self.maybe_warn_of_coordinator_memory(now);
+        let size =
+            C::host(self).0.hosted.get(&partition).map(|hosted| hosted.coordinator.response_size(&request));
+        let memory = match size.ok_or(ErrorCode::NOT_COORDINATOR).and_then(|size| self.reserve_response(size))
+        {
+            Ok(memory) => memory,
+            Err(error) => return self.deliver::<C>(part, C::refuse(&request, error, &context)),
+        };
+        let token = C::gathering(self).ask(part, memory);
         let (host, producer_ids) = C::host(self);
         if let Some(hosted) = host.hosted.get_mut(&partition) {
             hosted.coordinator.request(token, context, request, now, producer_ids);
@@ -656,7 +668,8 @@ impl Shard {
 
     /// When some coordinator must be told that time has passed, or goes on loading.
     pub(crate) fn next_coordinator_deadline(&self) -> Monotonic {
-        self.groups.host.deadline.min(self.transactions.host.deadline).min(self.share_states.host.deadline)
+        let groups = self.groups.host.deadline.min(self.groups.confirmations.deadline());
+        groups.min(self.transactions.host.deadline).min(self.share_states.host.deadline)
     }
 
     /// Performs what the coordinators of one kind want done.
@@ -666,6 +679,9 @@ impl Shard {
         }
         while let Some(index) = C::host(self).0.dirty.pop_first() {
             while let Some(hosted) = C::host(self).0.hosted.get_mut(&index) {
+                if !hosted.deleted_topics.is_empty() {
+                    hosted.coordinator.topics_deleted(std::mem::take(&mut hosted.deleted_topics), now);
+                }
                 let Some(effect) = hosted.coordinator.poll_effect() else { break };
                 let partition = hosted.partition;
                 C::perform(self, partition, effect, now);

@@ -13,6 +13,7 @@ use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, Timest
 use crate::api::describe_configs::DescribeConfigsJob;
 use crate::api::list_offsets::Place;
 use crate::api::produce::{Validated, ValidationJob};
+use crate::api::transactions::TransactionListing;
 use crate::coordinator_host::LoadRead;
 use crate::effect::RequestId;
 use crate::purgatory::ParkedId;
@@ -102,6 +103,8 @@ pub enum Job {
     Validate(ValidationJob),
     /// Build a large DescribeConfigs response.
     DescribeConfigs(Box<DescribeConfigsJob>),
+    /// Match the ids in a ListTransactions response against the request's pattern.
+    FilterTransactions(Box<TransactionListing>),
     /// Remove files and folders that nobody reads any more.
     Remove {
         /// The file system.
@@ -213,6 +216,8 @@ pub enum JobDone {
         /// The whole response frame.
         frame: Vec<u8>,
     },
+    /// A ListTransactions response is ready.
+    TransactionsFiltered(Box<TransactionListing>),
     /// Something that nobody waits for. Whether it succeeded changes nothing that is served.
     Unawaited,
 }
@@ -240,7 +245,10 @@ impl Job {
             Self::Search { lookup, .. } | Self::ReadTimestamps(lookup) => JobQueue::Bulk(lookup.dir()),
             Self::Close { path, .. } => JobQueue::Bulk(path),
             Self::Remove { unlink, .. } => unlink.path().map_or(JobQueue::General, JobQueue::Bulk),
-            Self::ResolveRegexes { .. } | Self::Validate(_) | Self::DescribeConfigs(_) => JobQueue::General,
+            Self::ResolveRegexes { .. }
+            | Self::Validate(_)
+            | Self::DescribeConfigs(_)
+            | Self::FilterTransactions(_) => JobQueue::General,
         }
     }
 
@@ -282,6 +290,10 @@ impl Job {
             }
             Self::Validate(job) => JobDone::Validated(job.run()),
             Self::DescribeConfigs(job) => job.run(),
+            Self::FilterTransactions(mut listing) => {
+                listing.apply_pattern();
+                JobDone::TransactionsFiltered(listing)
+            }
             Self::Remove { disk, unlink } => {
                 if let Err(error) = unlink.run(&*disk) {
                     tracing::warn!(%error, "left behind until the next start");

@@ -618,6 +618,7 @@ impl Shard {
             JobDone::Described { request, frame } => {
                 self.respond(request, ResponseSink { bytes: frame, ..ResponseSink::default() });
             }
+            JobDone::TransactionsFiltered(listing) => listing.respond(self),
             JobDone::Unawaited => {}
         }
     }
@@ -628,6 +629,7 @@ impl Shard {
         }
         request_memory::retry_waiting(self, now);
         api::produce::start_validation(self, now);
+        self.release_expired_heartbeats(now);
         self.tick_coordinators::<GroupCoordinator>(now);
         self.tick_coordinators::<TransactionCoordinator>(now);
         self.tick_coordinators::<ShareStateCoordinator>(now);

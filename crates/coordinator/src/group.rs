@@ -19,6 +19,7 @@ mod settings;
 mod share;
 mod streams;
 
+pub use classic::reduce_list_filters;
 pub use config::GroupConfig;
 pub use consumer::{ConsumerGroupConfig, MigrationPolicy, RegexJob, ResolvedRegexes, is_assignor_served};
 pub use coordinator::{GroupCoordinator, LoadedBatch};

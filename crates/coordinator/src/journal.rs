@@ -74,8 +74,8 @@ impl Fate {
 pub(crate) struct Batch<R, D> {
     token: AppendToken,
     kind: BatchKind,
-    /// The records to hand out. Empty once they are.
-    records: Vec<Record>,
+    /// The records to hand out. Empty once they are. `None` is a tombstone that is encoded only then.
+    records: Vec<Option<Record>>,
     /// How the records are replayed, in order.
     pub(crate) replays: Vec<R>,
     /// What follows, in order. Taken when the batch times out: its requests are answered then.
@@ -92,7 +92,14 @@ pub(crate) struct Batch<R, D> {
 
 /// Header of a record batch, and the most that a record's framing takes: length, attributes, deltas and lengths.
 const BATCH_OVERHEAD: usize = 61;
-const RECORD_OVERHEAD: usize = 5 + 1 + 5 + 5 + 5 + 5 + 1;
+pub(crate) const RECORD_OVERHEAD: usize = 5 + 1 + 5 + 5 + 5 + 5 + 1;
+
+/// Maximum uncompressed size of the records of one atomic decision, in bytes, whatever `max.message.bytes` is.
+pub(crate) const DECISION_SIZE_MAX: usize = 64 << 20;
+/// The compression ratio that a decision may need to fit one batch.
+const COMPRESSION_RATIO_MAX: usize = 8;
+/// Uncommitted bytes above which batches of tombstones wait, so that a large deletion does not occupy the shard.
+const UNCOMMITTED_SIZE_MAX: usize = 8 << 20;
 
 /// All decisions that are not yet committed.
 #[derive(Debug)]
@@ -101,6 +108,8 @@ pub(crate) struct Journal<R, D> {
     appending: Option<Batch<R, D>>,
     /// In order of offset. Batches that timed out stay for their replay.
     written: VecDeque<Batch<R, D>>,
+    /// Total size of `written`, in bytes.
+    written_size: usize,
     batches_made: u64,
     batch_size_max: usize,
     timeout: Duration,
@@ -127,17 +136,47 @@ impl<R, D> Journal<R, D> {
             gathering: VecDeque::new(),
             appending: None,
             written: VecDeque::new(),
+            written_size: 0,
             batches_made: 0,
             batch_size_max,
             timeout,
         }
     }
 
+    /// Applies a change of `max.message.bytes` to the batches that are started from here on.
+    pub(crate) fn set_batch_size_max(&mut self, batch_size_max: usize) {
+        self.batch_size_max = batch_size_max;
+    }
+
+    /// The uncompressed size, in bytes, above which a decision is rejected before its records are built.
+    pub(crate) fn decision_size_max(&self) -> usize {
+        self.batch_size_max.saturating_mul(COMPRESSION_RATIO_MAX).min(DECISION_SIZE_MAX)
+    }
+
     /// Adds a decision, to the last batch if it fits there. A decision that is larger than a batch goes alone, for the
-    /// log to refuse.
-    pub(crate) fn push(&mut self, decision: Decision<R, D>, now: Now) {
+    /// log to refuse. Returns the batch.
+    pub(crate) fn push(&mut self, decision: Decision<R, D>, now: Now) -> AppendToken {
         let Decision { kind, records, done } = decision;
-        let size: usize = records.iter().map(|(record, _)| record_size(record)).sum();
+        let batch = self.make_space(kind, records.iter().map(|(record, _)| record_size(record)).sum(), now);
+        batch.done.push(done);
+        for (record, replay) in records {
+            batch.records.push(Some(record));
+            batch.replays.push(replay);
+        }
+        batch.token
+    }
+
+    /// Adds a tombstone that need not share a batch with any other record. [`Self::poll`] encodes it, because each of
+    /// many keys may repeat a long id. `key_size` is an upper bound in bytes.
+    pub(crate) fn push_tombstone(&mut self, replay: R, key_size: usize, done: Option<D>, now: Now) {
+        let batch = self.make_space(BatchKind::Plain, RECORD_OVERHEAD + key_size, now);
+        batch.done.extend(done);
+        batch.records.push(None);
+        batch.replays.push(replay);
+    }
+
+    /// Adds `size` bytes to the last batch, or to a new one if they do not fit, and returns that batch.
+    fn make_space(&mut self, kind: BatchKind, size: usize, now: Now) -> &mut Batch<R, D> {
         let fits = |batch: &Batch<R, D>| {
             batch.kind == kind
                 && !matches!(kind, BatchKind::Marker(_))
@@ -160,11 +199,7 @@ impl<R, D> Journal<R, D> {
         }
         let batch = self.gathering.back_mut().expect("a batch was just made if there was none");
         batch.size += size;
-        batch.done.push(done);
-        for (record, replay) in records {
-            batch.records.push(record);
-            batch.replays.push(replay);
-        }
+        batch
     }
 
     /// Whether the last decision is larger than a batch. The log should have a say in it before others gather on top of it.
@@ -187,15 +222,29 @@ impl<R, D> Journal<R, D> {
         }
     }
 
-    /// Hands out the next batch, unless the log still owes an answer for the last one.
-    pub(crate) fn poll(&mut self) -> Option<(AppendToken, BatchKind, Vec<Record>)> {
-        if self.appending.is_some() {
+    /// Hands out the next batch, unless the log still owes an answer for the last one. `tombstone` encodes the records
+    /// of [`Self::push_tombstone`].
+    pub(crate) fn poll(
+        &mut self,
+        tombstone: impl Fn(&R) -> Record,
+    ) -> Option<(AppendToken, BatchKind, Vec<Record>)> {
+        if self.appending.is_some() || self.is_throttled() {
             return None;
         }
         let mut batch = self.gathering.pop_front()?;
-        let handed_out = (batch.token, batch.kind, std::mem::take(&mut batch.records));
+        let records = std::mem::take(&mut batch.records).into_iter().zip(&batch.replays);
+        let records = records.map(|(record, replay)| record.unwrap_or_else(|| tombstone(replay))).collect();
+        let handed_out = (batch.token, batch.kind, records);
         self.appending = Some(batch);
         Some(handed_out)
+    }
+
+    /// Returns `true` if the next batch has to wait until earlier ones are committed. Transactional batches and markers
+    /// never wait: transaction verification relies on their being in the log as soon as the effects are performed.
+    fn is_throttled(&self) -> bool {
+        self.written_size > UNCOMMITTED_SIZE_MAX
+            && self.gathering.front().is_some_and(|batch| batch.records.iter().any(Option::is_none))
+            && self.gathering.iter().all(|batch| batch.kind == BatchKind::Plain)
     }
 
     /// The log took the batch that was handed out.
@@ -215,6 +264,7 @@ impl<R, D> Journal<R, D> {
                 last.end_offset
             );
         }
+        self.written_size += batch.size;
         self.written.push_back(batch);
     }
 
@@ -245,8 +295,8 @@ impl<R, D> Journal<R, D> {
 
     /// Takes the next batch that ends at or below `end_offset`.
     pub(crate) fn pop_committed(&mut self, end_offset: Offset) -> Option<Batch<R, D>> {
-        let first = self.written.front()?;
-        if first.end_offset > end_offset { None } else { self.written.pop_front() }
+        self.written_size -= self.written.front().filter(|first| first.end_offset <= end_offset)?.size;
+        self.written.pop_front()
     }
 
     /// Takes what follows each batch whose deadline has come, in order, with the batch to [`Self::put_back`] it. The
@@ -273,6 +323,7 @@ impl<R, D> Journal<R, D> {
 
     /// Takes what follows every batch, in order: none will be committed here.
     pub(crate) fn drain(&mut self) -> Vec<D> {
+        self.written_size = 0;
         let written = self.written.drain(..);
         written.chain(self.appending.take()).chain(self.gathering.drain(..)).flat_map(|b| b.done).collect()
     }
@@ -285,12 +336,18 @@ impl<R, D> Journal<R, D> {
 }
 
 impl<R, D> Batch<R, D> {
+    /// The name of the batch.
+    pub(crate) fn token(&self) -> AppendToken {
+        self.token
+    }
+
     /// What the batch holds.
     pub(crate) fn kind(&self) -> BatchKind {
         self.kind
     }
 }
 
-fn record_size(record: &Record) -> usize {
+/// An upper bound for the bytes that `record` takes in an uncompressed batch.
+pub(crate) fn record_size(record: &Record) -> usize {
     RECORD_OVERHEAD + record.key.len() + record.value.as_ref().map_or(0, |value| value.len())
 }

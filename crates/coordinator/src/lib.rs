@@ -14,8 +14,10 @@
 pub mod group;
 mod host;
 mod journal;
+pub mod memory;
 mod messages;
 pub mod partitioner;
+pub mod pattern;
 mod record;
 pub mod share_partition;
 pub mod share_state;

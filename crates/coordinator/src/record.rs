@@ -25,9 +25,9 @@ pub(crate) fn encode(prefix: i16, message: &impl Message, version: i16) -> Bytes
     writer.into_vec().into()
 }
 
-/// A value with its leading version.
+/// A value with its leading version. The limits for requests do not apply: every stored record must load.
 pub(crate) fn decode_value<M: Message>(bytes: &[u8]) -> Result<M, DecodeError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = Reader::new(bytes).trusted();
     let version = reader.i16()?;
     M::decode(&mut reader, version)
 }

@@ -18,6 +18,8 @@ mod golden_streams;
 mod join;
 #[path = "group/leave.rs"]
 mod leave;
+#[path = "group/limits.rs"]
+mod limits;
 #[path = "group/load.rs"]
 mod load;
 #[path = "group/log_failures.rs"]

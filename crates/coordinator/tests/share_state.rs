@@ -257,3 +257,29 @@ fn what_is_deleted_is_gone() {
     world.handle(Input::TopicsDeleted(vec![TopicId(Uuid::from_u128(TOPIC))]));
     assert_eq!(world.log_types(), "0-0-");
 }
+
+#[test]
+fn write_is_rejected_if_no_snapshot_of_the_state_would_fit_a_batch() {
+    let mut world = World::new(500);
+    world.coordinator.set_limits(1_000, usize::MAX);
+    world.initialize(1, 0);
+    let is_accepted =
+        |offset: i64| world.write((1, 0), -1, (2 * offset, 2 * offset, 2, 1)) == ShareStateResponse::Done;
+    assert_eq!((0..100).map(is_accepted).position(|is_accepted| !is_accepted), Some(40));
+    assert_eq!(world.write((1, 0), 50, (80, 80, 2, 1)), ShareStateResponse::Done, "the state shrinks");
+}
+
+#[test]
+fn full_memory_budget_rejects_only_writes_that_enlarge_the_state() {
+    let is_rejected =
+        |response| matches!(response, ShareStateResponse::Refused(ErrorCode::COORDINATOR_NOT_AVAILABLE, _));
+    let mut world = World::new(500);
+    world.coordinator.set_limits(1_000, 0);
+    assert!(is_rejected(world.initialize(1, 0)));
+    world.coordinator.set_limits(1_000, usize::MAX);
+    world.initialize(1, 0);
+    world.write((1, 0), -1, (5, 5, 2, 1));
+    world.coordinator.set_limits(1_000, 1);
+    assert!(is_rejected(world.write((1, 0), -1, (7, 7, 2, 1))));
+    assert_eq!(world.write((1, 0), -1, (6, 6, 2, 1)), ShareStateResponse::Done);
+}

@@ -241,6 +241,16 @@ fn add_partitions(
 }
 
 #[test]
+fn partitions_cannot_be_added_to_coordinator_topics() {
+    let mut scenario = Scenario::new(&[1]);
+    for name in ottla_metadata::topic_name::INTERNAL_TOPICS {
+        scenario.create_ok(topic(name, 2, 1));
+        assert_eq!(add_partitions(&mut scenario, name, 3, None).0, 42, "INVALID_REQUEST for {name}");
+        assert_eq!(scenario.image().topics.by_name(name).unwrap().partitions.len(), 2);
+    }
+}
+
+#[test]
 fn partitions_are_added_behind_the_last() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(topic("a", 2, 2));

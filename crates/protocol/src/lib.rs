@@ -3,6 +3,7 @@
 //! This crate does no I/O, and never sizes an allocation by a length that it has not checked against the bytes at hand.
 
 pub mod api;
+pub mod budget;
 pub mod error;
 pub mod fetch_response;
 pub mod fetch_view;

@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ottla_coordinator::group::{GroupRequest, GroupResponse};
+use ottla_coordinator::group::{GroupRequest, GroupResponse, reduce_list_filters};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
@@ -149,6 +149,7 @@ fn describe(shard: &mut Shard, origin: RequestOrigin, request: DescribeGroupsReq
 }
 
 fn list(shard: &mut Shard, origin: RequestOrigin, request: &ListGroupsRequest, now: Now) {
+    let request = reduce_list_filters(request);
     let partitions = shard.led_partitions(CONSUMER_OFFSETS).into_iter();
     let requests = partitions.map(|index| (Ok(index), GroupRequest::ListGroups(request.clone()))).collect();
     shard.ask_coordinators(origin, Gathered::List, requests, now);

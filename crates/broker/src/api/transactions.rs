@@ -6,7 +6,7 @@
 use std::collections::BTreeMap;
 
 use ottla_coordinator::partitioner::partition_for;
-use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, TxnPartitions, list_nothing};
+use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, TxnPartitions};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
@@ -15,24 +15,24 @@ use ottla_protocol::messages::describe_transactions_request::DescribeTransaction
 use ottla_protocol::messages::describe_transactions_response::DescribeTransactionsResponse;
 use ottla_protocol::messages::end_txn_request::EndTxnRequest;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
-use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest;
-use ottla_protocol::messages::list_transactions_response::ListTransactionsResponse;
+
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 use ottla_protocol::wire::DecodeError;
-use regex::Regex;
 
 use super::decode;
 use super::groups::distinct;
-use crate::internal_topics::{CONSUMER_OFFSETS, TRANSACTION_STATE};
+use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::response::Answer;
 use crate::shard::{RequestOrigin, Shard};
 
 mod adding;
+mod listing;
 pub(crate) mod markers;
 pub(crate) mod offsets;
 
 use adding::Adding;
+pub use listing::TransactionListing;
 
 /// How the parts of an answer become the response.
 pub(crate) enum Gathered {
@@ -44,8 +44,8 @@ pub(crate) enum Gathered {
     AddPartitions(Vec<Adding>),
     /// DescribeTransactions: one part per partition; the order of the ids in the request.
     Describe(Vec<String>),
-    /// ListTransactions: one part per partition, of which ids that match count.
-    List(Option<Regex>),
+    /// ListTransactions: one part per partition.
+    List(listing::Filters),
 }
 
 /// Handles a request. Errors: its body cannot be read.
@@ -68,7 +68,7 @@ pub(crate) fn handle(
         ApiKey::WriteTxnMarkers => markers::write(shard, origin, &decode(body, version)?, now),
         ApiKey::TxnOffsetCommit => offsets::commit(shard, origin, body, decode(body, version)?, now),
         ApiKey::DescribeTransactions => describe(shard, origin, decode(body, version)?, now),
-        ApiKey::ListTransactions => list(shard, origin, &decode(body, version)?, now),
+        ApiKey::ListTransactions => listing::list(shard, origin, decode(body, version)?, now),
         other => unreachable!("{other} is not an API of transactions"),
     }
     Ok(Answer::Later)
@@ -119,28 +119,6 @@ fn describe(shard: &mut Shard, origin: RequestOrigin, request: DescribeTransacti
     shard.ask_transactions(origin, Gathered::Describe(order), requests, now);
 }
 
-fn list(shard: &mut Shard, origin: RequestOrigin, request: &ListTransactionsRequest, now: Now) {
-    let pattern = match request.transactional_id_pattern.as_deref() {
-        None | Some("") => None,
-        Some(pattern) => match Regex::new(&format!("^(?:{pattern})$")) {
-            Ok(pattern) => Some(pattern),
-            Err(_) => {
-                let error_code = ErrorCode::INVALID_REGULAR_EXPRESSION.into();
-                let response = ListTransactionsResponse { error_code, ..Default::default() };
-                return shard.respond_with(&origin, &response);
-            }
-        },
-    };
-    let partitions = shard.led_partitions(TRANSACTION_STATE);
-    if partitions.is_empty() {
-        return shard.respond_with(&origin, &list_nothing(request));
-    }
-    let requests =
-        partitions.into_iter().map(|at| (Ok(at), TransactionRequest::ListTransactions(request.clone())));
-    let requests = requests.collect();
-    shard.ask_transactions(origin, Gathered::List(pattern), requests, now);
-}
-
 /// Makes the response of its parts and sends it.
 pub(crate) fn finish(
     shard: &mut Shard,
@@ -170,7 +148,7 @@ pub(crate) fn finish(
             let response = DescribeTransactionsResponse { transaction_states, ..Default::default() };
             shard.respond_with(origin, &response);
         }
-        Gathered::List(pattern) => shard.respond_with(origin, &list_response(pattern.as_ref(), parts)),
+        Gathered::List(filters) => listing::finish(shard, origin, filters, parts),
     }
 }
 
@@ -182,23 +160,4 @@ fn finish_single(shard: &mut Shard, origin: &RequestOrigin, parts: Vec<Transacti
             other => unreachable!("{other:?} is not a response of one part"),
         }
     }
-}
-
-/// A partition that is led elsewhere by now lists nothing; any other error is the error of the whole.
-fn list_response(pattern: Option<&Regex>, parts: Vec<TransactionResponse>) -> ListTransactionsResponse {
-    let mut response = ListTransactionsResponse::default();
-    for part in parts {
-        let TransactionResponse::ListTransactions(mut part) = part else { continue };
-        match ErrorCode::from(part.error_code) {
-            ErrorCode::NONE => {
-                part.transaction_states
-                    .retain(|state| pattern.is_none_or(|pattern| pattern.is_match(&state.transactional_id)));
-                response.transaction_states.extend(part.transaction_states);
-                response.unknown_state_filters = part.unknown_state_filters;
-            }
-            ErrorCode::NOT_COORDINATOR => {}
-            error => return ListTransactionsResponse { error_code: error.into(), ..Default::default() },
-        }
-    }
-    response
 }

@@ -1,23 +1,21 @@
-//! A group coordinator tells committed offsets, and has members go on, only while no other one has taken its place.
+//! Leadership confirmation: a group coordinator returns stable offsets only while no other broker has replaced it
+//! (docs/decisions/0020).
 //!
-//! A broker that was paused or cut off may take itself for a partition's leader while another one has long committed newer
-//! offsets, and given the partitions of a member away that it has not heard. Its writes come to nothing then, for no follower
-//! takes them; but an answer from memory would send a consumer back, have a transactional one do its work twice, and leave a
-//! partition with two owners. So whoever could lead instead, which is every other replica that may be in sync or is eligible
-//! (KIP-966), is asked first whether it knows of a newer leader epoch. An answer costs a round trip, and needs no more replicas
-//! than a commit does. Apache Kafka answers from memory.
+//! A broker that was paused or isolated may consider itself the leader of a partition while its successor has committed
+//! newer offsets. Its writes fail, because no follower accepts them, but a response from memory would make a transactional
+//! consumer repeat its work. So it first checks with every electable replica (ISR and ELR, KIP-966) that none knows a newer
+//! leader epoch. One such round costs a round trip, and needs no more replicas than a commit. Kafka responds from memory.
 //!
 //! ```text
-//!   OffsetFetch ──► OffsetForLeaderEpoch to each of them ──► none knows a newer epoch ──► the coordinator answers
-//!       └── comes meanwhile: asks with the next              ├── one does ──► NOT_COORDINATOR
-//!                                                            └── one is silent ──► COORDINATOR_LOAD_IN_PROGRESS
+//!   OffsetFetch ──► OffsetForLeaderEpoch to each of them ──► none knows a newer epoch ──► the coordinator responds
+//!       └── arrives during a round: waits for the next       ├── one does ──► NOT_COORDINATOR
+//!                                                            └── one does not respond ──► COORDINATOR_LOAD_IN_PROGRESS
 //! ```
 //!
-//! Heartbeats are many, and must not fail because one replica is away. What the others say holds for all that come within a
-//! second, and silence counts only when it has lasted for a broker's session: then it is this one that may be away. That of replicas
-//! which are eligible and no more in sync does not count at all: they are away as far as anybody knows.
+//! Heartbeats use the same rounds, but never depend on them: a heartbeat waits [`HEARTBEAT_WAIT_MAX`] at most, and an
+//! unresponsive follower does not make it fail.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
 use ottla_coordinator::group::{GroupCoordinator, GroupRequest};
@@ -35,39 +33,52 @@ use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::peer::{PeerAnswer, PeerBody, PeerChannel};
 use crate::shard::{PeerPurpose, Shard};
 
-/// How long another replica may take to answer. The client asks again meanwhile.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(3);
+/// Timeout of a round. A held OffsetFetch also delays the next heartbeat on its connection, so this and the default heartbeat
+/// interval (3 s) together must stay below the minimum session timeout (6 s).
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time after the start of a round during which heartbeats need no other.
+const BELIEVED: Duration = Duration::from_secs(1);
+/// Maximum time that a heartbeat waits for a round.
+const HEARTBEAT_WAIT_MAX: Duration = Duration::from_millis(250);
+/// Minimum replication factor at which the loss of all in-sync followers means more than one failure.
+const ISOLATION_REPLICAS_MIN: usize = 3;
 
 /// A question to a coordinator, and the shard that gathers its answers.
 type Held = (ShardId, Question<GroupCoordinator>);
 
-/// For how long heartbeats need no new answers.
-const BELIEVED: Duration = Duration::from_secs(1);
+/// The electable replicas other than this broker, each with `true` if it may be in sync.
+type Rivals = BTreeMap<BrokerId, bool>;
 
-/// Other replicas are being asked, and questions wait for what they say.
+/// A round in flight.
 struct Round {
     epoch: LeaderEpoch,
     began: Monotonic,
-    /// How many have not answered.
+    rivals: Rivals,
+    /// Number of outstanding responses.
     missing: usize,
-    /// One of them knows of a newer leader.
+    /// A replica knows a newer leader epoch.
     is_replaced: bool,
-    /// One that may be in sync cannot be heard.
+    /// A replica has not responded.
     is_silent: bool,
-    /// One that is only eligible cannot be heard.
-    is_eligible_silent: bool,
+    /// An in-sync replica has responded.
+    has_in_sync_response: bool,
+    /// OffsetFetch requests that wait for this round.
     asked: Vec<Held>,
-    /// Came after the others were asked: what these say is older than the question.
+    /// OffsetFetch requests that arrived after the round began, so its responses are too old for them.
     next: Vec<Held>,
 }
 
-/// When this broker was the leader without a doubt.
+/// The results of the rounds in one leader epoch.
 struct Reign {
     epoch: LeaderEpoch,
-    /// When the last round began in which all answered, and nobody knew of a newer leader.
+    /// A replica has reported a newer leader epoch.
+    is_replaced: bool,
+    /// Start of the last round in which an in-sync follower responded, or in which there was none.
     confirmed: Option<Monotonic>,
-    /// When the first round after that began in which one of them was silent.
+    /// Start of the first round after `confirmed`.
     doubted: Option<Monotonic>,
+    /// End and replicas of the last round, if it failed slowly.
+    timed_out: Option<(Monotonic, Rivals)>,
 }
 
 /// The partitions whose leadership is confirmed by others.
@@ -75,11 +86,18 @@ struct Reign {
 pub(crate) struct Confirmations {
     rounds: BTreeMap<PartitionId, Round>,
     reigns: BTreeMap<PartitionId, Reign>,
+    /// Heartbeats that wait for a round, in order of their deadline.
+    heartbeats: VecDeque<(Monotonic, PartitionId, Held)>,
 }
 
 impl Confirmations {
+    /// The time at which the next held heartbeat stops waiting.
+    pub fn deadline(&self) -> Monotonic {
+        self.heartbeats.front().map_or(Monotonic::NEVER, |(deadline, ..)| *deadline)
+    }
+
     fn reign(&mut self, id: PartitionId, epoch: LeaderEpoch) -> &mut Reign {
-        let new = || Reign { epoch, confirmed: None, doubted: None };
+        let new = || Reign { epoch, is_replaced: false, confirmed: None, doubted: None, timed_out: None };
         let reign = self.reigns.entry(id).or_insert_with(new);
         if reign.epoch != epoch {
             *reign = new();
@@ -101,17 +119,35 @@ impl Shard {
             || matches!(&question.request, GroupRequest::OffsetFetch(fetch) if fetch.require_stable);
         let hosted = self.groups.host.hosted.get(&question.partition).filter(|_| must_be_newest);
         let Some(id) = hosted.map(|hosted| hosted.partition) else { return Some(question) };
-        if self.rivals(id).is_empty() {
+        let rivals = self.rivals(id);
+        if rivals.is_empty() {
             return Some(question);
         }
         let epoch = self.epoch_led(id);
-        let confirmed = self.groups.confirmations.reign(id, epoch).confirmed;
-        if is_heartbeat && confirmed.is_some_and(|at| now.mono.since(at) <= BELIEVED) {
+        let confirmations = &mut self.groups.confirmations;
+        let has_round = confirmations.rounds.contains_key(&id);
+        let reign = confirmations.reign(id, epoch);
+        if reign.is_replaced {
+            self.release((from, question), Some(ErrorCode::NOT_COORDINATOR), now);
+            return None;
+        }
+        if is_heartbeat && reign.confirmed.is_some_and(|at| now.mono.since(at) <= BELIEVED) {
             return Some(question);
         }
-        match self.groups.confirmations.rounds.get_mut(&id) {
-            Some(round) => round.next.push((from, question)),
-            None => self.confirm_leadership(id, vec![(from, question)], now),
+        let expects_timeout = reign.timed_out.as_ref().is_some_and(|(ended, earlier_rivals)| {
+            *earlier_rivals == rivals && (has_round || now.mono.since(*ended) <= ANSWER_TIMEOUT)
+        });
+        if !has_round {
+            self.confirm_leadership(id, rivals, now);
+        }
+        let confirmations = &mut self.groups.confirmations;
+        if is_heartbeat {
+            confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, id, (from, question)));
+        } else if expects_timeout {
+            // Waiting again would only block the client's connection, and with it the client's heartbeats.
+            self.release((from, question), Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), now);
+        } else if let Some(round) = confirmations.rounds.get_mut(&id) {
+            if has_round { &mut round.next } else { &mut round.asked }.push((from, question));
         }
         None
     }
@@ -121,7 +157,7 @@ impl Shard {
     }
 
     /// The brokers that could lead a partition instead of this one, if it leads, and whether they may be in sync.
-    fn rivals(&self, id: PartitionId) -> BTreeMap<BrokerId, bool> {
+    fn rivals(&self, id: PartitionId) -> Rivals {
         let replicas = self.partitions.get(&id).and_then(|partition| partition.replicas.as_ref());
         let Some(leader) = replicas.and_then(|replicas| replicas.leading()) else { return BTreeMap::new() };
         let eligible = self.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
@@ -130,9 +166,8 @@ impl Shard {
         eligible.chain(leader.rivals().map(|broker| (broker, true))).collect()
     }
 
-    /// Asks them all. There is at least one.
-    fn confirm_leadership(&mut self, id: PartitionId, asked: Vec<Held>, now: Now) {
-        let rivals = self.rivals(id);
+    /// Begins a round with `rivals`, of which there is at least one.
+    fn confirm_leadership(&mut self, id: PartitionId, rivals: Rivals, now: Now) {
         let epoch = self.epoch_led(id);
         let partition = OffsetForLeaderPartition {
             partition: id.partition,
@@ -142,25 +177,26 @@ impl Shard {
         let topic = OffsetForLeaderTopic { topic: CONSUMER_OFFSETS.to_owned(), partitions: vec![partition] };
         let request =
             OffsetForLeaderEpochRequest { replica_id: self.identity.node_id.0, topics: vec![topic] };
-        let round = Round {
-            epoch,
-            began: now.mono,
-            missing: rivals.len(),
-            is_replaced: false,
-            is_silent: false,
-            is_eligible_silent: false,
-            asked,
-            next: Vec::new(),
-        };
-        self.groups.confirmations.rounds.insert(id, round);
-        for (rival, is_in_sync) in rivals {
+        for (&rival, &is_in_sync) in &rivals {
             let purpose = PeerPurpose::ConfirmLeadership { partition: id, is_in_sync };
             let body = PeerBody::new(request.clone());
             self.ask_peer_within(ANSWER_TIMEOUT, rival, PeerChannel::Leadership, body, purpose);
         }
+        let round = Round {
+            epoch,
+            began: now.mono,
+            missing: rivals.len(),
+            rivals,
+            is_replaced: false,
+            is_silent: false,
+            has_in_sync_response: false,
+            asked: Vec::new(),
+            next: Vec::new(),
+        };
+        self.groups.confirmations.rounds.insert(id, round);
     }
 
-    /// Another replica has said whether it knows of a newer leader, or cannot.
+    /// Handles one replica's response to a round; `None` if it has not responded.
     pub(crate) fn leadership_confirmed(
         &mut self,
         id: PartitionId,
@@ -168,63 +204,103 @@ impl Shard {
         answer: Option<&PeerAnswer>,
         now: Now,
     ) {
-        let Some(round) = self.groups.confirmations.rounds.get_mut(&id) else { return };
+        let epoch = self.epoch_led(id);
+        let Some(mut round) = self.groups.confirmations.rounds.remove(&id) else { return };
         round.missing -= 1;
         match answer.and_then(code) {
             // Only a leader answers without an error, and not one of the same epoch.
             Some(ErrorCode::NONE | ErrorCode::FENCED_LEADER_EPOCH) => round.is_replaced = true,
-            Some(_) => {}
-            None if is_in_sync => round.is_silent = true,
-            None => round.is_eligible_silent = true,
+            Some(_) => round.has_in_sync_response |= is_in_sync,
+            None => round.is_silent = true,
         }
+        let reign = self.groups.confirmations.reign(id, epoch);
+        reign.is_replaced |= round.is_replaced && round.epoch == epoch;
         if round.missing > 0 {
+            self.groups.confirmations.rounds.insert(id, round);
             return;
         }
-        let Some(mut round) = self.groups.confirmations.rounds.remove(&id) else { return };
-        let reign = self.groups.confirmations.reign(id, round.epoch);
-        if round.is_silent {
-            reign.doubted.get_or_insert(round.began);
-        } else if !round.is_replaced {
-            (reign.confirmed, reign.doubted) = (Some(round.began), None);
-        }
-        let doubted_for = reign.doubted.map_or(Duration::ZERO, |since| now.mono.since(since));
-        for (from, question) in std::mem::take(&mut round.asked) {
-            match self.refusal(&round, doubted_for, &question.request) {
-                None => self.ask_present(from, question, now),
-                Some(error) => {
-                    let response = GroupCoordinator::refuse(&question.request, error, &question.context);
-                    let part = Part { shard: from, gather: question.gather, index: question.index };
-                    self.deliver::<GroupCoordinator>(part, response);
-                }
+        if round.epoch == epoch {
+            if round.has_in_sync_response || !round.rivals.values().any(|is_in_sync| *is_in_sync) {
+                (reign.confirmed, reign.doubted) = (Some(round.began), None);
+            } else {
+                reign.doubted.get_or_insert(round.began);
             }
+            let is_slow = now.mono.since(round.began) > HEARTBEAT_WAIT_MAX;
+            reign.timed_out = (round.is_silent && is_slow).then(|| (now.mono, round.rivals.clone()));
         }
-        // They are asked as if they came now: by now this broker may lead no longer, or alone.
+        self.end_round_of(id, round, now);
+    }
+
+    fn end_round_of(&mut self, id: PartitionId, round: Round, now: Now) {
+        let error = if round.is_replaced {
+            Some(ErrorCode::NOT_COORDINATOR)
+        } else {
+            round.is_silent.then_some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+        };
+        round.asked.into_iter().for_each(|held| self.release(held, error, now));
+        // They are handled as if they arrived now: this broker may have lost the leadership, or its last follower.
         round.next.into_iter().for_each(|(from, question)| self.ask_hosted(from, question, now));
-        // The first of them has begun a round, and nobody is asked before all have come: it is for the others, too.
+        // The first of them has begun a round whose requests are not sent yet, so it serves the others too.
         if let Some(round) = self.groups.confirmations.rounds.get_mut(&id) {
             round.asked.append(&mut round.next);
         }
+
+        // This broker may have been paused since an old round began, so the heartbeats wait for another.
+        let is_outdated = round.epoch != self.epoch_led(id) || now.mono.since(round.began) > BELIEVED;
+        let rivals = self.rivals(id);
+        let Confirmations { rounds, heartbeats, .. } = &mut self.groups.confirmations;
+        if is_outdated && !rivals.is_empty() {
+            if !rounds.contains_key(&id) && heartbeats.iter().any(|(_, partition, _)| *partition == id) {
+                self.confirm_leadership(id, rivals, now);
+            }
+            return;
+        }
+        let (released, waiting): (VecDeque<_>, _) =
+            heartbeats.drain(..).partition(|(_, partition, _)| *partition == id);
+        *heartbeats = waiting;
+        released.into_iter().for_each(|(_, _, held)| self.release_heartbeat(id, held, now));
     }
 
-    /// The error that answers a question after a round, if the coordinator may not.
-    fn refusal(&self, round: &Round, doubted_for: Duration, request: &GroupRequest) -> Option<ErrorCode> {
-        if round.is_replaced {
-            return Some(ErrorCode::NOT_COORDINATOR);
+    /// Passes on the heartbeats that have waited for [`HEARTBEAT_WAIT_MAX`].
+    pub(crate) fn release_expired_heartbeats(&mut self, now: Now) {
+        while self.groups.confirmations.deadline() <= now.mono
+            && let Some((_, id, held)) = self.groups.confirmations.heartbeats.pop_front()
+        {
+            self.release_heartbeat(id, held, now);
         }
-        if !is_heartbeat(request) {
-            let is_silent = round.is_silent || round.is_eligible_silent;
-            return is_silent.then_some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS);
-        }
-        if !round.is_silent {
-            return None;
-        }
-        // Java's clients take an error of loading in a heartbeat for the end. This one has them look for the coordinator again.
+    }
+
+    /// Passes a heartbeat to the coordinator, unless this broker has been replaced, or has been isolated for so long that
+    /// it probably was.
+    fn release_heartbeat(&mut self, id: PartitionId, held: Held, now: Now) {
         let session = Duration::from_millis(self.config.node.session_timeout_ms.max(0).unsigned_abs().into());
-        (doubted_for > session).then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+        let replica_count = self.image.topics.partition(id).map_or(0, |partition| partition.replicas.len());
+        let may_be_isolated =
+            replica_count >= ISOLATION_REPLICAS_MIN && self.rivals(id).values().any(|it| *it);
+        let epoch = self.epoch_led(id);
+        let reign = self.groups.confirmations.reign(id, epoch);
+        let error = if reign.is_replaced {
+            Some(ErrorCode::NOT_COORDINATOR)
+        } else {
+            // The Java client treats COORDINATOR_LOAD_IN_PROGRESS in a heartbeat as fatal; this error makes it look for
+            // the coordinator again.
+            let is_isolated =
+                may_be_isolated && reign.doubted.is_some_and(|since| now.mono.since(since) > session);
+            is_isolated.then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+        };
+        self.release(held, error, now);
+    }
+
+    /// Responds to a held request with `error`, or else passes it to the coordinator.
+    fn release(&mut self, (from, question): Held, error: Option<ErrorCode>, now: Now) {
+        let Some(error) = error else { return self.ask_present(from, question, now) };
+        let response = GroupCoordinator::refuse(&question.request, error, &question.context);
+        let part = Part { shard: from, gather: question.gather, index: question.index };
+        self.deliver::<GroupCoordinator>(part, response);
     }
 }
 
-/// Whether a member says that it is alive, and hears what it owns.
+/// Returns `true` for the heartbeats that confirm a member's exclusive ownership of partitions or tasks.
 fn is_heartbeat(request: &GroupRequest) -> bool {
     matches!(
         request,

@@ -1,6 +1,6 @@
 //! What consumer groups need of their host: the metadata image, and somebody to resolve regular expressions.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ottla_coordinator::group::{
@@ -83,7 +83,18 @@ impl Shard {
         }
     }
 
+    /// Runs one regex job at a time, so that expensive expressions cannot occupy all job threads.
     pub(super) fn resolve_regexes(&mut self, partition: PartitionId, regexes: RegexJob) {
+        match &mut self.groups.regex_jobs {
+            Some(waiting) => waiting.push_back((partition, regexes)),
+            None => {
+                self.groups.regex_jobs = Some(VecDeque::new());
+                self.run_regex_job(partition, regexes);
+            }
+        }
+    }
+
+    fn run_regex_job(&mut self, partition: PartitionId, regexes: RegexJob) {
         self.push(ShardEffect::Run(Job::ResolveRegexes { partition, regexes: Box::new(regexes) }));
     }
 
@@ -102,6 +113,13 @@ impl Shard {
 
     /// It is known what regular expressions match.
     pub(crate) fn regexes_resolved(&mut self, partition: PartitionId, resolved: ResolvedRegexes, now: Now) {
+        match self.groups.regex_jobs.as_mut().and_then(VecDeque::pop_front) {
+            Some((partition, regexes)) => self.run_regex_job(partition, regexes),
+            None => self.groups.regex_jobs = None,
+        }
+        if let Some(group) = resolved.incomplete_group() {
+            tracing::warn!(group, "subscription regex is too expensive to match; it selects no topics");
+        }
         if let Some(coordinator) = self.groups.host.coordinator_of(partition) {
             coordinator.handle(Input::RegexesResolved(resolved), now);
         }

@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::group::RequestToken;
 
+use crate::budget::Reservation;
 use crate::effect::ShardId;
 use crate::shard::RequestOrigin;
 
@@ -34,7 +35,8 @@ pub(crate) struct GatherId(u64);
 /// What coordinators of one kind on a shard are asked, and the requests whose answers the shard gathers. `K` says how parts
 /// become a response, `R` is a part.
 pub(crate) struct Gathering<K, R> {
-    parts: BTreeMap<u64, Part>,
+    /// Each part with the memory that is reserved for its response.
+    parts: BTreeMap<u64, (Part, Option<Reservation>)>,
     gathers: BTreeMap<GatherId, Gather<K, R>>,
     next_token: u64,
     next_gather: u64,
@@ -55,16 +57,16 @@ impl<K, R> Gathering<K, R> {
     }
 
     /// The name under which a coordinator here is asked for a part.
-    pub(super) fn ask(&mut self, part: Part) -> RequestToken {
+    pub(super) fn ask(&mut self, part: Part, memory: Option<Reservation>) -> RequestToken {
         let token = self.next_token;
         self.next_token += 1;
-        self.parts.insert(token, part);
+        self.parts.insert(token, (part, memory));
         RequestToken(token)
     }
 
     /// The part that a coordinator here has answered.
     pub(super) fn take(&mut self, token: RequestToken) -> Option<Part> {
-        self.parts.remove(&token.0)
+        self.parts.remove(&token.0).map(|(part, _)| part)
     }
 
     /// Notes a part's answer. Returns the request with all parts of its answer if this was the last.

@@ -1,12 +1,14 @@
 //! Group coordinators on the partitions of `__consumer_offsets`.
 
+use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ottla_coordinator::group::{
     AppendToken, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
-    RequestContext, RequestToken,
+    RegexJob, RequestContext, RequestToken,
 };
 use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::record::Compression;
 use ottla_protocol::record::control::TransactionResult;
@@ -31,11 +33,22 @@ pub(crate) struct GroupHost {
     pub host: Host<GroupCoordinator>,
     pub gathering: Gathering<Gathered, GroupResponse>,
     pub confirmations: Confirmations,
+    /// Regex jobs that wait for the running one, or `None` if none is running. A group has at most one.
+    pub(super) regex_jobs: Option<VecDeque<(PartitionId, RegexJob)>>,
+    /// The earliest time of the next warning about the coordinators' memory.
+    pub(super) next_memory_warning: Monotonic,
 }
 
 impl GroupHost {
     pub fn new(seed: u64) -> Self {
-        Self { seed, host: Host::new(), gathering: Gathering::new(), confirmations: Confirmations::default() }
+        Self {
+            seed,
+            host: Host::new(),
+            gathering: Gathering::new(),
+            confirmations: Confirmations::default(),
+            regex_jobs: None,
+            next_memory_warning: Monotonic(0),
+        }
     }
 }
 
@@ -58,8 +71,22 @@ impl Coordinator for GroupCoordinator {
     }
 
     fn context(origin: &RequestOrigin) -> RequestContext {
+        // The context is copied for each part of a request, and only these APIs of a single part store the client id.
+        let stores_client_id = matches!(
+            origin.context.api_key,
+            ApiKey::JoinGroup
+                | ApiKey::ConsumerGroupHeartbeat
+                | ApiKey::StreamsGroupHeartbeat
+                | ApiKey::ShareGroupHeartbeat
+        );
         RequestContext {
-            client_id: origin.context.client_id.as_deref().unwrap_or_default().to_owned(),
+            client_id: origin
+                .context
+                .client_id
+                .as_deref()
+                .filter(|_| stores_client_id)
+                .unwrap_or_default()
+                .to_owned(),
             client_host: format!("/{}", origin.context.client_address),
             api_version: origin.context.api_version,
         }
@@ -89,6 +116,14 @@ impl Coordinator for GroupCoordinator {
         self.has_oversized_decision()
     }
 
+    fn response_size(&self, request: &GroupRequest) -> usize {
+        self.response_size(request)
+    }
+
+    fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.set_limits(batch_size_max, memory_size_max);
+    }
+
     fn request(
         &mut self,
         token: RequestToken,
@@ -102,7 +137,8 @@ impl Coordinator for GroupCoordinator {
 
     fn new(shard: &Shard, partition: &Partition) -> Self {
         let seed = shard.groups.seed ^ u64::from(partition.id.partition.cast_unsigned());
-        let mut coordinator = Self::new(group_config(&shard.config, partition), seed);
+        let mut coordinator =
+            Self::with_memory(group_config(&shard.config, partition), seed, shard.coordinator_memory());
         let image = Arc::clone(&shard.image);
         coordinator.handle(Input::Metadata { image, changes: None }, Now::default());
         coordinator

@@ -25,8 +25,9 @@ use super::Coordinator;
 
 /// Bytes of a log that are replayed in one step, if no single batch is larger.
 const SLICE_BYTES: u32 = 128 << 10;
-/// Most bytes that a batch of coordinator records may decompress to.
-const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
+/// Most bytes that a batch of coordinator records may decompress to: the format's own limit. Kafka bounds only the
+/// compressed size of such a batch, and everything that it has written must load.
+const DECOMPRESSED_BYTES_MAX: usize = i32::MAX as usize;
 
 /// How far a coordinator's log has been replayed.
 #[derive(Debug)]

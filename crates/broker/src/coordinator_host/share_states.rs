@@ -83,8 +83,20 @@ impl Coordinator for ShareStateCoordinator {
         self.handle(Input::Request { token, request }, now);
     }
 
+    fn response_size(&self, request: &ShareStateRequest) -> usize {
+        self.response_size(request)
+    }
+
+    fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.set_limits(batch_size_max, memory_size_max);
+    }
+
     fn new(shard: &Shard, partition: &Partition) -> Self {
-        Self::new(config(&shard.config, partition), Arc::clone(&shard.image))
+        Self::with_memory(
+            config(&shard.config, partition),
+            Arc::clone(&shard.image),
+            shard.coordinator_memory(),
+        )
     }
 
     fn load(

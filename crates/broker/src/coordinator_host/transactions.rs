@@ -99,9 +99,22 @@ impl Coordinator for TransactionCoordinator {
         self.handle(Input::Request { token, api_version, request }, now, producer_ids);
     }
 
+    fn is_urgent(&self) -> bool {
+        self.has_oversized_decision()
+    }
+
+    fn response_size(&self, request: &TransactionRequest) -> usize {
+        self.response_size(request)
+    }
+
+    fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.set_limits(batch_size_max, memory_size_max);
+    }
+
     fn new(shard: &Shard, partition: &Partition) -> Self {
         let level = shard.image.features.level(TRANSACTION_VERSION);
-        Self::new(transaction_config(&shard.config, level, partition), partition.leader_epoch)
+        let config = transaction_config(&shard.config, level, partition);
+        Self::with_memory(config, partition.leader_epoch, shard.coordinator_memory())
     }
 
     fn load(

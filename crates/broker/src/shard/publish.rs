@@ -84,6 +84,7 @@ impl Shard {
         if !changes.configs.is_empty() || changes.features {
             self.apply_configs(now);
             self.configure_share_partitions();
+            self.update_coordinator_limits();
         }
         self.tell_groups(&image, changes, now);
         self.tell_share_states(&image, now);
@@ -271,8 +272,8 @@ impl Shard {
             self.drop_partition(PartitionId { topic_id: topic.id, partition: *index }, now);
         }
         self.log_dirs.forget_topic(&topic.name);
-        self.groups.host.topic_deleted(&topic.name, topic.id, now);
-        self.share_states.host.topic_deleted(&topic.name, topic.id, now);
+        self.groups.host.topic_deleted(&topic.name, topic.id);
+        self.share_states.host.topic_deleted(&topic.name, topic.id);
     }
 
     /// The partition is deleted, or all its replicas are elsewhere by now.

@@ -5,6 +5,7 @@
 //! asked again for some time. Source: Kafka `DefaultStatePersister`, `PersisterStateManager`.
 
 use std::collections::{BTreeMap, VecDeque};
+use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -53,6 +54,8 @@ pub(crate) struct Call {
     /// All ask the same of their partitions.
     requests: Vec<ShareStateRequest>,
     answers: Vec<Option<ShareStateResponse>>,
+    /// Indexes of the requests in progress. Earlier ones have their response.
+    slice: Range<usize>,
     /// Brokers that are being asked.
     missing: usize,
     retries: u32,
@@ -103,11 +106,28 @@ const RETRIES_MAX: u32 = 9;
 /// Time until the first retry; it doubles with each, up to a limit: 30 seconds in all.
 const BACKOFF: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// Estimated bytes of the requests of a call that are in progress together. The key and the record of each partition repeat
+/// the group id, and the shard serves other clients between two slices.
+const SLICE_SIZE_MAX: usize = 1 << 20;
+/// Estimated bytes of one request without its group id.
+const REQUEST_SIZE: usize = 256;
+/// Pause between two slices.
+const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
 /// Asks the coordinators of all these partitions. The answer comes to `purpose`.
 pub(crate) fn call(shard: &mut Shard, purpose: Purpose, requests: Vec<ShareStateRequest>, now: Now) {
     let answers = requests.iter().map(|_| None).collect();
-    ask(shard, Box::new(Call { purpose, requests, answers, missing: 0, retries: 0 }), now);
+    let slice = slice_from(&requests, 0);
+    ask(shard, Box::new(Call { purpose, requests, answers, slice, missing: 0, retries: 0 }), now);
+}
+
+fn slice_from(requests: &[ShareStateRequest], start: usize) -> Range<usize> {
+    let mut size = 0;
+    let slice = requests[start..].iter().take_while(|request| {
+        size += REQUEST_SIZE + request.key.group.len();
+        size <= SLICE_SIZE_MAX
+    });
+    start..start + slice.count()
 }
 
 /// Has deliveries written.
@@ -160,9 +180,8 @@ fn ask(shard: &mut Shard, mut call: Box<Call>, now: Now) {
         shard.create_missing_topic(SHARE_GROUP_STATE);
     }
     let (mut here, mut elsewhere) = (Vec::new(), BTreeMap::<(BrokerId, &str), Vec<usize>>::new());
-    let open =
-        call.answers.iter().zip(&call.requests).enumerate().filter(|(_, (answer, _))| answer.is_none());
-    for (index, (_, request)) in open {
+    for index in call.slice.clone().filter(|index| call.answers[*index].is_none()) {
+        let request = &call.requests[index];
         match shard.share_coordinator(&request.key) {
             Some(broker) if broker != shard.identity.node_id => {
                 elsewhere.entry((broker, &request.key.group)).or_default().push(index);
@@ -220,13 +239,19 @@ pub(crate) fn finish(
 
 /// Takes the answers to a call: goes on with what it is for, or asks again.
 pub(super) fn finished(shard: &mut Shard, mut call: Box<Call>, now: Now) {
+    let answers = &mut call.answers[call.slice.clone()];
     if call.retries < RETRIES_MAX && !shard.is_stopping() {
-        call.answers.iter_mut().for_each(|answer| drop(answer.take_if(|answer| is_retriable(answer))));
+        answers.iter_mut().for_each(|answer| drop(answer.take_if(|answer| is_retriable(answer))));
     }
-    if call.answers.iter().any(Option::is_none) {
+    if answers.iter().any(Option::is_none) {
         let backoff = (BACKOFF * (1 << call.retries.min(16))).min(BACKOFF_MAX);
         call.retries += 1;
         shard.purgatory.park(Waiting::ShareCall(call), now.mono + backoff, None);
+        return;
+    }
+    if call.slice.end < call.requests.len() {
+        call.slice = slice_from(&call.requests, call.slice.end);
+        shard.purgatory.park(Waiting::ShareCall(call), now.mono + SLICE_PAUSE, None);
         return;
     }
     let Call { purpose, requests, answers, .. } = *call;

@@ -5,6 +5,7 @@ mod clocks;
 mod compaction;
 mod configs;
 mod consumer_groups;
+mod coordinator_limits;
 mod disks;
 mod expired_session;
 mod fetching;

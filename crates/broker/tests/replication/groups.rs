@@ -2,7 +2,10 @@
 
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_protocol::messages::heartbeat_request::HeartbeatRequest;
+use ottla_protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use ottla_protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -10,6 +13,7 @@ use ottla_protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics,
 };
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
+use ottla_protocol::messages::sync_group_request::SyncGroupRequest;
 use ottla_protocol::types::Offset;
 
 use super::*;
@@ -24,20 +28,23 @@ fn with_offsets(world: &mut World) {
     world.after(seconds(1));
 }
 
-fn commit(world: &mut World, to: i32, offset: i64) {
+fn commit_request(offset: i64) -> OffsetCommitRequest {
     let partition = OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() };
     let topic = OffsetCommitRequestTopic {
         name: TOPIC.to_owned(),
         partitions: vec![partition],
         ..Default::default()
     };
-    let request = OffsetCommitRequest {
+    OffsetCommitRequest {
         group_id: GROUP.to_owned(),
         generation_id_or_member_epoch: -1,
         topics: vec![topic],
         ..Default::default()
-    };
-    let ticket = world.send(to, 9, &request);
+    }
+}
+
+fn commit(world: &mut World, to: i32, offset: i64) {
+    let ticket = world.send(to, 9, &commit_request(offset));
     world.after(millis(100));
     let response = world.take::<OffsetCommitRequest>(ticket).expect("a coordinator that serves");
     assert_eq!(response.topics[0].partitions[0].error_code, 0);
@@ -95,6 +102,89 @@ fn a_coordinator_that_was_replaced_leaves_members_to_the_new_one() {
         world.cut(0, 1);
         assert_eq!(heartbeat(world, 1), ErrorCode::NOT_COORDINATOR, "others know better");
         assert_eq!(heartbeat(world, 2), ErrorCode::UNKNOWN_MEMBER_ID);
+    });
+}
+
+/// Sends a request to broker 1, which must respond within `time`.
+fn call<R: ottla_protocol::message::Request>(
+    world: &mut World,
+    version: i16,
+    request: &R,
+    time: Duration,
+) -> R::Response {
+    let ticket = world.send(1, version, request);
+    world.after(time);
+    world.take::<R>(ticket).expect("a response in time")
+}
+
+#[test]
+fn paused_follower_does_not_evict_a_classic_member() {
+    on_three_brokers(&[], |world| {
+        with_offsets(world);
+        let join = JoinGroupRequest {
+            group_id: GROUP.to_owned(),
+            session_timeout_ms: 6_000,
+            rebalance_timeout_ms: 30_000,
+            protocol_type: "connect".to_owned(),
+            protocols: vec![JoinGroupRequestProtocol { name: "default".to_owned(), metadata: Bytes::new() }],
+            ..Default::default()
+        };
+        let joined = call(world, 3, &join, seconds(4));
+        let (group_id, generation_id, member_id) = (join.group_id, joined.generation_id, joined.member_id);
+        let heartbeat = HeartbeatRequest { group_id, generation_id, member_id, ..Default::default() };
+        let HeartbeatRequest { group_id, member_id, .. } = heartbeat.clone();
+        let sync = SyncGroupRequest { group_id, generation_id, member_id, ..Default::default() };
+        assert_eq!(call(world, 3, &sync, seconds(1)).error_code, 0);
+
+        // Without the controller the follower stays in the ISR.
+        world.cut(0, 1);
+        world.pause(3);
+        for _ in 0..25 {
+            assert_eq!(call(world, 4, &heartbeat, millis(300)).error_code, 0);
+            world.after(millis(2_700));
+        }
+    });
+}
+
+#[test]
+fn consumer_heartbeat_does_not_wait_for_a_paused_follower_to_replicate_offset_commits() {
+    on_three_brokers(&[], |world| {
+        let feature = FeatureLevelRecord { name: "group.version".to_owned(), feature_level: 1 };
+        world.controller().append(&[feature.into()]);
+        with_offsets(world);
+        let mut heartbeat = ConsumerGroupHeartbeatRequest {
+            group_id: "consumers".to_owned(),
+            member_id: "a".to_owned(),
+            rebalance_timeout_ms: 30_000,
+            subscribed_topic_names: Some(vec![TOPIC.to_owned()]),
+            topic_partitions: Some(Vec::new()),
+            ..Default::default()
+        };
+        heartbeat.member_epoch = call(world, 1, &heartbeat, seconds(1)).member_epoch;
+
+        world.pause(3);
+        world.after(seconds(2));
+        world.send(1, 9, &commit_request(7));
+        assert_eq!(call(world, 1, &heartbeat, millis(300)).error_code, 0);
+    });
+}
+
+/// A held OffsetFetch also delays the heartbeats that follow it on its connection.
+#[test]
+fn offset_fetch_waits_for_a_paused_follower_only_once() {
+    on_three_brokers(&[], |world| {
+        with_offsets(world);
+        world.pause(3);
+        let tickets = [ask_committed(world, 1, true), ask_committed(world, 1, true)];
+        world.after(millis(2_100));
+        for ticket in tickets {
+            let response = world.take::<OffsetFetchRequest>(ticket).expect("a response after one timeout");
+            assert_eq!(response.groups[0].error_code, ErrorCode::COORDINATOR_LOAD_IN_PROGRESS.0);
+        }
+        assert_eq!(committed(world, 1, true), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
+        world.fence(3);
+        world.after(seconds(3));
+        assert_eq!(committed(world, 1, true), Ok(-1));
     });
 }
 

@@ -79,6 +79,10 @@ pub struct World {
     channels: BTreeMap<(i32, ShardId, PeerChannel, i32), ConnectionId>,
     /// Who does not reach whom. The controller is 0.
     cuts: BTreeSet<(i32, i32)>,
+    /// Brokers that accept requests from other brokers but never respond.
+    unresponsive: BTreeSet<i32>,
+    /// Requests to unresponsive brokers: when each times out, and the broker and shard that sent it.
+    unanswered: Vec<(Monotonic, i32, ShardId, PeerResponse)>,
     tickets: u64,
     /// What clients send next comes at once: nobody hears of anything in between.
     pub holds_mail: bool,
@@ -111,6 +115,8 @@ impl World {
             askers: BTreeMap::new(),
             channels: BTreeMap::new(),
             cuts: BTreeSet::new(),
+            unresponsive: BTreeSet::new(),
+            unanswered: Vec::new(),
             tickets: 0,
             holds_mail: false,
             loses_assignments: false,
@@ -342,8 +348,14 @@ impl World {
         self.cuts.insert((one.min(other), one.max(other)));
     }
 
+    /// Pauses a broker as other brokers see it: their requests to it time out, and its own are lost.
+    pub fn pause(&mut self, id: i32) {
+        self.unresponsive.insert(id);
+    }
+
     pub fn mend(&mut self) {
         self.cuts.clear();
+        self.unresponsive.clear();
         self.publish();
     }
 
@@ -358,6 +370,7 @@ impl World {
             self.settle();
             let shards = self.brokers.values().flat_map(|broker| &broker.shards);
             let next = shards.map(Shard::poll_deadline).min().unwrap_or(Monotonic::NEVER);
+            let next = self.unanswered.iter().map(|(at, ..)| *at).fold(next, Monotonic::min);
             let reached = next.max(self.now.mono).min(until);
             let passed = reached.since(self.now.mono);
             self.now.wall.0 += i64::try_from(passed.as_millis()).unwrap();
@@ -366,6 +379,8 @@ impl World {
                 return;
             }
             let now = self.now;
+            let due = self.unanswered.extract_if(.., |(at, ..)| *at <= now.mono);
+            self.mail.extend(due.map(|(_, broker, shard, response)| Mail::Response(broker, shard, response)));
             for shard in self.brokers.values_mut().flat_map(|broker| &mut broker.shards) {
                 if shard.poll_deadline() <= now.mono {
                     shard.handle(ShardInput::Tick, now);
@@ -479,6 +494,10 @@ impl World {
     fn deliver(&mut self, from: i32, shard: ShardId, request: &PeerRequest) {
         let to = i32::from(request.to.port - PORT);
         let (channel, id) = (request.channel, request.id);
+        if self.unresponsive.contains(&from) || self.unresponsive.contains(&to) {
+            let response = PeerResponse { channel, id, result: Err(PeerError::Unreachable) };
+            return self.unanswered.push((self.now.mono + request.timeout, from, shard, response));
+        }
         if self.is_cut(from, to) || self.brokers[&to].shards.is_empty() {
             let response = PeerResponse { channel, id, result: Err(PeerError::Unreachable) };
             return self.mail.push_back(Mail::Response(from, shard, response));

@@ -1,7 +1,12 @@
 //! What is checked of a request before any group is looked at, and who answers the rest.
 
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use super::classic::ClassicGroup;
 use super::consumer::check_request;
 use super::coordinator::{Done, GroupCoordinator, Phase};
+use super::decision::Replayed;
 use super::error::join_error;
 use super::interface::{GroupRequest, GroupResponse, RequestContext};
 use super::share::check_share_request;
@@ -14,6 +19,33 @@ use crate::messages::{ErrorCode, HeartbeatResponse, JoinGroupRequest, ListGroups
 const SYNC_PROTOCOL_FROM: i16 = 5;
 
 impl GroupCoordinator {
+    /// Estimated bytes that the response to `request` copies from the coordinator's state; 0 for requests whose response
+    /// concerns a single member.
+    #[must_use]
+    pub fn response_size(&self, request: &GroupRequest) -> usize {
+        fn sum<G>(ids: &[String], groups: &BTreeMap<Arc<str>, G>, size: fn(&G) -> usize) -> usize {
+            ids.iter().filter_map(|id| groups.get(id.as_str())).map(size).sum()
+        }
+        match request {
+            GroupRequest::DescribeGroups { groups } => sum(groups, &self.groups, ClassicGroup::memory_size),
+            GroupRequest::ConsumerGroupDescribe { groups } => {
+                sum(groups, &self.consumer_groups, Replayed::memory_size)
+            }
+            GroupRequest::StreamsGroupDescribe { groups } => {
+                sum(groups, &self.streams_groups, Replayed::memory_size)
+            }
+            GroupRequest::ShareGroupDescribe { groups } => {
+                sum(groups, &self.share.groups, Replayed::memory_size)
+            }
+            GroupRequest::SharePartitions { group } => {
+                sum(std::slice::from_ref(group), &self.share.groups, Replayed::memory_size)
+            }
+            GroupRequest::OffsetFetch(request) => self.fetch_size(request),
+            GroupRequest::ListGroups(_) => self.list_size(),
+            _ => 0,
+        }
+    }
+
     /// Answers a request, or sees to it that it is answered.
     pub(super) fn request(&mut self, token: RequestToken, context: &RequestContext, request: GroupRequest) {
         if let Some(response) = self.refuse(context, &request) {

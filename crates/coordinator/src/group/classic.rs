@@ -18,12 +18,14 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use bytes::Bytes;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
 
 use super::coordinator::Shared;
 use super::offsets::Committer;
 use crate::host::RequestToken;
+use crate::memory::MemoryBudget;
 use crate::messages::{ErrorCode, JoinGroupRequestProtocol};
 use crate::timers::Timer;
 
@@ -34,11 +36,13 @@ mod join;
 mod leave;
 mod log;
 mod membership;
+mod memory;
 mod rebalance;
 mod static_member;
 mod sync;
 
 pub(super) use convert::{ClassicMemberView, ConvertedMember};
+pub use describe::reduce_list_filters;
 pub(super) use leave::response as leave_response;
 pub(super) use static_member::StaticReplacement;
 pub(super) use sync::Assignments;
@@ -98,6 +102,8 @@ struct Member {
     /// Its first join is not answered yet: it cannot know its id, nor send heartbeats.
     is_new: bool,
     session: Timer,
+    /// Updated by [`Member::update_memory`].
+    memory: Reservation,
 }
 
 impl Member {
@@ -165,12 +171,18 @@ pub(super) struct ClassicGroup {
     /// Generation for which `sync_timer` runs.
     sync_generation: i32,
     sync_timer: Timer,
+    /// Memory of the group without `members` and `pending_joins`. Updated by [`ClassicGroup::update_memory`].
+    memory: Reservation,
+    /// Memory of `pending_order` and `pending_joins`.
+    pending_memory: Reservation,
 }
 
 impl ClassicGroup {
     /// A group without members.
-    pub(super) fn new(id: Arc<str>, now: Timestamp) -> Self {
+    pub(super) fn new(id: Arc<str>, now: Timestamp, budget: &MemoryBudget) -> Self {
         Self {
+            memory: budget.charge(memory::GROUP_SIZE + id.len()),
+            pending_memory: budget.charge(0),
             id,
             state: ClassicState::Empty,
             previous_state: None,

@@ -19,7 +19,10 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
+
+use crate::memory::MemoryBudget;
 
 mod assignor;
 mod change;
@@ -32,7 +35,7 @@ mod leave;
 mod lifecycle;
 mod member;
 mod offsets;
-mod pattern;
+
 mod reconcile;
 mod record;
 mod regexes;
@@ -64,6 +67,8 @@ use timers::MemberTimers;
 
 /// Epoch of a group, and of its target assignment, that no record tells of.
 const FIRST_EPOCH: i32 = 1;
+/// Estimated bytes of a group without its id and records, with the first nodes of its maps.
+const GROUP_SIZE: usize = 4_000;
 
 /// Where a group stands. `Dead` is no state here: a group that is gone is not in the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -133,6 +138,7 @@ pub(super) struct ConsumerGroup {
     /// Who holds each partition, be it to give it up. Invariant: one member at most, until its current assignment says
     /// otherwise.
     owners: BTreeMap<(TopicId, i32), Arc<str>>,
+    memory: Reservation,
 
     // What follows is soft.
     settings: GroupSettings,
@@ -145,8 +151,9 @@ pub(super) struct ConsumerGroup {
 
 impl ConsumerGroup {
     /// A group without members.
-    pub(super) fn new(id: Arc<str>) -> Self {
+    pub(super) fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
         Self {
+            memory: budget.charge(GROUP_SIZE + id.len()),
             id,
             group_epoch: FIRST_EPOCH,
             metadata_hash: 0,

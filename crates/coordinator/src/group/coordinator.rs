@@ -1,6 +1,6 @@
 //! The coordinator of one partition of `__consumer_offsets`.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +13,13 @@ use super::consumer::{ConsumerDone, ConsumerGroup, ConsumerTimer, TopicsView};
 use super::error::{from_append, offset_fetch_error};
 use super::interface::{BatchContents, Effect, GroupResponse, Input, OffsetFetch, RequestContext, TxnResult};
 use super::member_ids::MemberIds;
-use super::offsets::{CommittedOffset, ExpiryScan, OffsetKey, Offsets};
+use super::offsets::{CommittedOffset, DeletedTopics, DeletionRetry, ExpiryScan, OffsetKey, Offsets};
 use super::records::{self, GroupRecord, LoadError};
 use super::share::{ShareDone, ShareGroup, ShareGroups};
 use super::streams::{StreamsDone, StreamsGroup, StreamsTimer};
 use crate::host::{AppendToken, Record, RequestToken};
 use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
+use crate::memory::MemoryBudget;
 use crate::messages::ErrorCode;
 use crate::timers::Timers;
 
@@ -50,6 +51,9 @@ pub struct GroupCoordinator {
     pub(super) topics: TopicsView,
     pub(super) offsets: Offsets,
     pub(super) expiry: ExpiryScan,
+    pub(super) deletion_retry: DeletionRetry,
+    /// Consumer, streams and share groups with uncommitted records, each with its last batch.
+    pub(super) uncommitted_groups: BTreeMap<Arc<str>, AppendToken>,
     pub(super) shared: Shared,
 }
 
@@ -72,6 +76,7 @@ pub(super) struct Shared {
     pub(super) member_ids: MemberIds,
     pub(super) timers: Timers<TimerKey>,
     pub(super) journal: Journal<Replay, Done>,
+    pub(super) memory: MemoryBudget,
     /// Responses, and work for other threads.
     responses: VecDeque<Effect>,
 }
@@ -95,6 +100,8 @@ pub(super) enum TimerKey {
     Share(Arc<str>, Arc<str>),
     /// The scan for expired offsets.
     Expiry,
+    /// The next attempt to delete the offsets of deleted topics.
+    DeletionRetry,
 }
 
 /// How a committed record is replayed.
@@ -122,13 +129,10 @@ pub(super) enum Done {
         /// `None` once it is answered, or if it waits in the group.
         reply: Option<Reply>,
     },
-    /// Groups are gone, and a request is answered.
-    GroupsRemoved {
-        /// The groups, to bring them back if the log refuses.
-        removed: RemovedGroups,
-        /// `None` once it is answered, or if nobody asked.
-        reply: Option<Reply>,
-    },
+    /// Groups are gone. They are restored if the log rejects their tombstones.
+    GroupsRemoved(Box<RemovedGroups>),
+    /// The offsets of topics are gone. The deletion is repeated if the log rejects their tombstones.
+    TopicsDeleted(DeletedTopics),
     /// A consumer group has changed, or has told what it was before.
     Consumer(Box<ConsumerDone>),
     /// The same of a streams group.
@@ -179,6 +183,12 @@ impl GroupCoordinator {
     /// [`loaded`](Self::loaded). `seed` is where member ids come from: take it from the machine's randomness.
     #[must_use]
     pub fn new(config: GroupConfig, seed: u64) -> Self {
+        Self::with_memory(config, seed, MemoryBudget::default())
+    }
+
+    /// Like [`Self::new`], with the state charged to `memory`.
+    #[must_use]
+    pub fn with_memory(config: GroupConfig, seed: u64, memory: MemoryBudget) -> Self {
         let timeout_ms = u64::try_from(config.offsets_commit_timeout_ms).unwrap_or(0);
         let journal = Journal::new(config.batch_size_max, Duration::from_millis(timeout_ms));
         Self {
@@ -188,17 +198,27 @@ impl GroupCoordinator {
             streams_groups: BTreeMap::new(),
             share: ShareGroups::default(),
             topics: TopicsView::default(),
-            offsets: Offsets::default(),
+            offsets: Offsets::new(&memory),
             expiry: ExpiryScan::default(),
+            deletion_retry: DeletionRetry::default(),
+            uncommitted_groups: BTreeMap::new(),
             shared: Shared {
                 config,
                 now: Now::default(),
                 member_ids: MemberIds::new(seed),
                 timers: Timers::default(),
                 journal,
+                memory,
                 responses: VecDeque::new(),
             },
         }
+    }
+
+    /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
+    pub fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.shared.config.batch_size_max = batch_size_max;
+        self.shared.journal.set_batch_size_max(batch_size_max);
+        self.shared.memory.limit = memory_size_max;
     }
 
     /// Replays one record of the log. Records of types that are not served here (other kinds of groups, newer brokers)
@@ -220,7 +240,8 @@ impl GroupCoordinator {
                 // Who commits offsets without being a member makes a simple group.
                 if value.is_some() && !self.has_group(&group) {
                     let now = self.shared.now.wall;
-                    self.groups.insert(Arc::clone(&group), ClassicGroup::new(group, now));
+                    self.groups
+                        .insert(Arc::clone(&group), ClassicGroup::new(group, now, &self.shared.memory));
                 }
                 self.offsets.replay(offset, batch.producer_id, &key, value);
             }
@@ -232,7 +253,8 @@ impl GroupCoordinator {
                 self.consumer_groups.remove(&id);
                 self.streams_groups.remove(&id);
                 self.share.groups.remove(&id);
-                self.groups.insert(Arc::clone(&id), ClassicGroup::from_record(id, value));
+                self.groups
+                    .insert(Arc::clone(&id), ClassicGroup::from_record(id, value, &self.shared.memory));
             }
             Some(GroupRecord::Consumer { group, change }) => self.load_consumer(&group, change),
             Some(GroupRecord::Streams { group, change }) => self.load_streams(&group, change),
@@ -277,9 +299,7 @@ impl GroupCoordinator {
         let error = ErrorCode::NOT_COORDINATOR;
         for done in self.shared.journal.drain() {
             match done {
-                Done::Respond(Some(reply))
-                | Done::GroupCreated { reply: Some(reply), .. }
-                | Done::GroupsRemoved { reply: Some(reply), .. } => {
+                Done::Respond(Some(reply)) | Done::GroupCreated { reply: Some(reply), .. } => {
                     self.shared.fail(reply, error);
                 }
                 Done::StableFetch(Some(fetch)) => self.shared.fail_fetch(&fetch, error),
@@ -304,7 +324,7 @@ impl GroupCoordinator {
         self.consumer_groups.clear();
         self.streams_groups.clear();
         self.share.unload(&mut self.shared, error);
-        self.offsets = Offsets::default();
+        self.offsets = Offsets::new(&self.shared.memory);
         self.shared.timers = Timers::default();
     }
 
@@ -331,7 +351,8 @@ impl GroupCoordinator {
             }
             Input::TopicsDeleted { topics } => {
                 self.topics_deleted(&topics);
-                self.forget_share_topics(|id| topics.iter().any(|(_, gone)| *gone == id));
+                let ids: BTreeSet<_> = topics.iter().map(|(_, id)| *id).collect();
+                self.forget_share_topics(|id| ids.contains(&id));
             }
             Input::Timer => self.timer(),
         }
@@ -342,7 +363,10 @@ impl GroupCoordinator {
         if let Some(response) = self.shared.responses.pop_front() {
             return Some(response);
         }
-        let (batch, kind, records) = self.shared.journal.poll()?;
+        let (batch, kind, records) = self.shared.journal.poll(|replay| match replay {
+            Replay::Offset(key, _) => records::offset_commit(key, None),
+            Replay::Group => unreachable!("records of groups are encoded when they are decided"),
+        })?;
         let contents = match kind {
             BatchKind::Plain => BatchContents::Records(records),
             BatchKind::Transactional(producer_id, producer_epoch) => {
@@ -428,6 +452,7 @@ impl GroupCoordinator {
                 marker.producer_id
             }
         };
+        self.uncommitted_groups.retain(|_, last| *last > batch.token());
         let mut offset = batch.base_offset;
         for replay in batch.replays {
             if let Replay::Offset(key, value) = replay {
@@ -467,10 +492,8 @@ impl GroupCoordinator {
             Done::Consumer(done) => self.finish_consumer(done, fate),
             Done::Streams(done) => self.shared.finish_reply(&mut done.reply, fate),
             Done::Share(done) => self.finish_share(done, fate),
-            Done::Nothing => {}
-            Done::Respond(reply) | Done::GroupsRemoved { reply, .. } => {
-                self.shared.finish_reply(reply, fate);
-            }
+            Done::Nothing | Done::GroupsRemoved(_) | Done::TopicsDeleted(_) => {}
+            Done::Respond(reply) => self.shared.finish_reply(reply, fate),
             Done::StableFetch(fetch) => {
                 if let Some(fetch) = fetch.take() {
                     self.finish_stable_fetch(&fetch, fate);
@@ -492,7 +515,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn undo(&mut self, done: Done, error: ErrorCode) {
+    pub(super) fn undo(&mut self, done: Done, error: ErrorCode) {
         match done {
             Done::GroupCreated { group, .. } => {
                 if let Some(mut group) = self.groups.remove(&group) {
@@ -500,7 +523,8 @@ impl GroupCoordinator {
                     group.cancel_timers(&mut self.shared);
                 }
             }
-            Done::GroupsRemoved { removed, .. } => {
+            Done::TopicsDeleted(topics) => self.retry_deletion_later(topics),
+            Done::GroupsRemoved(removed) => {
                 for group in removed.consumer {
                     self.consumer_groups.insert(Arc::clone(group.id()), group);
                 }
@@ -537,6 +561,7 @@ impl GroupCoordinator {
         while let Some((entry, key)) = self.shared.timers.pop(now) {
             match key {
                 TimerKey::Expiry => self.expiry_timer(&entry),
+                TimerKey::DeletionRetry => self.deletion_retry_timer(&entry),
                 TimerKey::Consumer(timer, group, member) => {
                     self.consumer_timer(&entry, timer, &group, &member);
                 }

@@ -7,11 +7,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerId, TopicId};
 
 use super::interface::TxnResult;
+use crate::memory::{MemoryBudget, adjust};
 
 mod commit;
 mod delete;
@@ -19,7 +21,15 @@ mod expiry;
 mod fetch;
 
 pub(super) use commit::Committer;
+pub(super) use delete::{DeletedTopics, DeletionRetry};
 pub(super) use expiry::ExpiryScan;
+
+/// Estimated bytes of the map entries of a group, a topic, a partition and a transactional commit, without their strings.
+/// The first two include the first node of the nested map.
+const GROUP_SIZE: usize = 550;
+const TOPIC_SIZE: usize = 1_400;
+const SLOT_SIZE: usize = 200;
+const TRANSACTIONAL_SIZE: usize = 300;
 
 /// One partition's place in one group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +66,12 @@ struct Logged {
     record_offset: Offset,
 }
 
+impl Logged {
+    fn transactional_size(&self) -> usize {
+        TRANSACTIONAL_SIZE + self.offset.metadata.len()
+    }
+}
+
 /// What is known of one partition in one group. A slot that knows nothing is taken out.
 #[derive(Debug, Default)]
 struct Slot {
@@ -67,6 +83,10 @@ struct Slot {
 }
 
 impl Slot {
+    fn metadata_size(&self) -> usize {
+        self.committed.as_ref().map_or(0, |logged| logged.offset.metadata.len())
+    }
+
     fn is_empty(&self) -> bool {
         self.committed.is_none() && self.in_flight == 0 && self.open_transactions.is_empty()
     }
@@ -75,15 +95,28 @@ impl Slot {
 type Topics = BTreeMap<Arc<str>, BTreeMap<i32, Slot>>;
 
 /// The offsets of all groups.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Offsets {
     groups: BTreeMap<Arc<str>, Topics>,
     /// What open transactions have committed. Invariant: a key is here for a producer exactly if the producer is in the
     /// key's slot.
     transactions: BTreeMap<ProducerId, BTreeMap<OffsetKey, Logged>>,
+    memory: Reservation,
 }
 
 impl Offsets {
+    pub(super) fn new(memory: &MemoryBudget) -> Self {
+        Self { groups: BTreeMap::new(), transactions: BTreeMap::new(), memory: memory.charge(0) }
+    }
+
+    /// Estimated bytes that committing `offset` adds, if the commit is not transactional.
+    fn growth(&self, key: &OffsetKey, offset: &CommittedOffset) -> usize {
+        match self.slot(key) {
+            Some(slot) => offset.metadata.len().saturating_sub(slot.metadata_size()),
+            None => SLOT_SIZE + offset.metadata.len(),
+        }
+    }
+
     /// Counts a record as in flight: it is decided, and will be replayed or settled.
     pub(super) fn decided(&mut self, key: &OffsetKey) {
         self.slot_mut(key).in_flight += 1;
@@ -111,21 +144,25 @@ impl Offsets {
                 producers = std::mem::take(&mut slot.open_transactions);
             });
             for producer in producers {
-                if let Some(offsets) = self.transactions.get_mut(&producer) {
-                    offsets.remove(key);
+                if let Some(removed) = self.transactions.get_mut(&producer).and_then(|it| it.remove(key)) {
+                    adjust(&mut self.memory, 0, removed.transactional_size());
                 }
             }
             return;
         };
         let logged = Logged { offset, record_offset };
         if producer_id == ProducerId::NONE {
-            self.slot_mut(key).committed = Some(logged);
+            let added = logged.offset.metadata.len();
+            let replaced = self.slot_mut(key).committed.replace(logged);
+            adjust(&mut self.memory, added, replaced.map_or(0, |replaced| replaced.offset.metadata.len()));
         } else {
             let slot = self.slot_mut(key);
             if !slot.open_transactions.contains(&producer_id) {
                 slot.open_transactions.push(producer_id);
             }
-            self.transactions.entry(producer_id).or_default().insert(key.clone(), logged);
+            let added = logged.transactional_size();
+            let replaced = self.transactions.entry(producer_id).or_default().insert(key.clone(), logged);
+            adjust(&mut self.memory, added, replaced.map_or(0, |replaced| replaced.transactional_size()));
         }
     }
 
@@ -133,6 +170,7 @@ impl Offsets {
     /// Source: Kafka `OffsetMetadataManager.replayEndTransactionMarker`.
     pub(super) fn replay_marker(&mut self, producer_id: ProducerId, result: TxnResult) {
         for (key, logged) in self.transactions.remove(&producer_id).unwrap_or_default() {
+            adjust(&mut self.memory, 0, logged.transactional_size());
             self.change_slot(&key, |slot| {
                 slot.open_transactions.retain(|open| *open != producer_id);
                 let is_newer =
@@ -174,8 +212,19 @@ impl Offsets {
     }
 
     fn slot_mut(&mut self, key: &OffsetKey) -> &mut Slot {
-        let topics = self.groups.entry(Arc::clone(&key.group)).or_default();
-        topics.entry(Arc::clone(&key.topic)).or_default().entry(key.partition).or_default()
+        let Self { groups, memory, .. } = self;
+        let topics = groups.entry(Arc::clone(&key.group)).or_insert_with(|| {
+            adjust(memory, GROUP_SIZE + key.group.len(), 0);
+            Topics::new()
+        });
+        let slots = topics.entry(Arc::clone(&key.topic)).or_insert_with(|| {
+            adjust(memory, TOPIC_SIZE + key.topic.len(), 0);
+            BTreeMap::new()
+        });
+        slots.entry(key.partition).or_insert_with(|| {
+            adjust(memory, SLOT_SIZE, 0);
+            Slot::default()
+        })
     }
 
     /// Changes a slot if there is one, and takes it out, with its topic and group, if nothing is left in it.
@@ -183,16 +232,21 @@ impl Offsets {
         let Some(topics) = self.groups.get_mut(&key.group) else { return };
         let Some(slots) = topics.get_mut(&key.topic) else { return };
         let Some(slot) = slots.get_mut(&key.partition) else { return };
+        let metadata_size = slot.metadata_size();
         change(slot);
+        adjust(&mut self.memory, slot.metadata_size(), metadata_size);
         if !slot.is_empty() {
             return;
         }
         slots.remove(&key.partition);
+        adjust(&mut self.memory, 0, SLOT_SIZE);
         if slots.is_empty() {
             topics.remove(&key.topic);
+            adjust(&mut self.memory, 0, TOPIC_SIZE + key.topic.len());
         }
         if topics.is_empty() {
             self.groups.remove(&key.group);
+            adjust(&mut self.memory, 0, GROUP_SIZE + key.group.len());
         }
     }
 }

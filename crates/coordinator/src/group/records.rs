@@ -62,6 +62,11 @@ pub(super) enum GroupRecord {
     Share { group: String, change: ShareChange },
 }
 
+/// Size of an offset's key in bytes: record type, two strings with their lengths, and the partition.
+pub(super) fn offset_key_size(group: &str, topic: &str) -> usize {
+    2 + 2 + group.len() + 2 + topic.len() + 4
+}
+
 /// The record of a committed offset, or its tombstone.
 pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>) -> Record {
     let OffsetKey { group, topic, partition } = key;

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
 
 mod assignor;
@@ -47,6 +48,7 @@ use super::error::not_found;
 use change::{CurrentAssignment, MemberMetadata, StatePartitions};
 use settings::GroupSettings;
 
+use crate::memory::MemoryBudget;
 use crate::messages::ErrorCode;
 use crate::timers::Timer;
 
@@ -55,6 +57,8 @@ pub(super) type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
 /// Epoch of a group, and of its target assignment, that no record tells of.
 const FIRST_EPOCH: i32 = 1;
+/// Estimated bytes of a group without its id and records, with the first nodes of its maps.
+const GROUP_SIZE: usize = 3_000;
 
 /// The share groups of a coordinator, and what is under way for them.
 #[derive(Debug, Default)]
@@ -99,6 +103,7 @@ pub(super) struct ShareGroup {
     targets: BTreeMap<Arc<str>, Arc<Partitions>>,
     /// The partitions whose state the share coordinator has, or had; `None` if no record tells of any.
     state_partitions: Option<Arc<StatePartitions>>,
+    memory: Reservation,
 
     // What follows is soft.
     settings: GroupSettings,
@@ -109,8 +114,9 @@ pub(super) struct ShareGroup {
 
 impl ShareGroup {
     /// A group without members.
-    fn new(id: Arc<str>) -> Self {
+    fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
         Self {
+            memory: budget.charge(GROUP_SIZE + id.len()),
             id,
             group_epoch: FIRST_EPOCH,
             metadata_hash: 0,

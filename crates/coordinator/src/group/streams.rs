@@ -16,7 +16,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
+use ottla_protocol::budget::Reservation;
 
+use crate::memory::MemoryBudget;
 use crate::messages::{ErrorCode, StreamsGroupMetadataValue, StreamsGroupTopologyValue};
 use crate::timers::Timer;
 
@@ -51,12 +53,17 @@ pub(super) use timers::StreamsTimer;
 
 use member::Member;
 use settings::GroupSettings;
-use tasks::{ByKind, Task, Tasks};
+use tasks::{ByKind, Tasks};
 use timers::MemberTimers;
 use topology::ConfiguredTopology;
 
 /// Epoch of a group, and of its target assignment, that no record tells of.
 const FIRST_EPOCH: i32 = 1;
+/// Estimated bytes of a group without its id and records, with the first nodes of its maps.
+const GROUP_SIZE: usize = 4_000;
+
+/// The members that hold one task.
+type Holders = ByKind<BTreeSet<Arc<str>>>;
 
 /// Where a group stands. `Dead` is no state here: a group that is gone is not in the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -102,8 +109,11 @@ pub(super) struct StreamsGroup {
     targets: BTreeMap<Arc<str>, Arc<ByKind<Tasks>>>,
 
     // What follows is derived from the records.
-    /// The members that hold each task, be it to give it up.
-    holders: BTreeMap<Task, ByKind<BTreeSet<Arc<str>>>>,
+    /// The members that hold each task, be it to give it up, by subtopology and partition.
+    holders: BTreeMap<String, BTreeMap<i32, Holders>>,
+    /// The topics that the topology reads.
+    source_topics: BTreeSet<String>,
+    memory: Reservation,
 
     // What follows is soft.
     settings: GroupSettings,
@@ -122,8 +132,9 @@ pub(super) struct StreamsGroup {
 
 impl StreamsGroup {
     /// A group without members.
-    pub(super) fn new(id: Arc<str>) -> Self {
+    pub(super) fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
         Self {
+            memory: budget.charge(GROUP_SIZE + id.len()),
             id,
             metadata: Arc::new(replay::no_metadata()),
             topology: None,
@@ -132,6 +143,7 @@ impl StreamsGroup {
             members: BTreeMap::new(),
             targets: BTreeMap::new(),
             holders: BTreeMap::new(),
+            source_topics: BTreeSet::new(),
             settings: GroupSettings::default(),
             timers: BTreeMap::new(),
             initial_delay: Timer::default(),
@@ -158,9 +170,7 @@ impl StreamsGroup {
 
     /// Whether a member may be reading `topic`.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
-        let subtopologies = self.topology.iter().flat_map(|topology| &topology.subtopologies);
-        !self.is_empty()
-            && subtopologies.into_iter().any(|subtopology| topology::sources(subtopology).any(|s| s == topic))
+        !self.is_empty() && self.source_topics.contains(topic)
     }
 
     /// Where it stands. O(members).

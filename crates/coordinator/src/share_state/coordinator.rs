@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
@@ -12,13 +13,20 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use super::config::ShareStateConfig;
 use super::interface::{
     Effect, Input, Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse,
-    StateSummary, StateWrite,
+    StateBatch, StateSummary, StateWrite,
 };
 use super::record::{self, LoadError};
 use super::state::{Change, ShareState};
 use crate::group::from_append;
 use crate::host::{AppendToken, RequestToken};
 use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
+use crate::memory::{self, Growth, MemoryBudget, adjust};
+
+/// Upper bounds in bytes: of a key without the group id, of a batch with one snapshot without its key and state batches,
+/// and of one state batch.
+const KEY_SIZE: usize = 32;
+const SNAPSHOT_SIZE: usize = 160;
+const STATE_BATCH_SIZE: usize = 20;
 
 /// The coordinator of the share partitions of one partition of `__share_group_state`, on the broker that leads it.
 ///
@@ -46,6 +54,9 @@ pub struct ShareStateCoordinator {
     next_prune: Monotonic,
     next_cold_snapshots: Monotonic,
     journal: Journal<Replay, Done>,
+    budget: MemoryBudget,
+    /// Memory of `states` and `snapshots`.
+    memory: Reservation,
     effects: VecDeque<Effect>,
 }
 
@@ -80,6 +91,12 @@ impl ShareStateCoordinator {
     /// A coordinator that knows nothing and answers COORDINATOR_LOAD_IN_PROGRESS until it has [`loaded`](Self::loaded).
     #[must_use]
     pub fn new(config: ShareStateConfig, image: Arc<MetadataImage>) -> Self {
+        Self::with_memory(config, image, MemoryBudget::default())
+    }
+
+    /// Like [`Self::new`], with the state charged to `budget`.
+    #[must_use]
+    pub fn with_memory(config: ShareStateConfig, image: Arc<MetadataImage>, budget: MemoryBudget) -> Self {
         let journal = Journal::new(config.batch_size_max, millis(config.write_timeout_ms));
         Self {
             config,
@@ -93,7 +110,25 @@ impl ShareStateCoordinator {
             next_prune: Monotonic::NEVER,
             next_cold_snapshots: Monotonic::NEVER,
             journal,
+            memory: budget.charge(0),
+            budget,
             effects: VecDeque::new(),
+        }
+    }
+
+    /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
+    pub fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.config.batch_size_max = batch_size_max;
+        self.journal.set_batch_size_max(batch_size_max);
+        self.budget.limit = memory_size_max;
+    }
+
+    /// Estimated bytes that the response to `request` copies from the coordinator's state.
+    #[must_use]
+    pub fn response_size(&self, request: &ShareStateRequest) -> usize {
+        match request.operation {
+            Operation::Read { .. } => self.states.get(&request.key).map_or(0, |it| size_of_val(&*it.batches)),
+            _ => 0,
         }
     }
 
@@ -101,7 +136,12 @@ impl ShareStateCoordinator {
     ///
     /// Errors: the record cannot be read; the partition must not be served then.
     pub fn load(&mut self, offset: Offset, key: &[u8], value: Option<&[u8]>) -> Result<(), LoadError> {
-        if let Some((key, change)) = record::decode(offset, key, value)? {
+        if let Some((mut key, change)) = record::decode(offset, key, value)? {
+            // The partitions of a group share one copy of its id.
+            let neighbors = [self.states.range(..&key).next_back(), self.states.range(&key..).next()];
+            if let Some((known, _)) = neighbors.into_iter().flatten().find(|(it, _)| it.group == key.group) {
+                key.group = Arc::clone(&known.group);
+            }
             self.committed_record(offset, replay_of(&key, &change));
             self.replay(&key, change);
         }
@@ -139,6 +179,7 @@ impl ShareStateCoordinator {
             self.answer(&mut done, Fate::Refused(ErrorCode::NOT_COORDINATOR));
         }
         self.states = BTreeMap::new();
+        self.memory.resize(0);
         self.next_prune = Monotonic::NEVER;
         self.next_cold_snapshots = Monotonic::NEVER;
     }
@@ -167,7 +208,10 @@ impl ShareStateCoordinator {
         if let Some(effect) = self.effects.pop_front() {
             return Some(effect);
         }
-        let (batch, _, records) = self.journal.poll()?;
+        let (batch, _, records) = self.journal.poll(|replay| match replay {
+            Replay::Tombstone(key) => record::to_record(key, &Change::Tombstone),
+            Replay::Snapshot(_) | Replay::Update => unreachable!("only tombstones are encoded late"),
+        })?;
         Some(Effect::Append { batch, timestamp: self.now.wall, records })
     }
 
@@ -213,6 +257,9 @@ impl ShareStateCoordinator {
                 if *start_offset == Offset::UNKNOWN && state.is_some_and(is_made) {
                     return Ok((None, ShareStateResponse::Done));
                 }
+                if state.is_none() && self.budget.is_full(Growth::Existing) {
+                    return Err((memory::EXHAUSTED, Some(memory::EXHAUSTED_MESSAGE)));
+                }
                 let snapshot = self.initial(state, *state_epoch, *start_offset);
                 Ok((Some(Change::Snapshot(snapshot)), ShareStateResponse::Done))
             }
@@ -241,6 +288,7 @@ impl ShareStateCoordinator {
                 check_leader_epoch(known, write.leader_epoch)?;
                 check_state_epoch(state, write.state_epoch)?;
                 self.check_exists(key)?;
+                self.check_growth(key, known, write)?;
                 let change = self.note(known, write, LeaderEpoch::UNKNOWN);
                 Ok((Some(change), ShareStateResponse::Done))
             }
@@ -252,6 +300,38 @@ impl ShareStateCoordinator {
                 self.check_exists(key)?;
                 Ok((state.map(|_| Change::Tombstone), ShareStateResponse::Done))
             }
+        }
+    }
+
+    /// Checks that the state after `write` fits the memory budget and one snapshot record. Updates alone could grow a
+    /// state until no snapshot of it can be written, and then the log could never be pruned.
+    fn check_growth(
+        &self,
+        key: &SharePartitionKey,
+        state: &ShareState,
+        write: &StateWrite,
+    ) -> Result<(), Refusal> {
+        let fits = |count: usize| {
+            SNAPSHOT_SIZE + KEY_SIZE + key.group.len() + count * STATE_BATCH_SIZE
+                <= self.config.batch_size_max
+        };
+        // Combining n ranges yields fewer than 2n.
+        if fits(2 * (state.batches.len() + write.batches.len())) && !self.budget.is_full(Growth::Existing) {
+            return Ok(());
+        }
+        let too_large =
+            (from_append(ErrorCode::RECORD_LIST_TOO_LARGE), Some("The state does not fit one record."));
+        if !fits(write.batches.len()) {
+            return Err(too_large);
+        }
+        let batches = state.batches.iter().chain(&write.batches).copied();
+        match super::combine(batches, state.start_offset.max(write.start_offset)).len() {
+            count if count <= state.batches.len() => Ok(()),
+            count if !fits(count) => Err(too_large),
+            _ if self.budget.is_full(Growth::Existing) => {
+                Err((memory::EXHAUSTED, Some(memory::EXHAUSTED_MESSAGE)))
+            }
+            _ => Ok(()),
         }
     }
 
@@ -312,18 +392,43 @@ impl ShareStateCoordinator {
             }
             return;
         };
-        let records = vec![(record::to_record(key, &change), replay_of(key, &change))];
+        let replay = replay_of(key, &change);
+        let record = (change != Change::Tombstone).then(|| record::to_record(key, &change));
         let before = self.replay(key, change);
         let done = Done { reply, undo: Some((key.clone(), before)) };
-        self.journal.push(Decision { kind: BatchKind::Plain, records, done }, self.now);
+        match record {
+            None => self.journal.push_tombstone(replay, KEY_SIZE + key.group.len(), Some(done), self.now),
+            Some(record) => {
+                let records = vec![(record, replay)];
+                self.journal.push(Decision { kind: BatchKind::Plain, records, done }, self.now);
+            }
+        }
     }
 
     /// The only writer of the states. Returns what the change replaced.
     fn replay(&mut self, key: &SharePartitionKey, change: Change) -> Option<Arc<ShareState>> {
-        let before = self.states.remove(key);
-        if let Some(state) = change.replay(before.as_deref(), self.config.updates_per_snapshot) {
-            self.states.insert(key.clone(), Arc::new(state));
-        }
+        let before = self.states.get(key).map(|state| &**state);
+        let state = change.replay(before, self.config.updates_per_snapshot);
+        self.replace_state(key.clone(), state.map(Arc::new))
+    }
+
+    /// Sets or removes a state, and returns the previous one.
+    fn replace_state(
+        &mut self,
+        key: SharePartitionKey,
+        state: Option<Arc<ShareState>>,
+    ) -> Option<Arc<ShareState>> {
+        // The group id counts for each partition, because each periodic snapshot copies it.
+        let base_size = 350 + key.group.len();
+        let size = |state: &Option<Arc<ShareState>>| {
+            state.as_ref().map_or(0, |state| base_size + state.batches.len() * size_of::<StateBatch>())
+        };
+        let added = size(&state);
+        let before = match state {
+            Some(state) => self.states.insert(key, state),
+            None => self.states.remove(&key),
+        };
+        adjust(&mut self.memory, added, size(&before));
         before
     }
 
@@ -357,10 +462,8 @@ impl ShareStateCoordinator {
             }
         }
         for done in batches.into_iter().rev().flat_map(|batch| batch.done.into_iter().rev()) {
-            match done.undo {
-                Some((key, Some(before))) => drop(self.states.insert(key, before)),
-                Some((key, None)) => drop(self.states.remove(&key)),
-                None => {}
+            if let Some((key, before)) = done.undo {
+                self.replace_state(key, before);
             }
         }
     }
@@ -379,6 +482,7 @@ impl ShareStateCoordinator {
 
     /// Forgets everything about topics that are gone. Source: Kafka `ShareCoordinatorShard.maybeCleanupShareState`.
     fn topics_deleted(&mut self, topics: &[TopicId]) {
+        let topics: BTreeSet<_> = topics.iter().collect();
         let gone = self.states.keys().filter(|key| topics.contains(&key.topic_id));
         for key in gone.cloned().collect::<Vec<_>>() {
             self.write(&key, Some(Change::Tombstone), None);
@@ -395,6 +499,8 @@ impl ShareStateCoordinator {
         }
         if self.next_prune <= now {
             self.next_prune = now + millis(self.config.prune_interval_ms);
+            // The log may have rejected the tombstones of a deleted topic.
+            self.forget_lost_topics();
             self.prune();
         }
         if self.next_cold_snapshots <= now {

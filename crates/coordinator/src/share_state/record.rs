@@ -141,7 +141,7 @@ fn partition_key(group: String, topic_id: ottla_protocol::types::Uuid, partition
 
 /// `None` if the version is of a newer broker's.
 fn decode_value<M: Message>(bytes: &[u8]) -> Result<Option<M>, DecodeError> {
-    let mut reader = Reader::new(bytes);
+    let mut reader = Reader::new(bytes).trusted();
     let version = reader.i16()?;
     if M::VERSIONS.contains(&version) { M::decode(&mut reader, version).map(Some) } else { Ok(None) }
 }

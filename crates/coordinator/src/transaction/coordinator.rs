@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use ottla_protocol::budget::Reservation;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
@@ -19,6 +20,7 @@ use super::scans::Scans;
 use super::state::TransactionState;
 use crate::host::{AppendToken, RequestToken};
 use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
+use crate::memory::MemoryBudget;
 use crate::messages::{ErrorCode, InitProducerIdResponse};
 use crate::timers::{Timer, Timers};
 
@@ -46,6 +48,7 @@ pub struct TransactionCoordinator {
     pub(super) scans: Scans,
     pub(super) timers: Timers<TimerKey>,
     journal: Journal<Replay, Done>,
+    pub(super) memory: MemoryBudget,
     pub(super) effects: VecDeque<Effect>,
 }
 
@@ -89,11 +92,18 @@ pub(super) struct Transaction {
     pub(super) hold: Timer,
     /// When the open transaction has taken too long. The log has the wall-clock time of its beginning; that clock may jump.
     pub(super) times_out_at: Monotonic,
+    pub(super) memory: Reservation,
+}
+
+/// Estimated memory of a transactional id with `metadata`, in bytes.
+pub(super) fn memory_size(id: &str, metadata: &Metadata) -> usize {
+    600 + id.len() + metadata.partitions.iter().map(|partition| 80 + partition.topic.len()).sum::<usize>()
 }
 
 impl Transaction {
-    pub(super) fn new(metadata: Metadata) -> Self {
+    pub(super) fn new(id: &str, metadata: Metadata, budget: &MemoryBudget) -> Self {
         Self {
+            memory: budget.charge(memory_size(id, &metadata)),
             metadata,
             pending: None,
             ending: None,
@@ -144,6 +154,16 @@ impl TransactionCoordinator {
     /// [`loaded`](Self::loaded). `coordinator_epoch` is the leader epoch of the partition.
     #[must_use]
     pub fn new(config: TransactionConfig, coordinator_epoch: LeaderEpoch) -> Self {
+        Self::with_memory(config, coordinator_epoch, MemoryBudget::default())
+    }
+
+    /// Like [`Self::new`], with the state charged to `memory`.
+    #[must_use]
+    pub fn with_memory(
+        config: TransactionConfig,
+        coordinator_epoch: LeaderEpoch,
+        memory: MemoryBudget,
+    ) -> Self {
         let timeout = Duration::from_millis(u64::try_from(config.append_timeout_ms).unwrap_or(0));
         let journal = Journal::new(config.batch_size_max, timeout);
         Self {
@@ -158,7 +178,37 @@ impl TransactionCoordinator {
             scans: Scans::default(),
             timers: Timers::default(),
             journal,
+            memory,
             effects: VecDeque::new(),
+        }
+    }
+
+    /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
+    pub fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.journal.set_batch_size_max(batch_size_max);
+        self.memory.limit = memory_size_max;
+    }
+
+    /// Returns `true` if the last record exceeds a batch. Perform the effects before the next request: if the log rejects
+    /// the record, later ones fail with it.
+    #[must_use]
+    pub fn has_oversized_decision(&self) -> bool {
+        self.journal.has_oversized()
+    }
+
+    /// Estimated bytes that the response to `request` copies from the coordinator's state.
+    #[must_use]
+    pub fn response_size(&self, request: &TransactionRequest) -> usize {
+        match request {
+            TransactionRequest::DescribeTransactions { transactional_ids: ids } => ids
+                .iter()
+                .filter_map(|id| self.transactions.get(id.as_str()))
+                .map(|it| it.memory.amount())
+                .sum(),
+            TransactionRequest::ListTransactions(_) => {
+                self.transactions.keys().map(|id| 100 + id.len()).sum()
+            }
+            _ => 0,
         }
     }
 
@@ -227,7 +277,8 @@ impl TransactionCoordinator {
         if let Some(effect) = self.effects.pop_front() {
             return Some(effect);
         }
-        let (batch, _, records) = self.journal.poll()?;
+        let (batch, _, records) =
+            self.journal.poll(|(id, _)| record::transaction(id, None, self.config.transaction_version))?;
         Some(Effect::Append { batch, timestamp: self.now.wall, records })
     }
 
@@ -282,6 +333,7 @@ impl TransactionCoordinator {
     pub(super) fn write(&mut self, id: &Arc<str>, metadata: Metadata, done: Done) {
         if let Some(transaction) = self.transactions.get_mut(id) {
             transaction.pending = Some(metadata.state);
+            transaction.memory.resize(transaction.memory.amount().max(memory_size(id, &metadata)));
         }
         let record = record::transaction(id, Some(&metadata), self.config.transaction_version);
         self.push(id, (record, (Arc::clone(id), Some(metadata))), done);
@@ -292,8 +344,8 @@ impl TransactionCoordinator {
         if let Some(transaction) = self.transactions.get_mut(id) {
             transaction.pending = Some(TransactionState::Dead);
         }
-        let record = record::transaction(id, None, self.config.transaction_version);
-        self.push(id, (record, (Arc::clone(id), None)), Done::Removed);
+        // The record type and the length of the id take 4 bytes.
+        self.journal.push_tombstone((Arc::clone(id), None), 4 + id.len(), Some(Done::Removed), self.now);
     }
 
     fn push(&mut self, id: &Arc<str>, record: (crate::host::Record, Replay), done: Done) {
@@ -311,13 +363,14 @@ impl TransactionCoordinator {
                 }
             }
             (Some(metadata), None) => {
-                let mut transaction = Transaction::new(metadata);
+                let mut transaction = Transaction::new(&id, metadata, &self.memory);
                 transaction.watch_timeout(self.now);
                 self.transactions.insert(id, transaction);
             }
             (Some(metadata), Some(transaction)) => {
                 let is_same = transaction.metadata.state == metadata.state
                     && transaction.metadata.start_timestamp == metadata.start_timestamp;
+                transaction.memory.resize(memory_size(&id, &metadata));
                 transaction.metadata = metadata;
                 transaction.pending = None;
                 if !is_same {
@@ -392,6 +445,7 @@ impl TransactionCoordinator {
             return;
         }
         transaction.pending = None;
+        transaction.memory.resize(memory_size(id, &transaction.metadata));
         if transaction.metadata.producer_epoch == ProducerEpoch::NONE {
             // It was its first, so nothing is known of the id.
             if let Some(transaction) = self.transactions.remove(id) {

@@ -12,6 +12,7 @@ use super::interface::ProducerIds;
 use super::metadata::{Metadata, is_epoch_exhausted};
 use super::state::TransactionState;
 use crate::host::RequestToken;
+use crate::memory::{self, Growth};
 use crate::messages::{ErrorCode, InitProducerIdRequest};
 
 /// What a producer believes its id and epoch to be.
@@ -76,8 +77,12 @@ impl TransactionCoordinator {
         };
         self.check_active()?;
         if !self.transactions.contains_key(transactional_id) {
+            if self.memory.is_full(Growth::New) {
+                return Err(memory::EXHAUSTED);
+            }
             let metadata = Metadata::new(producer_ids.next_producer_id()?, timeout_ms, self.now.wall);
-            self.transactions.insert(transactional_id.into(), Transaction::new(metadata));
+            self.transactions
+                .insert(transactional_id.into(), Transaction::new(transactional_id, metadata, &self.memory));
         }
         let (id, transaction) = self.transactions.get_key_value(transactional_id).expect("it was just made");
         let step = decide_step(transaction, timeout_ms, known, self.now.wall, producer_ids)?;

@@ -10,6 +10,7 @@ use super::interface::{TransactionResponse, TxnPartitions, VerifiedPartition};
 use super::metadata::Metadata;
 use super::state::TransactionState;
 use crate::host::RequestToken;
+use crate::memory::{self, Growth};
 use crate::messages::ErrorCode;
 use crate::timers::Entry;
 
@@ -92,8 +93,14 @@ impl TransactionCoordinator {
             }
         }
         let Some(Adding { partitions, client_transaction_version, .. }) = together else { return };
-        if let Ok((id, metadata)) = self.decide_add(partitions, client_transaction_version) {
-            self.write(&id, metadata, Done::Added { requests });
+        match self.decide_add(partitions, client_transaction_version) {
+            Ok((id, metadata)) => self.write(&id, metadata, Done::Added { requests }),
+            // Another shard may have filled the memory budget since the check of each request.
+            Err(error) => {
+                for (token, api_version) in requests {
+                    self.respond(token, add_response(error, api_version));
+                }
+            }
         }
     }
 
@@ -137,6 +144,9 @@ impl TransactionCoordinator {
         }
         if !TransactionState::Ongoing.may_follow(metadata.state) {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+        }
+        if self.memory.is_full(Growth::Existing) {
+            return Err(memory::EXHAUSTED);
         }
         let next = metadata.with_partitions(request.partitions, client_transaction_version, self.now.wall);
         Ok((Arc::clone(id), next))

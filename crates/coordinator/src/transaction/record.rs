@@ -95,7 +95,7 @@ pub(super) fn decode(
     }
     let key = TransactionLogKey::decode(&mut reader, 0).map_err(key_error)?;
     let Some(value) = value else { return Ok(Some((key.transactional_id, None))) };
-    let mut reader = Reader::new(value);
+    let mut reader = Reader::new(value).trusted();
     let value_error = |source| LoadError::Value { offset, source };
     let version = reader.i16().map_err(value_error)?;
     if !TransactionLogValue::VERSIONS.contains(&version) {

@@ -295,6 +295,8 @@ pub struct GroupCoordinatorConfig {
     pub offsets_retention_check_interval_ms: i64,
     /// `offsets.commit.timeout.ms`.
     pub offsets_commit_timeout_ms: i32,
+    /// `ottla.coordinator.memory.max.bytes`, which also covers transactions and share state. `None` leaves it to the program.
+    pub coordinator_memory_bytes_max: Option<usize>,
     /// `group.min.session.timeout.ms`.
     pub session_timeout_ms_min: i32,
     /// `group.max.session.timeout.ms`.

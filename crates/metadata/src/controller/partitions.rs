@@ -17,6 +17,7 @@ use crate::api_error::ApiError;
 use crate::image::TopicImage;
 use crate::random::Random;
 use crate::snapshot::partition_record;
+use crate::topic_name;
 
 impl Controller {
     /// Decides a CreatePartitions request. Topics that are refused do not keep the others from growing; the records of
@@ -64,6 +65,14 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let topic = self.latest.topics.by_name(&request.name);
         let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+        // Kafka allows this, and loses the groups and transactions whose ids hash to another partition afterwards.
+        if topic_name::is_internal(&request.name) {
+            return Err(ApiError::invalid_request(format!(
+                "The partition count of internal topic {} cannot be changed: it determines which partition stores \
+                 the state of each group or transaction.",
+                request.name
+            )));
+        }
         let first = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
         let additional = additional_count(request, first)?;
         check_count(earlier_records + additional)?;

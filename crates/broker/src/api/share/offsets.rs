@@ -115,7 +115,9 @@ pub(super) fn describe(
     let mut groups = Vec::new();
     // The groups of which every partition is wanted.
     let (mut slots, mut questions) = (Vec::new(), Vec::new());
-    for wanted in request.groups {
+    // A group that is named more than once is described once.
+    let mut seen = BTreeSet::new();
+    for wanted in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
         let mut group = Group { id: wanted.group_id, ..Group::default() };
         match wanted.topics {
             _ if !is_served => group.error = ErrorCode::UNSUPPORTED_VERSION,

@@ -1,6 +1,7 @@
 //! What share coordinators are asked from the wire: by other brokers, and by whoever has the right.
 //! Source: KIP-932; Kafka `ShareCoordinatorService`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_coordinator::share_state::{
@@ -8,6 +9,7 @@ use ottla_coordinator::share_state::{
     ShareStateResponse, StateBatch, StateSummary, StateWrite,
 };
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
     delete_share_group_state_request as delete_request, delete_share_group_state_response as delete_response,
     initialize_share_group_state_request as initialize_request,
@@ -50,12 +52,16 @@ pub(super) fn handle(
         shard.create_missing_topic(SHARE_GROUP_STATE);
     }
     let group: Arc<str> = group.into();
-    let (mut asked, mut requests) = (Vec::new(), Vec::new());
+    let (mut asked, mut requests, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (topic_id, partitions) in topics {
         asked.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
         for (partition, operation) in partitions {
             let key = SharePartitionKey { group: Arc::clone(&group), topic_id: TopicId(topic_id), partition };
-            let coordinator = authorized.and_then(|()| shard.share_state_partition(&key));
+            // Each operation may copy the partition's whole state, so a request may have only one for each partition.
+            let is_first = seen.insert((topic_id, partition));
+            let coordinator = authorized.and_then(|()| {
+                if is_first { shard.share_state_partition(&key) } else { Err(ErrorCode::INVALID_REQUEST) }
+            });
             requests.push((coordinator, ShareStateRequest { key, operation }));
         }
     }

@@ -1,6 +1,6 @@
 //! AddPartitionsToTxn: partitions become part of a transaction, for clients; or are looked up in it, for brokers.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::transaction::{
     TopicPartition, TransactionRequest, TransactionResponse, TxnPartitions, VerifiedPartition,
@@ -75,10 +75,13 @@ pub(super) fn add_partitions(
 }
 
 fn ask(transaction: &AddPartitionsToTxnTransaction, client_transaction_version: i16) -> TransactionRequest {
-    let partitions = transaction
-        .topics
-        .iter()
-        .flat_map(|topic| topic.partitions.iter().map(|index| partition(&topic.name, *index)));
+    // Each partition gets a copy of its topic's name, so repeated ones are dropped first.
+    let mut topics = BTreeMap::<&str, BTreeSet<i32>>::new();
+    for topic in &transaction.topics {
+        topics.entry(&topic.name).or_default().extend(&topic.partitions);
+    }
+    let partitions =
+        topics.iter().flat_map(|(name, indexes)| indexes.iter().map(|index| partition(name, *index)));
     let partitions = TxnPartitions {
         transactional_id: transaction.transactional_id.clone(),
         producer_id: ProducerId(transaction.producer_id),

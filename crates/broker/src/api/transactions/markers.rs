@@ -4,7 +4,8 @@
 //! count. The answer leaves when all markers are as durable as their topics promise.
 //! Source: Kafka `KafkaApis.handleWriteTxnMarkersRequest`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, TxnMarker};
 use ottla_protocol::error::ErrorCode;
@@ -23,17 +24,23 @@ use crate::internal_topics::CONSUMER_OFFSETS;
 use crate::purgatory::ParkedId;
 use crate::shard::{RequestOrigin, Shard, Waiting};
 
+/// Maximum number of markers that a shard appends for one request; each is a write of its own. The others get
+/// REQUEST_TIMED_OUT, on which transaction coordinators send them again.
+const APPENDS_MAX: usize = 10_000;
+
 /// A request whose markers are not all written.
 pub(crate) struct Parked {
     pub origin: RequestOrigin,
     slots: Vec<Slot>,
     waiting: usize,
+    /// Indexes of the slots that wait for durability, for each partition in order of offset.
+    unsynced: BTreeMap<PartitionId, VecDeque<usize>>,
 }
 
 /// The marker of one partition.
 struct Slot {
     producer_id: i64,
-    topic: String,
+    topic: Arc<str>,
     index: i32,
     id: PartitionId,
     state: State,
@@ -50,22 +57,26 @@ enum State {
 }
 
 pub(super) fn write(shard: &mut Shard, origin: RequestOrigin, request: &WriteTxnMarkersRequest, now: Now) {
-    let mut slots = Vec::new();
+    let (mut slots, mut append_count) = (Vec::new(), 0);
     for marker in &request.markers {
         let contents = contents(marker);
         for topic in &marker.topics {
             let topic_id = shard.image.topics.by_name(&topic.name).map(|topic| topic.id);
+            let name: Arc<str> = topic.name.as_str().into();
             for index in &topic.partition_indexes {
                 let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition: *index };
                 let is_online = shard.partitions.get(&id).is_some_and(|partition| partition.is_online());
+                append_count += usize::from(is_online);
                 let state = if !is_online {
                     State::Done(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                } else if append_count > APPENDS_MAX {
+                    State::Done(ErrorCode::REQUEST_TIMED_OUT)
                 } else if topic.name == CONSUMER_OFFSETS {
                     State::Group(contents)
                 } else {
                     append(shard, id, contents, now)
                 };
-                let (producer_id, topic, index) = (marker.producer_id, topic.name.clone(), *index);
+                let (producer_id, topic, index) = (marker.producer_id, Arc::clone(&name), *index);
                 slots.push(Slot { producer_id, topic, index, id, state });
             }
         }
@@ -74,7 +85,7 @@ pub(super) fn write(shard: &mut Shard, origin: RequestOrigin, request: &WriteTxn
     if waiting == 0 {
         return respond(shard, &origin, slots);
     }
-    park(shard, Parked { origin, slots, waiting }, now);
+    park(shard, Parked { origin, slots, waiting, unsynced: BTreeMap::new() }, now);
 }
 
 fn contents(marker: &WritableTxnMarker) -> TxnMarker {
@@ -101,13 +112,16 @@ fn append(shard: &mut Shard, id: PartitionId, marker: TxnMarker, now: Now) -> St
     if is_durable { State::Done(ErrorCode::NONE) } else { State::Durability(end) }
 }
 
-fn park(shard: &mut Shard, parked: Parked, now: Now) {
+fn park(shard: &mut Shard, mut parked: Parked, now: Now) {
     let mut ends = Vec::new();
     let mut by_group = (Vec::new(), Vec::new());
     for (at, slot) in parked.slots.iter().enumerate() {
         match slot.state {
             State::Done(_) => {}
-            State::Durability(end) => ends.push((slot.id, end)),
+            State::Durability(end) => {
+                ends.push((slot.id, end));
+                parked.unsynced.entry(slot.id).or_default().push_back(at);
+            }
             State::Group(marker) => {
                 by_group.0.push(at);
                 by_group.1.push((Ok(slot.index), GroupRequest::WriteTxnMarker(marker)));
@@ -160,9 +174,8 @@ pub(crate) fn fail(shard: &mut Shard, waiter: ParkedId, id: PartitionId, error: 
 
 fn settle(shard: &mut Shard, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
     let Some(Waiting::Markers(parked)) = shard.purgatory.get_mut(waiter) else { return };
-    let waits = |slot: &&mut Slot| slot.id == id && matches!(slot.state, State::Durability(_));
-    let Some(slot) = parked.slots.iter_mut().find(waits) else { return };
-    slot.state = State::Done(error);
+    let Some(at) = parked.unsynced.get_mut(&id).and_then(VecDeque::pop_front) else { return };
+    parked.slots[at].state = State::Done(error);
     parked.waiting -= 1;
     respond_if_done(shard, waiter);
 }
@@ -185,7 +198,7 @@ fn respond_if_done(shard: &mut Shard, waiter: ParkedId) {
 }
 
 fn respond(shard: &mut Shard, origin: &RequestOrigin, slots: Vec<Slot>) {
-    let mut producers = BTreeMap::<i64, BTreeMap<String, Vec<WritableTxnMarkerPartitionResult>>>::new();
+    let mut producers = BTreeMap::<i64, BTreeMap<Arc<str>, Vec<WritableTxnMarkerPartitionResult>>>::new();
     for slot in slots {
         let error = match slot.state {
             State::Done(error) => error,
@@ -198,7 +211,7 @@ fn respond(shard: &mut Shard, origin: &RequestOrigin, slots: Vec<Slot>) {
     let markers = producers.into_iter().map(|(producer_id, topics)| {
         let topics = topics.into_iter().map(|(name, mut partitions)| {
             partitions.sort_by_key(|partition| partition.partition_index);
-            WritableTxnMarkerTopicResult { name, partitions }
+            WritableTxnMarkerTopicResult { name: name.to_string(), partitions }
         });
         WritableTxnMarkerResult { producer_id, topics: topics.collect() }
     });

@@ -9,6 +9,7 @@ use super::super::coordinator::Shared;
 use super::rebalance::EmptyGroupRecord;
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, ClassicState, JoinPhase, Member};
 use crate::host::Record;
+use crate::memory::MemoryBudget;
 use crate::messages::JoinGroupRequestProtocol;
 use crate::timers::Timer;
 
@@ -73,29 +74,30 @@ impl ClassicGroup {
         generation: i32,
         members: Vec<ConvertedMember>,
         now: Timestamp,
+        budget: &MemoryBudget,
     ) -> Self {
-        let mut group = Self::new(id, now);
+        let mut group = Self::new(id, now, budget);
         group.generation = generation;
         group.protocol_type = Some(CONSUMER_PROTOCOL_TYPE.to_owned());
         for converted in members {
-            group.add_converted(converted);
+            group.add_converted(converted, budget);
         }
         if !group.members.is_empty() {
             group.state = ClassicState::Stable;
             group.protocol_name = Some(group.select_protocol());
         }
-        group.subscribed_topics = group.read_subscribed_topics();
+        group.update_subscribed_topics();
         group
     }
 
-    fn add_converted(&mut self, converted: ConvertedMember) {
+    fn add_converted(&mut self, converted: ConvertedMember, budget: &MemoryBudget) {
         let ConvertedMember { id, group_instance_id, assignment, .. } = converted;
         if let Some(instance_id) = &group_instance_id {
             self.static_members.insert(instance_id.clone(), Arc::clone(&id));
         }
         self.leader.get_or_insert_with(|| Arc::clone(&id));
         let protocols = converted.protocols.into_iter();
-        let member = Member {
+        let mut member = Member {
             group_instance_id,
             client_id: converted.client_id,
             client_host: converted.client_host,
@@ -109,7 +111,9 @@ impl ClassicGroup {
             waiting_sync: None,
             is_new: false,
             session: Timer::default(),
+            memory: budget.charge(0),
         };
+        member.update_memory();
         for name in member.protocol_names() {
             *self.protocol_counts.entry(name.to_owned()).or_default() += 1;
         }

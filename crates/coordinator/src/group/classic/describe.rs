@@ -13,7 +13,38 @@ const GROUP_TYPE: &str = "classic";
 /// From this version on, a group that does not exist is an error.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
+/// The states and types that a listed group can have, in lower case.
+const STATES: [&str; 7] =
+    ["empty", "preparingrebalance", "completingrebalance", "stable", "assigning", "reconciling", "notready"];
+const TYPES: [&str; 4] = [GROUP_TYPE, CONSUMER_GROUP_TYPE, STREAMS_GROUP_TYPE, SHARE_GROUP_TYPE];
+/// Estimated bytes of a listed group without its id and protocol type.
+const LISTED_SIZE: usize = 160;
+
+/// Returns a request that selects the same groups with a few short filters, to be copied for each coordinator and
+/// compared with each group.
+#[must_use]
+pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
+    let reduce = |filter: &[String], known: &[&str], trim: fn(&str) -> &str| -> Vec<String> {
+        let is_named = |name: &&&str| filter.iter().any(|wanted| trim(wanted).eq_ignore_ascii_case(name));
+        // The empty name matches nothing, and keeps a filter of unknown names from becoming no filter.
+        let nothing = (!filter.is_empty()).then(String::new);
+        known.iter().filter(is_named).map(|name| (*name).to_owned()).chain(nothing).collect()
+    };
+    ListGroupsRequest {
+        states_filter: reduce(&request.states_filter, &STATES, str::trim),
+        types_filter: reduce(&request.types_filter, &TYPES, |name| name),
+    }
+}
+
 impl GroupCoordinator {
+    /// Estimated bytes of a list of all groups.
+    pub(in super::super) fn list_size(&self) -> usize {
+        let ids = self.groups.keys().chain(self.consumer_groups.keys());
+        let ids = ids.chain(self.streams_groups.keys()).chain(self.share.groups.keys());
+        let protocol_types = self.groups.values().filter_map(|group| group.protocol_type.as_ref());
+        ids.map(|id| LISTED_SIZE + id.len()).chain(protocol_types.map(String::len)).sum()
+    }
+
     /// Describes one group. Source: Kafka `GroupMetadataManager.describeGroups`.
     pub(in super::super) fn describe_group(&self, group_id: &str, api_version: i16) -> DescribedGroup {
         if let Some(group) = self.groups.get(group_id) {

@@ -70,6 +70,7 @@ impl ClassicGroup {
             | TimerKey::Streams(..)
             | TimerKey::StreamsAssignment(_)
             | TimerKey::Share(..)
+            | TimerKey::DeletionRetry
             | TimerKey::Expiry => None,
         }
     }

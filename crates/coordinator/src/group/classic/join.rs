@@ -9,6 +9,7 @@ use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::join_error;
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::streams::StreamsGroup;
+use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
 use crate::host::RequestToken;
@@ -61,18 +62,27 @@ impl GroupCoordinator {
             let response = join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL, context.api_version);
             return self.shared.respond(token, GroupResponse::JoinGroup(response));
         }
-        match self.consumer_groups.get(request.group_id.as_str()).map(ConsumerGroup::is_empty) {
-            Some(false) => return self.join_consumer_group(token, context, &request),
-            // A new member makes a classic group of it.
-            Some(true) if is_new_member => self.delete_empty_consumer_group(&request.group_id),
-            Some(true) | None => {}
+        let is_empty_consumer =
+            self.consumer_groups.get(request.group_id.as_str()).map(ConsumerGroup::is_empty);
+        if is_empty_consumer == Some(false) {
+            return self.join_consumer_group(token, context, &request);
+        }
+        let group = self.groups.get(request.group_id.as_str());
+        if let Err(error) = admit_join(group, context, &request, &self.shared.memory) {
+            return self
+                .shared
+                .respond_join(token, join_error(&request.member_id, error, context.api_version));
+        }
+        // A new member makes a classic group of it.
+        if is_empty_consumer == Some(true) && is_new_member {
+            self.delete_empty_consumer_group(&request.group_id);
         }
         match self.streams_groups.get(request.group_id.as_str()).map(StreamsGroup::is_empty) {
             Some(false) => {
                 let join = Join { token, context, request };
                 return join.refuse(&mut self.shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
-            Some(true) if is_new_member => self.delete_empty_streams_group(&request.group_id),
+            Some(true) if is_new_member => self.delete_group(&request.group_id),
             Some(true) | None => {}
         }
         let Self { groups, shared, .. } = self;
@@ -83,7 +93,7 @@ impl GroupCoordinator {
                 return join.refuse(shared, &join.request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
             }
             let id: Arc<str> = join.request.group_id.as_str().into();
-            groups.insert(Arc::clone(&id), ClassicGroup::new(id, shared.now.wall));
+            groups.insert(Arc::clone(&id), ClassicGroup::new(id, shared.now.wall, &shared.memory));
         }
         let group =
             groups.get_mut(join.request.group_id.as_str()).expect("it was there, or was just put there");
@@ -214,6 +224,7 @@ impl ClassicGroup {
             waiting_sync: None,
             is_new: true,
             session: Timer::default(),
+            memory: shared.memory.charge(0),
         };
         // Only matters during the initial delay; the first member does not extend it.
         self.is_new_member_added = self.state == ClassicState::PreparingRebalance;

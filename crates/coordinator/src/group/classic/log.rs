@@ -1,6 +1,6 @@
 //! A group as a record of the log, and back.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -12,6 +12,7 @@ use super::super::coordinator::Shared;
 use super::super::records;
 use super::{ClassicGroup, ClassicState, Member};
 use crate::host::Record;
+use crate::memory::MemoryBudget;
 use crate::messages::{
     ConsumerProtocolSubscription, GroupMetadataValue, JoinGroupRequestProtocol, MemberMetadata,
 };
@@ -56,15 +57,19 @@ impl ClassicGroup {
     }
 
     /// The group that a record tells of. Its timers do not run yet. Source: Kafka `GroupMetadataManager.replay`.
-    pub(in super::super) fn from_record(id: Arc<str>, value: GroupMetadataValue) -> Self {
+    pub(in super::super) fn from_record(
+        id: Arc<str>,
+        value: GroupMetadataValue,
+        budget: &MemoryBudget,
+    ) -> Self {
         let timestamp = Timestamp(value.current_state_timestamp);
-        let mut group = Self::new(id, timestamp);
+        let mut group = Self::new(id, timestamp, budget);
         group.state_timestamp = (timestamp != Timestamp::NONE).then_some(timestamp);
         group.generation = value.generation;
         group.protocol_type = Some(value.protocol_type).filter(|protocol_type| !protocol_type.is_empty());
         let protocol_name = value.protocol;
         for metadata in value.members {
-            group.load_member(metadata, protocol_name.clone().unwrap_or_default());
+            group.load_member(metadata, protocol_name.clone().unwrap_or_default(), budget);
         }
         group.protocol_name = protocol_name;
         let is_member = |leader: &String| group.members.contains_key(leader.as_str());
@@ -73,11 +78,11 @@ impl ClassicGroup {
         if !group.members.is_empty() {
             group.state = ClassicState::Stable;
         }
-        group.subscribed_topics = group.read_subscribed_topics();
+        group.update_subscribed_topics();
         group
     }
 
-    fn load_member(&mut self, metadata: MemberMetadata, protocol_name: String) {
+    fn load_member(&mut self, metadata: MemberMetadata, protocol_name: String, budget: &MemoryBudget) {
         let id: Arc<str> = metadata.member_id.into();
         let rebalance_timeout_ms = match metadata.rebalance_timeout {
             -1 => metadata.session_timeout,
@@ -87,7 +92,7 @@ impl ClassicGroup {
             self.static_members.insert(instance_id.clone(), Arc::clone(&id));
         }
         *self.protocol_counts.entry(protocol_name.clone()).or_default() += 1;
-        let member = Member {
+        let mut member = Member {
             group_instance_id: metadata.group_instance_id,
             client_id: metadata.client_id,
             client_host: metadata.client_host,
@@ -102,7 +107,9 @@ impl ClassicGroup {
             waiting_sync: None,
             is_new: false,
             session: Timer::default(),
+            memory: budget.charge(0),
         };
+        member.update_memory();
         if let Some(replaced) = self.members.insert(id, member) {
             // No coordinator writes a member twice; if one did, the counts must still be right.
             for protocol in replaced.protocols {
@@ -123,9 +130,9 @@ impl ClassicGroup {
 
 /// The topics of a consumer's subscription, or `None` if it cannot be read. Version 0 is the front of every version.
 /// Source: Kafka `ClassicGroup.computeSubscribedTopics`.
-pub(super) fn subscribed_topics(metadata: &[u8]) -> Option<BTreeSet<String>> {
+pub(super) fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
     let mut reader = Reader::new(metadata);
     reader.i16().ok()?;
     let subscription = ConsumerProtocolSubscription::decode(&mut reader, 0).ok()?;
-    Some(subscription.topics.into_iter().collect())
+    Some(subscription.topics)
 }

@@ -6,8 +6,10 @@ use std::sync::Arc;
 use super::super::coordinator::{Shared, TimerKey};
 use super::super::error::join_error;
 use super::super::interface::GroupResponse;
+use super::memory::pending_size;
 use super::{ClassicGroup, Member, PENDING_MEMBERS_MAX, WaitingJoin};
 use crate::host::RequestToken;
+use crate::memory::adjust;
 use crate::messages::{ErrorCode, JoinGroupRequestProtocol, JoinGroupResponse};
 
 impl ClassicGroup {
@@ -16,12 +18,14 @@ impl ClassicGroup {
         &mut self,
         shared: &mut Shared,
         member_id: &Arc<str>,
-        member: Member,
+        mut member: Member,
         protocol_type: &str,
     ) {
         if self.members.is_empty() {
             self.protocol_type = Some(protocol_type.to_owned());
+            self.update_memory();
         }
+        member.update_memory();
         if let Some(instance_id) = &member.group_instance_id {
             self.static_members.insert(instance_id.clone(), Arc::clone(member_id));
         }
@@ -60,6 +64,7 @@ impl ClassicGroup {
         let Some(member) = self.members.get_mut(member_id) else { return };
         uncount_protocols(&mut self.protocol_counts, member);
         member.protocols = protocols;
+        member.update_memory();
         member.rebalance_timeout_ms = rebalance_timeout_ms;
         member.session_timeout_ms = session_timeout_ms;
         count_protocols(&mut self.protocol_counts, member);
@@ -133,6 +138,7 @@ impl ClassicGroup {
     pub(super) fn add_pending(&mut self, shared: &mut Shared, member_id: &Arc<str>, session_timeout_ms: i32) {
         while self.pending_joins.len() >= PENDING_MEMBERS_MAX {
             let Some(oldest) = self.pending_order.pop_front() else { break };
+            adjust(&mut self.pending_memory, 0, pending_size(&oldest));
             self.forget_pending(shared, &oldest);
         }
         let mut timer = super::Timer::default();
@@ -140,16 +146,16 @@ impl ClassicGroup {
         shared.timers.arm(&mut timer, shared.now.mono, session_timeout_ms.into(), key);
         self.pending_joins.insert(Arc::clone(member_id), timer);
         self.pending_order.push_back(Arc::clone(member_id));
+        adjust(&mut self.pending_memory, pending_size(member_id), 0);
     }
 
     /// Forgets an id that was given out; `false` if there is none.
     pub(super) fn forget_pending(&mut self, shared: &mut Shared, member_id: &str) -> bool {
         let Some(mut timer) = self.pending_joins.remove(member_id) else { return false };
         shared.timers.cancel(&mut timer);
-        if self.pending_joins.is_empty() {
-            self.pending_order.clear();
-        } else if self.pending_order.len() > 2 * PENDING_MEMBERS_MAX {
+        if self.pending_order.len() > 2 * self.pending_joins.len() {
             self.pending_order.retain(|id| self.pending_joins.contains_key(id));
+            self.pending_memory.resize(self.pending_order.iter().map(|id| pending_size(id)).sum());
         }
         true
     }
@@ -162,6 +168,7 @@ impl ClassicGroup {
             shared.timers.cancel(&mut timer);
         }
         self.pending_order.clear();
+        self.pending_memory.resize(0);
         for member in self.members.values_mut() {
             shared.timers.cancel(&mut member.session);
         }

@@ -15,6 +15,9 @@ pub(in super::super) type EmptyGroupRecord = Option<Record>;
 /// How long a group waits at least for static members that are away, whatever rebalance timeout they have asked for: a
 /// wait of no time at all would begin anew at once, for ever.
 const ABSENT_WAIT_MS_MIN: i32 = 1_000;
+/// Maximum number of topic names that are read from the distinct subscriptions of a group. A larger group counts as
+/// subscribed to every topic, like one whose subscriptions cannot be read.
+const SUBSCRIBED_NAMES_MAX: usize = 500_000;
 
 impl ClassicGroup {
     /// Something changed that the members have to agree on: starts a rebalance, or moves on the one that runs.
@@ -126,12 +129,12 @@ impl ClassicGroup {
         self.pending_syncs.clear();
         if self.members.is_empty() {
             self.protocol_name = None;
-            self.subscribed_topics = self.read_subscribed_topics();
+            self.update_subscribed_topics();
             self.transition_to(ClassicState::Empty, shared.now.wall);
             return Some(self.to_record(&BTreeMap::new()));
         }
         self.protocol_name = Some(self.select_protocol());
-        self.subscribed_topics = self.read_subscribed_topics();
+        self.update_subscribed_topics();
         self.transition_to(ClassicState::CompletingRebalance, shared.now.wall);
         self.answer_joins_of_generation(shared);
         None
@@ -228,8 +231,14 @@ impl ClassicGroup {
         winner.unwrap_or_default().to_owned()
     }
 
+    /// Reads the subscriptions after a change of the members or of the protocol.
+    pub(super) fn update_subscribed_topics(&mut self) {
+        self.subscribed_topics = self.read_subscribed_topics();
+        self.update_memory();
+    }
+
     /// The topics that the members subscribe to, if the group is a consumer group whose metadata can be read.
-    pub(super) fn read_subscribed_topics(&self) -> Option<BTreeSet<String>> {
+    fn read_subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.is_consumer() {
             return None;
         }
@@ -237,9 +246,15 @@ impl ClassicGroup {
             return Some(BTreeSet::new());
         }
         let protocol_name = self.protocol_name.as_deref()?;
-        let mut topics = BTreeSet::new();
-        for member in self.members.values() {
-            topics.extend(super::log::subscribed_topics(&member.metadata(protocol_name))?);
+        let subscriptions: BTreeSet<_> = self.members.values().map(|it| it.metadata(protocol_name)).collect();
+        let (mut topics, mut count) = (BTreeSet::new(), 0);
+        for subscription in subscriptions {
+            let names = super::log::subscribed_topics(&subscription)?;
+            count += names.len();
+            if count > SUBSCRIBED_NAMES_MAX {
+                return None;
+            }
+            topics.extend(names);
         }
         Some(topics)
     }

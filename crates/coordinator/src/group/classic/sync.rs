@@ -12,6 +12,7 @@ use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState};
 use crate::host::RequestToken;
 use crate::journal::Fate;
+use crate::memory::{self, Growth};
 use crate::messages::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
 /// Assignments that are being written.
@@ -39,8 +40,12 @@ impl GroupCoordinator {
         let Some(group) = group.filter(|group| group.state != ClassicState::Empty) else {
             return shared.respond_sync(token, sync_error(ErrorCode::UNKNOWN_MEMBER_ID));
         };
+        let size = request.assignments.iter().map(|it| it.assignment.len()).sum();
         match group.validate_sync(request) {
             Err(error) => shared.respond_sync(token, sync_error(error)),
+            Ok(()) if !shared.memory.admits(size, Growth::Existing) => {
+                shared.respond_sync(token, sync_error(memory::EXHAUSTED));
+            }
             Ok(()) => group.sync(shared, token, request),
         }
     }
@@ -136,6 +141,7 @@ impl ClassicGroup {
     fn assign(&mut self, shared: &mut Shared, by_member: &BTreeMap<Arc<str>, Bytes>) {
         for (member_id, member) in &mut self.members {
             member.assignment = by_member.get(member_id).cloned().unwrap_or_default();
+            member.update_memory();
         }
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = self.sync_response(&member_id);
@@ -149,6 +155,7 @@ impl ClassicGroup {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(member) = self.members.get_mut(&member_id) {
                 member.assignment = Bytes::new();
+                member.update_memory();
             }
             self.answer_sync_error(shared, &member_id, error);
         }

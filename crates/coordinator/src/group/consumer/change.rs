@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::types::TopicId;
 
 use super::member::CurrentAssignment;
+use crate::memory::strings_size;
 pub(super) use crate::messages::ConsumerGroupMemberMetadataValue as MemberMetadata;
 
 /// Partitions by topic. No topic is without partitions.
@@ -39,4 +40,34 @@ pub(in super::super) enum Change {
     Current(Arc<str>, Option<Arc<CurrentAssignment>>),
     /// What a regular expression matches.
     Regex(Arc<str>, Option<Arc<ResolvedRegex>>),
+}
+
+impl Change {
+    /// Estimated bytes that the value takes in a group; 0 for a tombstone.
+    ///
+    /// A target includes the cost of owning its partitions, so the memory budget can reject an assignment, and never has
+    /// to reject a member's progress towards it.
+    pub(super) fn memory_size(&self) -> usize {
+        match self {
+            Self::Member(id, Some(metadata)) => {
+                let texts = [&metadata.instance_id, &metadata.rack_id, &metadata.subscribed_topic_regex];
+                let protocols =
+                    metadata.classic_member_metadata.iter().flat_map(|it| &it.supported_protocols);
+                800 + 2 * id.len()
+                    + metadata.client_id.len()
+                    + 2 * strings_size(texts.into_iter().flatten())
+                    + strings_size(&metadata.subscribed_topic_names)
+                    + protocols.map(|it| 160 + 2 * it.name.len() + it.metadata.len()).sum::<usize>()
+            }
+            Self::Target(id, Some(target)) => {
+                500 + id.len() + target.values().map(|partitions| 300 + 100 * partitions.len()).sum::<usize>()
+            }
+            Self::Current(id, Some(current)) => {
+                let topics = current.assigned.values().chain(current.pending_revocation.values());
+                600 + id.len() + topics.map(|partitions| 16 * partitions.len()).sum::<usize>()
+            }
+            Self::Regex(regex, Some(resolved)) => 400 + regex.len() + 2 * strings_size(&resolved.topics),
+            _ => 0,
+        }
+    }
 }

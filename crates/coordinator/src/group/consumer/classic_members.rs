@@ -7,6 +7,7 @@
 //! ```
 //! Source: Kafka `classicGroupJoinToConsumerGroup` and its neighbours.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -164,11 +165,11 @@ impl GroupCoordinator {
         } else {
             vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
         };
-        let mut leaving = Vec::new();
+        let (mut leaving, mut seen) = (Vec::new(), BTreeSet::new());
         let members = identities.into_iter().map(|identity| {
             let left = group.find_leaving(&identity);
             let error = left.as_ref().err().map_or(ErrorCode::NONE, |error| error.code);
-            leaving.extend(left.ok().filter(|id| !leaving.contains(id)));
+            leaving.extend(left.ok().filter(|id| seen.insert(Arc::clone(id))));
             MemberResponse {
                 member_id: identity.member_id,
                 group_instance_id: identity.group_instance_id,

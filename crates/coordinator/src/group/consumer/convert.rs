@@ -2,7 +2,7 @@
 //! newer protocol, and back when the last such member goes. Source: KIP-848; Kafka `convertToConsumerGroup`,
 //! `convertToClassicGroup`, `ConsumerGroup.fromClassicGroup`, `ClassicGroup.fromConsumerGroup`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
@@ -21,6 +21,7 @@ use super::member::{CurrentAssignment, MemberState};
 use super::topics::TopicsView;
 use super::{Change, ConsumerGroup};
 use crate::host::Record;
+use crate::journal::{DECISION_SIZE_MAX, RECORD_OVERHEAD};
 use crate::messages::{ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment, ErrorCode};
 
 /// A member of a classic group, as it will be in the consumer group.
@@ -42,6 +43,13 @@ impl GroupCoordinator {
         let generation = classic.generation();
         if classic.state() != ClassicState::Empty {
             classic.check_upgrade(&shared.config)?;
+            let metadata_size: usize =
+                classic.views().map(|it| it.metadata.len() + it.assignment.len()).sum();
+            if metadata_size > shared.journal.decision_size_max() {
+                return Err(not_found(format!(
+                    "Cannot upgrade classic group {group} to consumer group because its records do not fit one batch."
+                )));
+            }
             members = upgraded_members(classic, topics)?;
             classic.answer_all(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         }
@@ -106,16 +114,21 @@ impl GroupCoordinator {
         consumer.cancel_timers(&mut self.shared);
         let members = consumer.downgraded_members(leaving, &self.topics);
         let now = self.shared.now.wall;
-        let mut classic =
-            ClassicGroup::from_consumer_group(Arc::clone(group_id), consumer.group_epoch, members, now);
+        let mut classic = ClassicGroup::from_consumer_group(
+            Arc::clone(group_id),
+            consumer.group_epoch,
+            members,
+            now,
+            &self.shared.memory,
+        );
         records.push(classic.to_stored_record());
         undo.consumer_before = Some(Box::new(consumer));
         undo.is_classic_made = true;
-        self.write_consumer(records, ConsumerDone { group: Arc::clone(group_id), reply, joined: None, undo });
-        if let Some(record) = classic.begin_after_downgrade(&mut self.shared, has_to_rebalance) {
-            self.shared.write_group(record, super::super::coordinator::Done::Nothing);
-        }
+        let record = classic.begin_after_downgrade(&mut self.shared, has_to_rebalance);
+        debug_assert!(record.is_none(), "a group with members that have yet to rejoin does not become empty");
+        // The group must be in the map first: an oversized decision is rolled back at once.
         self.groups.insert(Arc::clone(group_id), classic);
+        self.write_consumer(records, ConsumerDone { group: Arc::clone(group_id), reply, joined: None, undo });
     }
 }
 
@@ -192,7 +205,7 @@ fn upgraded_member(
             assigned.collect()
         }
     };
-    let with_epoch = |partitions: &std::collections::BTreeSet<i32>| -> BTreeMap<i32, i32> {
+    let with_epoch = |partitions: &BTreeSet<i32>| -> BTreeMap<i32, i32> {
         partitions.iter().map(|partition| (*partition, generation)).collect()
     };
     let current = CurrentAssignment {
@@ -246,6 +259,30 @@ impl ConsumerGroup {
             && self.classic_count - leaving_classic == left
             && config.consumer.migration_policy.is_downgrade_enabled()
             && left <= config.size_max
+            && self.downgrade_fits_batch(config)
+    }
+
+    /// Returns `true` if the records of a downgrade certainly fit one batch. They are atomic, so a larger group stays a
+    /// consumer group: the log would reject the downgrade, and with it the removal of the member, forever.
+    fn downgrade_fits_batch(&self, config: &GroupConfig) -> bool {
+        // Lengths, versions and numbers of a record or of a member's entry take less than this many bytes.
+        const FIELDS_SIZE: usize = 24;
+        let tombstone_size = |name: &str| RECORD_OVERHEAD + FIELDS_SIZE + self.id.len() + name.len();
+        let members = self.members.iter().map(|(id, member)| {
+            let metadata = member.metadata();
+            let texts = [&metadata.client_id, &metadata.client_host].into_iter().chain(&metadata.instance_id);
+            let protocols = member.classic().into_iter().flat_map(|classic| &classic.supported_protocols);
+            let subscription = protocols.map(|it| it.name.len() + it.metadata.len()).max().unwrap_or(0);
+            let target = self.targets.get(id).into_iter().flat_map(|target| target.values());
+            // The names of the assigned topics also occur in the subscription.
+            let assignment = subscription + target.map(|partitions| 4 + 4 * partitions.len()).sum::<usize>();
+            let entry =
+                FIELDS_SIZE + id.len() + texts.map(String::len).sum::<usize>() + subscription + assignment;
+            3 * tombstone_size(id) + entry
+        });
+        let regexes = self.regexes.keys().map(|regex| tombstone_size(regex));
+        let size = 5 * tombstone_size("") + members.chain(regexes).sum::<usize>();
+        size <= config.batch_size_max.min(DECISION_SIZE_MAX / 2)
     }
 
     /// Whether the group becomes a classic one when a member of the classic protocol takes over this instance id.
@@ -256,10 +293,12 @@ impl ConsumerGroup {
             && self.classic_count + 1 == self.members.len()
             && config.consumer.migration_policy.is_downgrade_enabled()
             && self.members.len() <= config.size_max
+            && self.downgrade_fits_batch(config)
     }
 
     /// The members that stay, with what they are to have.
     fn downgraded_members(&self, leaving: &[Arc<str>], topics: &TopicsView) -> Vec<ConvertedMember> {
+        let leaving: BTreeSet<_> = leaving.iter().collect();
         let staying = self.members.iter().filter(|(id, _)| !leaving.contains(id));
         let members = staying.filter_map(|(id, member)| {
             let (metadata, classic) = (member.metadata(), member.classic()?);

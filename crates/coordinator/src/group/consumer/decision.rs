@@ -33,6 +33,10 @@ impl Replayed for ConsumerGroup {
     fn replay(&mut self, change: Change) -> Change {
         self.replay(change)
     }
+
+    fn memory_size(&self) -> usize {
+        self.memory.amount()
+    }
 }
 
 /// What follows a decision about a consumer group.
@@ -79,7 +83,7 @@ pub(super) struct Undo {
 impl GroupCoordinator {
     /// Writes what was decided, and goes on when it is committed.
     pub(super) fn write_consumer(&mut self, records: Vec<Record>, done: ConsumerDone) {
-        self.write_decision(records, Done::Consumer(Box::new(done)));
+        self.write_decision(Arc::clone(&done.group), records, Done::Consumer(Box::new(done)));
     }
 
     /// The records of a decision are committed, or are not.

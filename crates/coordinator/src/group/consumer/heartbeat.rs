@@ -16,6 +16,7 @@ use super::regexes::RegexUpdate;
 use super::topics::TopicsView;
 use super::{Change, ConsumerGroup};
 use crate::host::{Record, RequestToken};
+use crate::memory::Growth;
 use crate::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, HeartbeatAssignment,
     HeartbeatResponseTopicPartitions, HeartbeatTopicPartitions,
@@ -23,6 +24,8 @@ use crate::messages::{
 
 /// From this version on, the client makes the member id.
 const MEMBER_ID_REQUIRED_FROM: i16 = 1;
+/// Maximum number of topic names in a subscription. More do not fit a record of the default `max.message.bytes`.
+const SUBSCRIBED_TOPICS_MAX: usize = 250_000;
 
 impl GroupCoordinator {
     /// Answers a ConsumerGroupHeartbeat when what it tells is committed.
@@ -98,7 +101,7 @@ impl GroupCoordinator {
 
     /// Puts an empty group in the map.
     pub(super) fn create_consumer_group(&mut self, id: &Arc<str>) -> &mut ConsumerGroup {
-        let mut group = ConsumerGroup::new(Arc::clone(id));
+        let mut group = ConsumerGroup::new(Arc::clone(id), &self.shared.memory);
         group.read_settings(&self.shared.config.consumer, self.topics.image());
         self.consumer_groups.entry(Arc::clone(id)).or_insert(group)
     }
@@ -328,7 +331,13 @@ impl Decision<'_> {
         let mut have_names_changed = false;
         if let Some(metadata) = change(before.metadata()) {
             have_names_changed = metadata.subscribed_topic_names != before.metadata().subscribed_topic_names;
-            self.apply(Change::Member(Arc::clone(member_id), Some(Arc::new(metadata))));
+            if metadata.subscribed_topic_names.len() > SUBSCRIBED_TOPICS_MAX {
+                let message =
+                    format!("A member can subscribe to at most {SUBSCRIBED_TOPICS_MAX} topics by name.");
+                return Err(ApiError::invalid_request(message));
+            }
+            let change = Change::Member(Arc::clone(member_id), Some(Arc::new(metadata)));
+            self.try_apply([change], &shared.memory, Growth::New)?;
         }
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
         let regex = self.update_regex(shared, topics, refreshed, before.regex(), after.as_deref())?;

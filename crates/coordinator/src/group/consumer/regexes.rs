@@ -11,10 +11,13 @@ use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::interface::Effect;
 use super::change::ResolvedRegex;
 use super::decision::{ConsumerDone, Decision, Undo};
-use super::pattern::Pattern;
+
 use super::topics::TopicsView;
 use super::{Change, ConsumerGroup};
+use crate::journal::DECISION_SIZE_MAX;
+use crate::memory::{Growth, strings_size};
 use crate::messages::ErrorCode;
+use crate::pattern::{JOB_STEPS_MAX, Pattern};
 
 /// The least time between two resolutions of a group's expressions, in milliseconds.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10_000;
@@ -33,23 +36,47 @@ pub struct RegexJob {
 pub struct ResolvedRegexes {
     group: Arc<str>,
     resolved: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
+    is_incomplete: bool,
+}
+
+impl ResolvedRegexes {
+    /// Returns the group's id if an expression exceeded a limit of the job, and therefore matches no topic.
+    #[must_use]
+    pub fn incomplete_group(&self) -> Option<&str> {
+        self.is_incomplete.then_some(&self.group)
+    }
 }
 
 impl RegexJob {
     /// Does the work. O(topics × expressions). `is_visible` says whether who asked may describe a topic.
+    ///
+    /// The expressions share the limits on steps and on the size of the result evenly, so an expensive one cannot
+    /// starve the others.
     #[must_use]
     pub fn run(self, is_visible: impl Fn(&str) -> bool) -> ResolvedRegexes {
         let version = self.image.provenance.last_contained_offset.0;
-        let resolve = |regex: Arc<str>| {
-            // It was compiled before it was accepted.
-            let pattern = Pattern::new(&regex).ok();
-            let names = self.image.topics.iter().map(|topic| &*topic.name);
-            let matched = names.filter(|name| pattern.as_ref().is_some_and(|pattern| pattern.matches(name)));
-            let topics: BTreeSet<String> =
-                matched.filter(|name| is_visible(name)).map(str::to_owned).collect();
-            (regex, Arc::new(ResolvedRegex { topics, version, timestamp_ms: self.started_ms }))
-        };
-        ResolvedRegexes { group: self.group, resolved: self.regexes.into_iter().map(resolve).collect() }
+        let mut is_incomplete = false;
+        let resolved = self.regexes.iter().map(|regex| {
+            let topics = self.matching_topics(regex, &is_visible);
+            is_incomplete |= topics.is_none();
+            let topics = topics.unwrap_or_default();
+            (Arc::clone(regex), Arc::new(ResolvedRegex { topics, version, timestamp_ms: self.started_ms }))
+        });
+        let resolved = resolved.collect();
+        ResolvedRegexes { group: self.group, resolved, is_incomplete }
+    }
+
+    fn matching_topics(&self, regex: &str, is_visible: impl Fn(&str) -> bool) -> Option<BTreeSet<String>> {
+        // Only an expression that another implementation has accepted can be invalid here.
+        let pattern = Pattern::new(regex).ok()?;
+        let mut matcher = pattern.matcher(JOB_STEPS_MAX / self.regexes.len());
+        let mut topics = BTreeSet::new();
+        for name in self.image.topics.iter().map(|topic| &*topic.name) {
+            if matcher.matches(name).ok()? && is_visible(name) {
+                topics.insert(name.to_owned());
+            }
+        }
+        (strings_size(&topics) <= DECISION_SIZE_MAX / self.regexes.len()).then_some(topics)
     }
 }
 
@@ -103,7 +130,7 @@ impl Decision<'_> {
             }
             match after {
                 Some(after) if self.group.subscribed_regexes.get(after) == Some(&1) => {
-                    Pattern::new(after).map_err(|error| invalid(after, &error))?;
+                    Pattern::new(after).map_err(|error| invalid(after, error))?;
                     is_due = true;
                 }
                 Some(after) if !self.group.regexes.contains_key(after) => {}
@@ -146,20 +173,32 @@ impl GroupCoordinator {
     pub(in super::super) fn regexes_resolved(&mut self, found: ResolvedRegexes) {
         let Some(group) = self.consumer_groups.get_mut(&found.group) else { return };
         group.is_resolving = false;
-        let mut decision = Decision::new(group);
+        // Each record may list thousands of topics, so each is a decision of its own that needs only fit a batch alone.
+        // The new epoch is written with the last; if that is lost, the changed metadata hash causes one.
+        let mut resolved = found.resolved;
+        resolved.retain(|regex, _| group.subscribed_regexes.contains_key(&**regex));
         let mut is_changed = false;
-        for (regex, resolved) in found.resolved {
-            if !decision.group.subscribed_regexes.contains_key(&*regex) {
-                continue;
+        loop {
+            let Some(group) = self.consumer_groups.get_mut(&found.group) else { return };
+            let mut decision = Decision::new(group);
+            if let Some((regex, resolved)) = resolved.pop_first() {
+                let before = decision.group.regexes.get(&regex);
+                let differs =
+                    before.map_or(!resolved.topics.is_empty(), |before| before.topics != resolved.topics);
+                let change = Change::Regex(regex, Some(resolved));
+                is_changed |=
+                    decision.try_apply([change], &self.shared.memory, Growth::Existing).is_ok() && differs;
             }
-            let before = decision.group.regexes.get(&regex);
-            is_changed |=
-                before.map_or(!resolved.topics.is_empty(), |before| before.topics != resolved.topics);
-            decision.apply(Change::Regex(regex, Some(resolved)));
+            if resolved.is_empty() {
+                decision.update_group_epoch(is_changed, &mut self.topics);
+            }
+            let Decision { records, undo: changes, .. } = decision;
+            let undo = Undo { changes, ..Undo::default() };
+            let group = Arc::clone(&found.group);
+            self.write_consumer(records, ConsumerDone { group, reply: None, joined: None, undo });
+            if resolved.is_empty() {
+                return;
+            }
         }
-        decision.update_group_epoch(is_changed, &mut self.topics);
-        let Decision { records, undo: changes, .. } = decision;
-        let undo = Undo { changes, ..Undo::default() };
-        self.write_consumer(records, ConsumerDone { group: found.group, reply: None, joined: None, undo });
     }
 }

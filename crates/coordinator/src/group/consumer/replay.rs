@@ -6,11 +6,22 @@ use std::sync::Arc;
 use super::change::{Change, MemberMetadata, ResolvedRegex};
 use super::member::{CurrentAssignment, Member, regex_of};
 use super::{ConsumerGroup, FIRST_EPOCH};
+use crate::memory::adjust;
+
+/// Estimated bytes of an entry of `subscribed_topics` without the name.
+const SUBSCRIBED_TOPIC_SIZE: usize = 100;
 
 impl ConsumerGroup {
     /// Replays a change. Returns the change that takes it back: replay it while nothing else was replayed since, or all
     /// that was is taken back before. Source: the `replay` functions of Kafka `GroupMetadataManager`.
     pub(in super::super) fn replay(&mut self, change: Change) -> Change {
+        let added = change.memory_size();
+        let undo = self.replay_value(change);
+        adjust(&mut self.memory, added, undo.memory_size());
+        undo
+    }
+
+    fn replay_value(&mut self, change: Change) -> Change {
         match change {
             Change::Group(value) => {
                 let before = Some((self.group_epoch, self.metadata_hash));
@@ -100,7 +111,7 @@ impl ConsumerGroup {
         resolved: Option<Arc<ResolvedRegex>>,
     ) -> Option<Arc<ResolvedRegex>> {
         for topic in resolved.iter().flat_map(|resolved| &resolved.topics) {
-            self.subscribed_topics.entry(topic.clone()).or_default().by_regex += 1;
+            self.subscription_count(topic).by_regex += 1;
         }
         let before = match resolved {
             Some(resolved) => self.regexes.insert(Arc::clone(regex), resolved),
@@ -115,7 +126,7 @@ impl ConsumerGroup {
     /// A member says this of itself.
     fn count(&mut self, id: &Arc<str>, metadata: &MemberMetadata) {
         for topic in &metadata.subscribed_topic_names {
-            self.subscribed_topics.entry(topic.clone()).or_default().by_name += 1;
+            self.subscription_count(topic).by_name += 1;
         }
         if let Some(regex) = regex_of(metadata) {
             *self.subscribed_regexes.entry(regex.to_owned()).or_default() += 1;
@@ -160,11 +171,19 @@ impl ConsumerGroup {
         }
     }
 
+    fn subscription_count(&mut self, topic: &str) -> &mut super::SubscriptionCount {
+        self.subscribed_topics.entry(topic.to_owned()).or_insert_with(|| {
+            adjust(&mut self.memory, SUBSCRIBED_TOPIC_SIZE + topic.len(), 0);
+            super::SubscriptionCount::default()
+        })
+    }
+
     fn change_topic(&mut self, topic: &str, change: impl FnOnce(&mut super::SubscriptionCount)) {
         if let Some(count) = self.subscribed_topics.get_mut(topic) {
             change(count);
             if *count == super::SubscriptionCount::default() {
                 self.subscribed_topics.remove(topic);
+                adjust(&mut self.memory, 0, SUBSCRIBED_TOPIC_SIZE + topic.len());
             }
         }
     }

@@ -16,6 +16,7 @@ use super::member::Member;
 use super::subscription::SubscriptionType;
 use super::topics::TopicsView;
 use super::{Change, ConsumerGroup};
+use crate::memory::Growth;
 
 impl Decision<'_> {
     /// Writes a new target assignment if the group's epoch asks for one, and the last is old enough.
@@ -28,10 +29,11 @@ impl Decision<'_> {
         let assignor = group.preferred_assignor(&shared.config.consumer).to_owned();
         let changed = group.compute_target(&assignor, topics);
         let epoch = group.group_epoch;
-        for (member_id, target) in changed {
-            self.apply(Change::Target(member_id, Some(Arc::new(target))));
+        let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
+        // Without memory the members keep the previous target, and a later heartbeat tries again.
+        if self.try_apply(targets, &shared.memory, Growth::Existing).is_ok() {
+            self.apply(Change::TargetEpoch(Some((epoch, now_ms.max(0)))));
         }
-        self.apply(Change::TargetEpoch(Some((epoch, now_ms.max(0)))));
     }
 }
 

@@ -8,12 +8,13 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Topi
 use super::super::classic::ClassicGroup;
 use super::super::consumer::Admission;
 use super::super::coordinator::{Done, GroupCoordinator, Replay, Reply};
-use super::super::error::{offset_commit_error, txn_offset_commit_error};
+use super::super::error::{from_append, offset_commit_error, txn_offset_commit_error};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::records;
-use super::CommittedOffset;
+use super::{CommittedOffset, TRANSACTIONAL_SIZE};
 use crate::host::{Record, RequestToken};
-use crate::journal::BatchKind;
+use crate::journal::{BatchKind, RECORD_OVERHEAD};
+use crate::memory::{self, Growth};
 use crate::messages::{
     ErrorCode, OffsetCommitRequest, OffsetCommitResponse, OffsetCommitResponsePartition,
     OffsetCommitResponseTopic, TxnOffsetCommitRequest, TxnOffsetCommitResponse,
@@ -22,6 +23,11 @@ use crate::messages::{
 
 /// From this version of OffsetCommit on, a group that does not exist has an error of its own.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
+/// Size of an offset's value without its metadata, in bytes.
+const VALUE_SIZE: usize = 42;
+
+/// One partition of a commit: topic name and id, partition, and the client's metadata.
+type Entry<'a> = (&'a str, TopicId, i32, Option<&'a str>);
 
 /// Who commits, as either request says it.
 pub(in super::super) struct Committer<'a> {
@@ -56,11 +62,13 @@ impl GroupCoordinator {
             request.topics.iter().flat_map(|topic| {
                 let id = TopicId(topic.topic_id);
                 topic.partitions.iter().map(move |partition| {
-                    (id, partition.partition_index, partition.committed_metadata.as_deref())
+                    (&*topic.name, id, partition.partition_index, partition.committed_metadata.as_deref())
                 })
             })
         };
-        if let Err(error) = admission.and_then(|admission| self.admit_partitions(&admission, places())) {
+        if let Err(error) =
+            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, places()))
+        {
             let response = GroupResponse::OffsetCommit(offset_commit_error(request, error));
             return self.shared.respond(token, response);
         }
@@ -124,11 +132,13 @@ impl GroupCoordinator {
                 // Most versions do not say the id.
                 let id = self.topics.topic_id(&topic.name);
                 topic.partitions.iter().map(move |partition| {
-                    (id, partition.partition_index, partition.committed_metadata.as_deref())
+                    (&*topic.name, id, partition.partition_index, partition.committed_metadata.as_deref())
                 })
             })
         };
-        if let Err(error) = admission.and_then(|admission| self.admit_partitions(&admission, places())) {
+        if let Err(error) =
+            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, places()))
+        {
             let response = txn_offset_commit_error(request, error, context.api_version);
             return self.shared.respond(token, GroupResponse::TxnOffsetCommit(response));
         }
@@ -196,15 +206,27 @@ impl GroupCoordinator {
         }
     }
 
-    /// Whether the committer may commit all partitions that are not refused for their metadata.
+    /// Checks that the committer may commit all partitions whose metadata is valid, and that their records can fit one
+    /// batch. Every record repeats the group id, so the size is checked before any record is built.
     fn admit_partitions<'a>(
         &self,
+        group_id: &str,
         admission: &Admission,
-        places: impl Iterator<Item = (TopicId, i32, Option<&'a str>)>,
+        entries: impl Iterator<Item = Entry<'a>>,
     ) -> Result<(), ErrorCode> {
-        let mut places =
-            places.filter(|(_, _, metadata)| self.check_metadata(metadata.unwrap_or_default()).is_ok());
-        places.try_for_each(|(topic, partition, _)| admission.admit(topic, partition))
+        let mut size = 0;
+        for (topic, topic_id, partition, metadata) in entries {
+            let metadata = metadata.unwrap_or_default();
+            if self.check_metadata(metadata).is_ok() {
+                admission.admit(topic_id, partition)?;
+                size +=
+                    RECORD_OVERHEAD + records::offset_key_size(group_id, topic) + VALUE_SIZE + metadata.len();
+            }
+        }
+        if size > self.shared.journal.decision_size_max() {
+            return Err(from_append(ErrorCode::RECORD_LIST_TOO_LARGE));
+        }
+        Ok(())
     }
 
     fn check_metadata(&self, metadata: &str) -> Result<(), ErrorCode> {
@@ -239,11 +261,20 @@ impl GroupCoordinator {
         if records.is_empty() {
             return self.shared.respond(reply.token, reply.response);
         }
+        let has_group = self.has_group(group_id);
+        let sizes = records.iter().map(|(_, replay)| match replay {
+            Replay::Offset(key, Some(offset)) if kind == BatchKind::Plain => self.offsets.growth(key, offset),
+            Replay::Offset(_, Some(offset)) => TRANSACTIONAL_SIZE + offset.metadata.len(),
+            Replay::Offset(_, None) | Replay::Group => 0,
+        });
+        if !self.shared.memory.admits(sizes.sum(), if has_group { Growth::Existing } else { Growth::New }) {
+            return self.shared.fail(reply, memory::EXHAUSTED);
+        }
         let reply = Some(reply);
-        if self.has_group(group_id) {
+        if has_group {
             return self.write(kind, records, Done::Respond(reply));
         }
-        let group = ClassicGroup::new(Arc::clone(group_id), self.shared.now.wall);
+        let group = ClassicGroup::new(Arc::clone(group_id), self.shared.now.wall, &self.shared.memory);
         self.groups.insert(Arc::clone(group_id), group);
         self.write(kind, records, Done::GroupCreated { group: Arc::clone(group_id), reply });
     }

@@ -1,12 +1,17 @@
 //! OffsetDelete, DeleteGroups, and the offsets of deleted topics.
 
-use std::collections::BTreeMap;
+//!
+//! No deletion is atomic: its tombstones may fill any number of batches. A group's own tombstones follow those of its
+//! offsets, so an interrupted deletion leaves a group that can be deleted again.
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
 use super::super::classic::ClassicState;
-use super::super::coordinator::{Done, GroupCoordinator, RemovedGroups, Replay, Reply};
+use super::super::coordinator::{Done, GroupCoordinator, RemovedGroups, Replay, TimerKey};
 use super::super::error::delete_result;
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::records;
@@ -17,13 +22,19 @@ use crate::messages::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
     OffsetDeleteResponseTopic,
 };
+use crate::timers::{Entry, Timer};
 
-/// Tombstones in one decision, where they need not be written all or none.
-const TOMBSTONES_PER_DECISION: usize = 1_000;
+/// Time after which rejected tombstones of deleted topics are written again, in milliseconds.
+const RETRY_BACKOFF_MS: i64 = 1_000;
 
-/// The tombstone of an offset.
-pub(super) fn tombstone(key: OffsetKey) -> (Record, Replay) {
-    (records::offset_commit(&key, None), Replay::Offset(key, None))
+/// Deleted topics by name: the id of each, and the time of its deletion if that is known.
+pub(in super::super) type DeletedTopics = BTreeMap<String, BTreeMap<TopicId, Option<Timestamp>>>;
+
+/// Deleted topics whose tombstones the log has rejected.
+#[derive(Debug, Default)]
+pub(in super::super) struct DeletionRetry {
+    topics: DeletedTopics,
+    timer: Timer,
 }
 
 /// The tombstone of a group.
@@ -58,17 +69,20 @@ impl GroupCoordinator {
         let group = self.groups.get(request.group_id.as_str());
         let consumer_group = self.consumer_groups.get(request.group_id.as_str());
         let streams_group = self.streams_groups.get(request.group_id.as_str());
-        let group_id: Arc<str> = request.group_id.as_str().into();
-        let mut tombstones = Vec::new();
+        let known = self.offsets.groups.get(request.group_id.as_str());
+        let mut deleted = BTreeSet::new();
         let topics = request.topics.iter().map(|topic| {
             let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name))
                 || consumer_group.is_some_and(|group| group.is_subscribed_to(&topic.name))
                 || streams_group.is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if is_subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
+            let slots =
+                known.filter(|_| !is_subscribed).and_then(|known| known.get_key_value(topic.name.as_str()));
             let partitions = topic.partitions.iter().map(|partition| {
-                let key = self.offsets.key(&group_id, &topic.name, partition.partition_index);
-                if !is_subscribed && self.offsets.slot(&key).is_some() {
-                    tombstones.push(tombstone(key));
+                if let Some((name, slots)) = slots
+                    && slots.contains_key(&partition.partition_index)
+                {
+                    deleted.insert((Arc::clone(name), partition.partition_index));
                 }
                 OffsetDeleteResponsePartition {
                     partition_index: partition.partition_index,
@@ -79,10 +93,13 @@ impl GroupCoordinator {
         });
         let response = OffsetDeleteResponse { topics: topics.collect(), ..OffsetDeleteResponse::default() };
         let response = GroupResponse::OffsetDelete(response);
-        if tombstones.is_empty() {
+        if deleted.is_empty() {
             return self.shared.respond(token, response);
         }
-        self.write(BatchKind::Plain, tombstones, Done::respond(token, context.api_version, response));
+        let group: Arc<str> = request.group_id.as_str().into();
+        let key = |(topic, partition)| OffsetKey { group: Arc::clone(&group), topic, partition };
+        self.write_tombstones(deleted.into_iter().map(key).collect());
+        self.respond_after_all(token, context, response);
     }
 
     /// Deletes whole groups that are empty. Source: Kafka `GroupCoordinatorShard.deleteGroups`.
@@ -105,23 +122,23 @@ impl GroupCoordinator {
         group_ids: &[String],
         refused: &BTreeMap<String, ErrorCode>,
     ) {
-        let mut tombstones = Vec::new();
-        let mut removed = RemovedGroups::default();
+        let mut has_deleted = false;
         let results = group_ids.iter().map(|group_id| {
             let refused = refused.get(group_id).copied().or_else(|| self.refuse_deletion(group_id));
             let error = refused.unwrap_or(ErrorCode::NONE);
             if error == ErrorCode::NONE {
-                tombstones.extend(self.offsets.keys(group_id).map(tombstone));
-                self.take_group_out(group_id, &mut tombstones, &mut removed);
+                self.write_tombstones(self.offsets.keys(group_id).collect());
+                self.delete_group(group_id);
+                has_deleted = true;
             }
             delete_result(group_id, error)
         });
         let response = GroupResponse::DeleteGroups(results.collect());
-        if tombstones.is_empty() {
-            return self.shared.respond(token, response);
+        if has_deleted {
+            self.respond_after_all(token, context, response);
+        } else {
+            self.shared.respond(token, response);
         }
-        let reply = Some(Reply { token, api_version: context.api_version, response });
-        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved { removed, reply });
     }
 
     fn refuse_deletion(&self, group_id: &str) -> Option<ErrorCode> {
@@ -139,13 +156,9 @@ impl GroupCoordinator {
         (!is_empty).then_some(ErrorCode::NON_EMPTY_GROUP)
     }
 
-    /// Takes an empty group out of its map; adds the tombstones of its records.
-    pub(in super::super) fn take_group_out(
-        &mut self,
-        group_id: &str,
-        tombstones: &mut Vec<(Record, Replay)>,
-        removed: &mut RemovedGroups,
-    ) {
+    /// Takes an empty group out of its map, and writes the tombstones of its own records. Its offsets stay.
+    pub(in super::super) fn delete_group(&mut self, group_id: &str) {
+        let (mut tombstones, mut removed) = (Vec::new(), Box::<RemovedGroups>::default());
         if let Some(group) = self.remove_group(group_id) {
             tombstones.push(group_tombstone(group_id));
             removed.classic.push(group);
@@ -165,22 +178,17 @@ impl GroupCoordinator {
             tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
             removed.share.push(group);
         }
+        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved(removed));
     }
 
     /// Deletes the offsets of topics that are gone. An offset that is known to be of a later life of the name stays.
     /// Source: Kafka `OffsetMetadataManager.onTopicsDeleted`.
     pub(in super::super) fn topics_deleted(&mut self, topics: &[(String, TopicId)]) {
-        let mut tombstones = Vec::new();
-        for (group, known) in &self.offsets.groups {
-            for (name, topic_id) in topics {
-                let Some((topic, slots)) = known.get_key_value(name.as_str()) else { continue };
-                let gone = slots.iter().filter(|(_, slot)| slot.is_of(*topic_id));
-                tombstones.extend(gone.map(|(&partition, _)| {
-                    tombstone(OffsetKey { group: Arc::clone(group), topic: Arc::clone(topic), partition })
-                }));
-            }
+        let mut deleted = DeletedTopics::new();
+        for (name, id) in topics {
+            deleted.entry(name.clone()).or_default().insert(*id, Some(self.shared.now.wall));
         }
-        self.write_tombstones(tombstones);
+        self.delete_topic_offsets(deleted, |slot, id, _| slot.is_of(id));
     }
 
     /// Forgets topics that were deleted while no coordinator was there to hear of it. Whatever the log speaks of was there when the
@@ -191,32 +199,90 @@ impl GroupCoordinator {
         }
         let image = Arc::clone(self.topics.image());
         let is_lost = |id: TopicId| id != TopicId::ZERO && image.topics.by_id(id).is_none();
-        let mut tombstones = Vec::new();
-        for (group, known) in &self.offsets.groups {
-            for (topic, slots) in known {
-                let lost = slots.iter().filter(|(_, slot)| {
-                    slot.committed.as_ref().is_some_and(|logged| is_lost(logged.offset.topic_id))
-                });
-                tombstones.extend(lost.map(|(&partition, _)| {
-                    tombstone(OffsetKey { group: Arc::clone(group), topic: Arc::clone(topic), partition })
-                }));
+        let mut lost = DeletedTopics::new();
+        for (topic, slots) in self.offsets.groups.values().flatten() {
+            let ids = slots.values().filter_map(|slot| Some(slot.committed.as_ref()?.offset.topic_id));
+            for id in ids.filter(|id| is_lost(*id)) {
+                lost.entry(topic.to_string()).or_default().insert(id, None);
             }
         }
-        self.write_tombstones(tombstones);
+        self.delete_topic_offsets(lost, Slot::predates_deletion);
         self.forget_share_topics(is_lost);
     }
 
-    /// Writes tombstones that may be written apart.
-    pub(super) fn write_tombstones(&mut self, mut tombstones: Vec<(Record, Replay)>) {
-        while !tombstones.is_empty() {
-            let rest = tombstones.split_off(tombstones.len().min(TOMBSTONES_PER_DECISION));
-            self.write(BatchKind::Plain, tombstones, Done::Nothing);
-            tombstones = rest;
+    /// Writes tombstones for the offsets of `topics` that `is_stale` selects.
+    fn delete_topic_offsets(
+        &mut self,
+        topics: DeletedTopics,
+        is_stale: impl Fn(&Slot, TopicId, Option<Timestamp>) -> bool,
+    ) {
+        let mut keys = Vec::new();
+        for (group, known) in &self.offsets.groups {
+            // Either map may have thousands of topics, so the smaller one is iterated.
+            let common: Vec<_> = if known.len() < topics.len() {
+                known.iter().filter(|(name, _)| topics.contains_key(&***name)).collect()
+            } else {
+                topics.keys().filter_map(|name| known.get_key_value(name.as_str())).collect()
+            };
+            for (topic, slots) in common {
+                let ids = &topics[&**topic];
+                let stale =
+                    slots.iter().filter(|(_, slot)| ids.iter().any(|(id, at)| is_stale(slot, *id, *at)));
+                keys.extend(stale.map(|(&partition, _)| OffsetKey {
+                    group: Arc::clone(group),
+                    topic: Arc::clone(topic),
+                    partition,
+                }));
+            }
+        }
+        if !keys.is_empty() {
+            self.write_tombstones(keys);
+            let waits = self.shared.journal.push_after_all(Done::TopicsDeleted(topics), self.shared.now);
+            debug_assert!(waits.is_ok(), "the tombstones are not committed yet");
+        }
+    }
+
+    /// Schedules another attempt for `topics`. No client retries it, and a new topic must not inherit the offsets.
+    pub(in super::super) fn retry_deletion_later(&mut self, topics: DeletedTopics) {
+        let Self { deletion_retry: retry, shared, .. } = self;
+        for (name, ids) in topics {
+            retry.topics.entry(name).or_default().extend(ids);
+        }
+        if !retry.timer.is_set() {
+            shared
+                .timers
+                .arm(&mut retry.timer, shared.now.mono, RETRY_BACKOFF_MS, || TimerKey::DeletionRetry);
+        }
+    }
+
+    /// Makes the next attempt if it is due.
+    pub(in super::super) fn deletion_retry_timer(&mut self, entry: &Entry) {
+        let Self { deletion_retry: retry, shared, .. } = self;
+        if shared.timers.is_due(&mut retry.timer, entry, TimerKey::DeletionRetry, shared.now.mono) {
+            let topics = std::mem::take(&mut retry.topics);
+            self.delete_topic_offsets(topics, Slot::predates_deletion);
+        }
+    }
+
+    /// Writes the tombstones of offsets, in as many batches as they need.
+    pub(super) fn write_tombstones(&mut self, keys: Vec<OffsetKey>) {
+        for key in keys {
+            self.offsets.decided(&key);
+            let size = records::offset_key_size(&key.group, &key.topic);
+            self.shared.journal.push_tombstone(Replay::Offset(key, None), size, None, self.shared.now);
         }
     }
 }
 
 impl Slot {
+    /// Returns `true` if the committed offset is known to belong to a topic that was deleted earlier. The name may belong
+    /// to a new topic by now, whose commits must stay.
+    fn predates_deletion(&self, topic_id: TopicId, deleted_at: Option<Timestamp>) -> bool {
+        let Some(offset) = self.committed.as_ref().map(|logged| &logged.offset) else { return false };
+        let is_older = deleted_at.is_some_and(|deleted_at| offset.commit_timestamp <= deleted_at);
+        self.in_flight == 0 && (offset.topic_id == topic_id || (offset.topic_id == TopicId::ZERO && is_older))
+    }
+
     /// Whether something in it may be of this life of its topic. Transactional commits do not say, and what is in
     /// flight was decided before the topic was deleted.
     fn is_of(&self, topic_id: TopicId) -> bool {

@@ -11,11 +11,9 @@ use ottla_protocol::time::{ClockWatch, Timestamp};
 
 use super::super::classic::{ClassicState, ExpiryClock};
 use super::super::consumer::ConsumerGroup;
-use super::super::coordinator::{Done, GroupCoordinator, RemovedGroups, TimerKey};
+use super::super::coordinator::{GroupCoordinator, TimerKey};
 use super::super::streams::StreamsGroup;
-use super::delete::tombstone;
 use super::{CommittedOffset, OffsetKey};
-use crate::journal::BatchKind;
 use crate::timers::{Entry, Timer};
 
 /// Groups and offsets that one slice looks at, roughly: a group is looked at as a whole.
@@ -124,11 +122,9 @@ impl GroupCoordinator {
             (Some(self.clock_of_newer(group_id, is_empty)), is_empty)
         };
         let Some((expired, keeps_any)) = self.expired_offsets(group_id, clock) else { return };
-        self.write_tombstones(expired.into_iter().map(tombstone).collect());
+        self.write_tombstones(expired);
         if is_empty && !keeps_any {
-            let (mut tombstones, mut removed) = (Vec::new(), RemovedGroups::default());
-            self.take_group_out(group_id, &mut tombstones, &mut removed);
-            self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved { removed, reply: None });
+            self.delete_group(group_id);
         }
     }
 

@@ -36,6 +36,23 @@ impl GroupCoordinator {
         }
     }
 
+    /// Estimated bytes that the response to `request` copies from the committed offsets.
+    pub(in super::super) fn fetch_size(&self, request: &OffsetFetch) -> usize {
+        let Some(known) = self.offsets.groups.get(request.group.group_id.as_str()) else { return 0 };
+        let size = |slot: &Slot| size_of::<OffsetFetchResponsePartitions>() + slot.metadata_size();
+        let Some(topics) = &request.group.topics else {
+            return known
+                .iter()
+                .map(|(name, slots)| name.len() + slots.values().map(size).sum::<usize>())
+                .sum();
+        };
+        let topics = topics.iter().filter_map(|topic| Some((known.get(topic.name.as_str())?, topic)));
+        topics
+            .flat_map(|(slots, topic)| topic.partition_indexes.iter().filter_map(|it| slots.get(it)))
+            .map(size)
+            .sum()
+    }
+
     /// Whether who asks may: a member of a consumer group has to be in the epoch that it says.
     fn admit_fetch(&self, request: &OffsetFetch) -> Result<(), ErrorCode> {
         let OffsetFetchRequestGroup { group_id, member_id, member_epoch, .. } = &request.group;

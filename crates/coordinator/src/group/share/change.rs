@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ottla_protocol::types::TopicId;
 
 use super::Partitions;
+use crate::memory::strings_size;
 pub(super) use crate::messages::ShareGroupMemberMetadataValue as MemberMetadata;
 
 /// What a member has, and in which epoch.
@@ -60,6 +61,24 @@ pub(in super::super) enum Change {
 }
 
 impl Change {
+    /// Estimated bytes that the value takes in a group; 0 for a tombstone. A target includes the member's copy of it.
+    pub(super) fn memory_size(&self) -> usize {
+        let topic_size = |partitions: &BTreeSet<i32>| 150 + 10 * partitions.len();
+        match self {
+            Self::Member(id, Some(metadata)) => {
+                let texts = metadata.subscribed_topic_names.iter().chain(&metadata.rack_id);
+                800 + 2 * id.len() + metadata.client_id.len() + strings_size(texts)
+            }
+            Self::Target(_, Some(target)) => 1_000 + 2 * target.values().map(topic_size).sum::<usize>(),
+            Self::StatePartitions(Some(state)) => {
+                let topics = state.initializing.values().chain(state.initialized.values());
+                let topics = topics.map(|topic| topic.name.len() + topic_size(&topic.partitions));
+                1_000 + topics.sum::<usize>() + strings_size(state.deleting.values())
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether it takes something away.
     pub(super) fn is_tombstone(&self) -> bool {
         match self {

@@ -24,6 +24,10 @@ impl Replayed for ShareGroup {
     fn replay(&mut self, change: Change) -> Change {
         self.replay(change)
     }
+
+    fn memory_size(&self) -> usize {
+        self.memory.amount()
+    }
 }
 
 /// What follows a decision about a share group.
@@ -57,7 +61,7 @@ impl ShareDone {
 impl GroupCoordinator {
     /// Writes what was decided, and goes on when it is committed.
     pub(super) fn write_share(&mut self, records: Vec<Record>, done: ShareDone) {
-        self.write_decision(records, Done::Share(Box::new(done)));
+        self.write_decision(Arc::clone(&done.group), records, Done::Share(Box::new(done)));
     }
 
     /// The records of a decision are committed, or are not.

@@ -12,6 +12,7 @@ use super::decision::{Decision, ShareDone, Undo};
 use super::jobs::Follows;
 use super::{ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
+use crate::memory::Growth;
 use crate::messages::{
     ErrorCode, ShareGroupHeartbeatRequest, ShareGroupHeartbeatResponse, ShareHeartbeatAssignment,
     ShareHeartbeatTopicPartitions,
@@ -23,6 +24,8 @@ const LEAVE_EPOCH: i32 = -1;
 const JOIN_EPOCH: i32 = 0;
 /// Most UTF-16 units of a member id: a uuid in Java's form. Source: Kafka `KafkaApis.isMemberIdValid`.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
+/// Maximum sum of the sizes of all subscriptions of a group, in topic names. Every heartbeat visits all of them.
+const SUBSCRIBED_NAMES_MAX: usize = 250_000;
 
 /// A response that says why.
 fn refused(error: &ApiError) -> ShareGroupHeartbeatResponse {
@@ -116,7 +119,7 @@ impl GroupCoordinator {
             return Arc::clone(&group.id);
         }
         let id: Arc<str> = group_id.into();
-        let mut group = ShareGroup::new(Arc::clone(&id));
+        let mut group = ShareGroup::new(Arc::clone(&id), &self.shared.memory);
         group.read_settings(&self.shared.config.share, self.topics.image());
         self.share.groups.insert(Arc::clone(&id), group);
         id
@@ -191,14 +194,29 @@ impl Heartbeat<'_> {
             decision.group.assignment_epoch >= decision.group.group_epoch && decision.group.has_unassigned();
         let metadata = self.metadata(before.metadata.as_deref());
         let has_changed = metadata.subscribed_topic_names != before.topics();
+        let added = metadata.subscribed_topic_names.len().saturating_sub(before.topics().len());
+        let names = decision.group.members.values().map(|member| member.topics().len());
+        if added > 0 && added + names.sum::<usize>() > SUBSCRIBED_NAMES_MAX {
+            return Err(ApiError::new(
+                ErrorCode::GROUP_MAX_SIZE_REACHED,
+                format!(
+                    "The subscriptions of a share group can name at most {SUBSCRIBED_NAMES_MAX} topics in total."
+                ),
+            ));
+        }
         if before.metadata.as_deref() != Some(&metadata) {
-            decision.apply(Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata))));
+            let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
+            decision.try_apply([change], &self.shared.memory, Growth::New)?;
         }
         let has_new_epoch = decision.update_epoch(has_changed || is_pending, self.topics);
-        decision.update_target(self.shared.now.wall, self.topics);
+        decision.update_target(self.shared.now.wall, self.topics, &self.shared.memory);
         decision.give_target(&member_id, has_new_epoch, self.topics);
         let (config, now_ms) = (&self.shared.config.share, self.shared.now.wall.0);
-        let operation = decision.initialize_missing(self.topics, now_ms, config.initialize_retry_interval_ms);
+        let operation = if self.shared.memory.is_full(Growth::Existing) {
+            None
+        } else {
+            decision.initialize_missing(self.topics, now_ms, config.initialize_retry_interval_ms)
+        };
         let group = &mut *decision.group;
         group.watch(self.shared, &member_id);
         let next = group.members.get(&member_id).map(super::Member::current).unwrap_or_default();

@@ -69,7 +69,7 @@ impl GroupCoordinator {
             let id = self.known_id(group_id).unwrap_or_else(|| group_id.into());
             // A simple group has no record of its own that could be deleted.
             self.groups.remove(&id);
-            self.share.groups.insert(Arc::clone(&id), ShareGroup::new(id));
+            self.share.groups.insert(Arc::clone(&id), ShareGroup::new(id, &self.shared.memory));
         }
         if let Some(group) = self.share.groups.get_mut(group_id) {
             group.replay(change);

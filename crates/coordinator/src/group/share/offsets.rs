@@ -1,6 +1,6 @@
 //! AlterShareGroupOffsets and DeleteShareGroupOffsets: an operator moves a group that has no members.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
@@ -13,6 +13,7 @@ use super::decision::{Decision, ShareDone, Undo};
 use super::jobs::{Follows, Outcomes};
 use super::{Partitions, ShareOperation, no_group};
 use crate::host::RequestToken;
+use crate::memory::{self, Growth};
 use crate::messages::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsResponse, AlteredSharePartition, AlteredShareTopic,
     DeleteShareGroupOffsetsRequest, DeleteShareGroupOffsetsResponse, DeletedShareTopic, ErrorCode,
@@ -33,6 +34,9 @@ impl GroupCoordinator {
         let error = match self.share.groups.get(group_id) {
             Some(group) if !group.is_empty() => Some(non_empty()),
             None if self.has_group(group_id) => Some(no_group(group_id, true)),
+            _ if self.shared.memory.is_full(if is_created { Growth::New } else { Growth::Existing }) => {
+                Some(ApiError::new(memory::EXHAUSTED, memory::EXHAUSTED_MESSAGE))
+            }
             _ => None,
         };
         if let Some(error) = error {
@@ -71,10 +75,11 @@ impl GroupCoordinator {
                 topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id.0),
             });
             if let Some(topic) = topic.filter(|_| !starts.is_empty()) {
-                let partitions = starts.keys().copied().collect();
+                // A request may name a topic more than once.
                 let name = asked.topic_name.clone();
-                initializing.insert(topic.id, StateTopic { name, partitions, since_ms: now_ms });
-                offsets.insert(topic.id, starts);
+                let empty = StateTopic { name, partitions: BTreeSet::new(), since_ms: now_ms };
+                initializing.entry(topic.id).or_insert(empty).partitions.extend(starts.keys());
+                offsets.entry(topic.id).or_insert_with(BTreeMap::new).extend(starts);
             }
         }
         let response =
@@ -139,7 +144,7 @@ impl GroupCoordinator {
                 state.deleting.insert(topic.id, asked.topic_name.clone());
                 partitions.insert(topic.id, initialized.partitions);
             } else if state.deleting.contains_key(&topic.id) {
-                partitions.insert(topic.id, topic.partitions.keys().copied().collect());
+                partitions.entry(topic.id).or_insert_with(|| topic.partitions.keys().copied().collect());
             } else {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 let message = "There is no offset information to delete.";

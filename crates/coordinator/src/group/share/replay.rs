@@ -4,11 +4,19 @@ use std::sync::Arc;
 
 use super::change::Change;
 use super::{FIRST_EPOCH, Member, ShareGroup};
+use crate::memory::adjust;
 
 impl ShareGroup {
     /// Replays a change. Returns the change that takes it back: replay it while nothing else was replayed since, or all
     /// that was is taken back before. Source: the `replay` functions of Kafka `GroupMetadataManager`.
     pub(in super::super) fn replay(&mut self, change: Change) -> Change {
+        let added = change.memory_size();
+        let undo = self.replay_value(change);
+        adjust(&mut self.memory, added, undo.memory_size());
+        undo
+    }
+
+    fn replay_value(&mut self, change: Change) -> Change {
         match change {
             Change::Group(value) => {
                 let before = Some((self.group_epoch, self.metadata_hash));

@@ -13,6 +13,7 @@ use super::assignor::{AssignedMember, assign};
 use super::change::{Change, CurrentAssignment};
 use super::decision::Decision;
 use super::{Member, Partitions, ShareGroup};
+use crate::memory::{Growth, MemoryBudget};
 
 impl ShareGroup {
     /// Whether partitions of subscribed topics have a state, and nobody to read them; or have a reader and no state.
@@ -57,7 +58,7 @@ impl Decision<'_> {
     }
 
     /// Writes a new target assignment if the group's epoch asks for one, and the last is old enough.
-    pub(super) fn update_target(&mut self, now: Timestamp, topics: &TopicsView) {
+    pub(super) fn update_target(&mut self, now: Timestamp, topics: &TopicsView, budget: &MemoryBudget) {
         let group = &*self.group;
         let interval_ms = i64::from(group.settings.assignment_interval_ms);
         let is_due = is_interval_over(group.assignment_timestamp_ms, interval_ms, now.0);
@@ -74,10 +75,11 @@ impl Decision<'_> {
         // A member without a target gets one, be it empty.
         let changed = targets.filter(|(id, new)| group.targets.get(id).is_none_or(|old| **old != *new));
         let (changed, epoch): (Vec<_>, _) = (changed.collect(), group.group_epoch);
-        for (member_id, target) in changed {
-            self.apply(Change::Target(member_id, Some(Arc::new(target))));
+        let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
+        // Without memory the members keep the previous target, and a later heartbeat tries again.
+        if self.try_apply(targets, budget, Growth::Existing).is_ok() {
+            self.apply(Change::TargetEpoch(Some((epoch, now.0.max(0)))));
         }
-        self.apply(Change::TargetEpoch(Some((epoch, now.0.max(0)))));
     }
 
     /// Gives a member its target: others may read the same, so there is nothing to wait for.

@@ -250,11 +250,14 @@ impl Load {
 
     fn into_assignments(self, subtopologies: &[AssignedSubtopology<'_>]) -> Vec<ByKind<Tasks>> {
         let named = |tasks: BTreeSet<TaskId>| {
-            let mut named = Tasks::new();
+            let mut by_index = BTreeMap::<usize, BTreeSet<i32>>::new();
             for (subtopology, partition) in tasks {
-                named.entry(subtopologies[subtopology].id.to_owned()).or_default().insert(partition);
+                by_index.entry(subtopology).or_default().insert(partition);
             }
-            named
+            by_index
+                .into_iter()
+                .map(|(index, partitions)| (subtopologies[index].id.to_owned(), partitions))
+                .collect()
         };
         let members = self.members.into_iter();
         members

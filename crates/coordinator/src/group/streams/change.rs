@@ -4,8 +4,9 @@ use std::sync::Arc;
 
 use super::member::CurrentAssignment;
 use super::tasks::{ByKind, Tasks};
+use crate::memory::strings_size;
 pub(super) use crate::messages::StreamsGroupMemberMetadataValue as MemberMetadata;
-use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue};
+use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue, StreamsSubtopology};
 
 /// A change of one keyed value of a group; `None` is its tombstone.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,6 +26,36 @@ pub(in super::super) enum Change {
 }
 
 impl Change {
+    /// Estimated bytes that the value takes in a group; 0 for a tombstone.
+    ///
+    /// A target includes the cost of holding its tasks, so the memory budget can reject an assignment, and never has to
+    /// reject a member's progress towards it.
+    pub(super) fn memory_size(&self) -> usize {
+        match self {
+            // The source topics and the configured topology repeat most of it.
+            Self::Topology(Some(topology)) => {
+                2 * topology.subtopologies.iter().map(subtopology_size).sum::<usize>()
+            }
+            Self::Member(id, Some(metadata)) => {
+                let tags = metadata.client_tags.iter().flat_map(|tag| [&tag.key, &tag.value]);
+                let host = metadata.user_endpoint.iter().map(|endpoint| &endpoint.host);
+                let texts = [&metadata.client_id, &metadata.process_id].into_iter().chain(&metadata.rack_id);
+                800 + 2 * id.len() + strings_size(texts.chain(host).chain(tags))
+            }
+            Self::Target(id, Some(target)) => {
+                let subtopologies = target.iter().flat_map(|(_, tasks)| tasks);
+                500 + id.len()
+                    + subtopologies.map(|(id, tasks)| 1_200 + 3 * id.len() + 400 * tasks.len()).sum::<usize>()
+            }
+            Self::Current(id, Some(current)) => {
+                let subtopologies =
+                    current.assigned.subtopologies().chain(current.pending_revocation.subtopologies());
+                600 + id.len() + subtopologies.map(|(_, _, tasks)| 16 * tasks.len()).sum::<usize>()
+            }
+            _ => 0,
+        }
+    }
+
     /// Whether it takes a value away.
     pub(super) fn is_tombstone(&self) -> bool {
         match self {
@@ -36,4 +67,21 @@ impl Change {
             Self::Current(_, value) => value.is_none(),
         }
     }
+}
+
+fn subtopology_size(subtopology: &StreamsSubtopology) -> usize {
+    let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+    let internal = subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+    let internal = internal.map(|topic| {
+        100 + topic.name.len() + strings_size(topic.topic_configs.iter().flat_map(|it| [&it.key, &it.value]))
+    });
+    let copartitioned = subtopology.copartition_groups.iter().map(|group| {
+        100 + 2
+            * (group.source_topics.len()
+                + group.source_topic_regex.len()
+                + group.repartition_source_topics.len())
+    });
+    250 + subtopology.subtopology_id.len()
+        + strings_size(named)
+        + internal.chain(copartitioned).sum::<usize>()
 }

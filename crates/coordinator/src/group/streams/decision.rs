@@ -22,6 +22,10 @@ impl Replayed for StreamsGroup {
     fn replay(&mut self, change: Change) -> Change {
         self.replay(change)
     }
+
+    fn memory_size(&self) -> usize {
+        self.memory.amount()
+    }
 }
 
 /// What follows a decision about a streams group.
@@ -47,7 +51,7 @@ pub(super) struct Undo {
 impl GroupCoordinator {
     /// Writes what was decided, and goes on when it is committed.
     pub(super) fn write_streams(&mut self, records: Vec<Record>, done: StreamsDone) {
-        self.write_decision(records, Done::Streams(Box::new(done)));
+        self.write_decision(Arc::clone(&done.group), records, Done::Streams(Box::new(done)));
     }
 
     /// Takes a decision back.

@@ -18,6 +18,7 @@ use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
 use super::{Change, StreamsGroup, not_found};
 use crate::host::{Record, RequestToken};
+use crate::memory::{Growth, MemoryBudget};
 use crate::messages::{
     ErrorCode, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupMetadataValue,
     StreamsGroupTopologyValue, StreamsHeartbeatTasks, StreamsHeartbeatTopology, StreamsMemberEndpoint,
@@ -92,7 +93,7 @@ impl GroupCoordinator {
         let group: Arc<str> = self.known_id(group_id).unwrap_or_else(|| group_id.into());
         let classic_before = self.remove_group(group_id).map(Box::new);
         let tombstone = classic_before.as_ref().map(|_| records::group_metadata(&group, None));
-        let mut made = StreamsGroup::new(Arc::clone(&group));
+        let mut made = StreamsGroup::new(Arc::clone(&group), &self.shared.memory);
         made.read_settings(&self.shared.config.streams, self.topics.image());
         self.streams_groups.insert(Arc::clone(&group), made);
         let undo = Undo { classic_before, is_created: true, ..Undo::default() };
@@ -127,11 +128,12 @@ impl Heartbeat<'_> {
         let topology_epoch = metadata.topology_epoch;
         let has_changed = metadata != *before.metadata();
         if has_changed {
-            decision.apply(Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata))));
+            let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
+            decision.try_apply([change], &self.shared.memory, Growth::New)?;
         }
         // What the group had before counts: a first topology is nobody's past.
         let known_epoch = decision.group.topology.as_ref().map(|topology| topology.epoch);
-        let topology = decision.update_topology(request.topology.as_ref())?;
+        let topology = decision.update_topology(request.topology.as_ref(), &self.shared.memory)?;
         if let Some(known) = known_epoch.filter(|known| topology_epoch < *known) {
             status.push(StatusCode::StaleTopology.with(format!(
                 "The member's topology epoch {topology_epoch} is behind the group's topology epoch {known}."
@@ -295,6 +297,7 @@ impl Decision<'_> {
     fn update_topology(
         &mut self,
         brought: Option<&StreamsHeartbeatTopology>,
+        budget: &MemoryBudget,
     ) -> Result<Arc<StreamsGroupTopologyValue>, ApiError> {
         let brought = brought.map(stored_topology);
         let known = self.group.topology.clone();
@@ -307,7 +310,7 @@ impl Decision<'_> {
             (None, Some(brought)) if brought.epoch < 0 => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
             (None, Some(brought)) => {
                 let topology = Arc::new(brought);
-                self.apply(Change::Topology(Some(Arc::clone(&topology))));
+                self.try_apply([Change::Topology(Some(Arc::clone(&topology)))], budget, Growth::New)?;
                 Ok(topology)
             }
             (None, None) => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),

@@ -6,10 +6,9 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::ConfigResourceType;
 
 use super::super::consumer::TopicsView;
-use super::super::coordinator::{Done, GroupCoordinator, RemovedGroups, Shared};
+use super::super::coordinator::{GroupCoordinator, Shared};
 use super::settings::StreamsGroupConfig;
 use super::{Change, StreamsGroup};
-use crate::journal::BatchKind;
 
 impl GroupCoordinator {
     /// Replays a record of the log. Source: the `replay` functions of Kafka `GroupMetadataManager`.
@@ -22,7 +21,7 @@ impl GroupCoordinator {
             let id = self.known_id(group_id).unwrap_or_else(|| group_id.into());
             // A simple group has no record of its own that could be deleted.
             self.groups.remove(&id);
-            self.streams_groups.insert(Arc::clone(&id), StreamsGroup::new(id));
+            self.streams_groups.insert(Arc::clone(&id), StreamsGroup::new(id, &self.shared.memory));
         }
         if let Some(group) = self.streams_groups.get_mut(group_id) {
             group.replay(change);
@@ -45,13 +44,6 @@ impl GroupCoordinator {
                 group.read_settings(config, topics.image());
             }
         }
-    }
-
-    /// Deletes a group without members: another of the same name is about to be made.
-    pub(in super::super) fn delete_empty_streams_group(&mut self, group_id: &str) {
-        let (mut tombstones, mut removed) = (Vec::new(), RemovedGroups::default());
-        self.take_group_out(group_id, &mut tombstones, &mut removed);
-        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved { removed, reply: None });
     }
 
     /// The broker's settings have changed.

@@ -150,6 +150,9 @@ fn copartition<'a>(
     let fixed: BTreeSet<&str> =
         repartition().filter(|topic| topic.partitions != 0).map(|topic| topic.name.as_str()).collect();
     let internal: BTreeSet<&str> = repartition().map(|topic| topic.name.as_str()).collect();
+    // `level` never changes the number of a fixed topic, so the distinct numbers are collected once for all groups.
+    let fixed_counts: BTreeSet<i32> =
+        fixed.iter().filter_map(|topic| existing(topic).or_else(|| counts.get(topic).copied())).collect();
     for subtopology in ordered {
         for group in &subtopology.copartition_groups {
             let at = |index: i16| usize::try_from(index).ok();
@@ -161,7 +164,7 @@ fn copartition<'a>(
                 .map(|&i| Some(subtopology.repartition_source_topics.get(at(i)?)?.name.as_str()));
             let topics: Option<BTreeSet<&'a str>> = external.chain(own).collect();
             let topics = topics.ok_or(CountError::Malformed)?;
-            level(&topics, &fixed, &internal, existing, counts)?;
+            level(&topics, &fixed, &fixed_counts, &internal, existing, counts)?;
         }
     }
     Ok(())
@@ -171,6 +174,7 @@ fn copartition<'a>(
 fn level<'a>(
     topics: &BTreeSet<&'a str>,
     fixed: &BTreeSet<&str>,
+    fixed_counts: &BTreeSet<i32>,
     internal: &BTreeSet<&str>,
     existing: &impl Fn(&str) -> Option<i32>,
     counts: &mut Counts<'a>,
@@ -188,8 +192,7 @@ fn level<'a>(
         repartition.values().copied().max()
     } else {
         // All fixed topics of the topology count, in this group or not.
-        let numbers = fixed.iter().map(|topic| count(topic)).collect::<Result<Vec<i32>, _>>()?;
-        same(&repartition, numbers.into_iter())?
+        same(&repartition, fixed_counts.iter().copied())?
     };
     // A group without topics asks for nothing.
     let Some(common) = common else { return Ok(()) };

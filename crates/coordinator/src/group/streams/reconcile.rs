@@ -12,7 +12,7 @@ use super::super::coordinator::Shared;
 use super::decision::Decision;
 use super::member::{CurrentAssignment, Member, MemberState};
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, TaskKind, Tasks, owns_any};
-use super::{Change, StreamsGroup};
+use super::{Change, Holders, StreamsGroup};
 use crate::messages::ErrorCode;
 
 impl Decision<'_> {
@@ -124,16 +124,21 @@ impl Reconciliation<'_> {
         for subtopology in subtopologies {
             let target = target.get(subtopology).unwrap_or(&nothing.0);
             let has = has.get(subtopology).unwrap_or(&nothing.1);
-            for (partition, epoch) in has {
-                let into = if target.contains(partition) { &mut split.kept } else { &mut split.revoked };
-                into.get_mut(kind).entry(subtopology.clone()).or_default().insert(*partition, *epoch);
-            }
+            let (kept, revoked) = has.iter().partition(|(partition, _)| target.contains(partition));
+            let holders = self.group.holders.get(subtopology);
+            let mut free = BTreeMap::new();
             for partition in target.iter().filter(|partition| !has.contains_key(partition)) {
-                if self.is_free(kind, subtopology, *partition) {
-                    let tasks = split.free.get_mut(kind).entry(subtopology.clone()).or_default();
-                    tasks.insert(*partition, epoch);
+                if holders.and_then(|tasks| tasks.get(partition)).is_none_or(|it| self.is_free(kind, it)) {
+                    free.insert(*partition, epoch);
                 } else {
                     split.has_unreleased = true;
+                }
+            }
+            for (into, tasks) in
+                [(&mut split.kept, kept), (&mut split.revoked, revoked), (&mut split.free, free)]
+            {
+                if !tasks.is_empty() {
+                    into.get_mut(kind).insert(subtopology.clone(), tasks);
                 }
             }
         }
@@ -141,8 +146,7 @@ impl Reconciliation<'_> {
 
     /// Whether the member may begin with the task: nobody works on it, and nobody of its own process has its state
     /// directory.
-    fn is_free(&self, kind: TaskKind, subtopology: &str, partition: i32) -> bool {
-        let Some(holders) = self.group.holders.get(&(subtopology.to_owned(), partition)) else { return true };
+    fn is_free(&self, kind: TaskKind, holders: &Holders) -> bool {
         let process_id = self.member.process_id();
         let is_own = |id: &Arc<str>| {
             self.group.members.get(id).is_some_and(|member| member.process_id() == process_id)

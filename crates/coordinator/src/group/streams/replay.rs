@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use super::change::{Change, MemberMetadata};
 use super::member::{CurrentAssignment, Member};
-use super::{FIRST_EPOCH, StreamsGroup};
+use super::{FIRST_EPOCH, StreamsGroup, topology};
+use crate::memory::adjust;
 use crate::messages::StreamsGroupMetadataValue;
 
 /// What a group is like of which no record tells.
@@ -21,12 +22,23 @@ impl StreamsGroup {
     /// Replays a change. Returns the change that takes it back: replay it while nothing else was replayed since, or all
     /// that was is taken back before. Source: the `replay` functions of Kafka `GroupMetadataManager`.
     pub(in super::super) fn replay(&mut self, change: Change) -> Change {
+        let added = change.memory_size();
+        let undo = self.replay_value(change);
+        adjust(&mut self.memory, added, undo.memory_size());
+        undo
+    }
+
+    fn replay_value(&mut self, change: Change) -> Change {
         match change {
             Change::Group(value) => {
                 let value = value.unwrap_or_else(|| Arc::new(no_metadata()));
                 Change::Group(Some(std::mem::replace(&mut self.metadata, value)))
             }
-            Change::Topology(value) => Change::Topology(std::mem::replace(&mut self.topology, value)),
+            Change::Topology(value) => {
+                let subtopologies = value.iter().flat_map(|topology| &topology.subtopologies);
+                self.source_topics = subtopologies.flat_map(topology::sources).map(str::to_owned).collect();
+                Change::Topology(std::mem::replace(&mut self.topology, value))
+            }
             Change::Member(id, metadata) => {
                 let before = self.replay_metadata(&id, metadata);
                 Change::Member(id, before)
@@ -69,20 +81,26 @@ impl StreamsGroup {
         let member = self.members.entry(Arc::clone(id)).or_default();
         let before = std::mem::replace(&mut member.current, current.cloned());
         for held in before.iter().flat_map(|before| [&before.assigned, &before.pending_revocation]) {
-            for (kind, subtopology, partition) in held.tasks() {
-                let task = (subtopology.clone(), partition);
-                if let Some(holders) = self.holders.get_mut(&task) {
+            for (kind, subtopology, partitions) in held.subtopologies() {
+                let Some(tasks) = self.holders.get_mut(subtopology) else { continue };
+                for partition in partitions.keys() {
+                    let Some(holders) = tasks.get_mut(partition) else { continue };
                     holders.get_mut(kind).remove(id);
                     if holders.iter().all(|(_, members)| members.is_empty()) {
-                        self.holders.remove(&task);
+                        tasks.remove(partition);
                     }
+                }
+                if tasks.is_empty() {
+                    self.holders.remove(subtopology);
                 }
             }
         }
         for held in current.iter().flat_map(|current| [&current.assigned, &current.pending_revocation]) {
-            for (kind, subtopology, partition) in held.tasks() {
-                let holders = self.holders.entry((subtopology.clone(), partition)).or_default();
-                holders.get_mut(kind).insert(Arc::clone(id));
+            for (kind, subtopology, partitions) in held.subtopologies() {
+                let tasks = self.holders.entry(subtopology.clone()).or_default();
+                for partition in partitions.keys() {
+                    tasks.entry(*partition).or_default().get_mut(kind).insert(Arc::clone(id));
+                }
             }
         }
         self.forget_if_gone(id);

@@ -11,6 +11,8 @@ use super::settings::standby_replicas;
 use super::tasks::{ByKind, Tasks};
 use super::topology::{ConfiguredTopology, StatusCode};
 use super::{Change, StreamsGroup};
+use crate::journal::DECISION_SIZE_MAX;
+use crate::memory::Growth;
 use crate::messages::StreamsStatus;
 
 impl Decision<'_> {
@@ -37,8 +39,14 @@ impl Decision<'_> {
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
         let epoch = group.epoch();
-        for (member_id, target) in group.compute_target(configured) {
-            self.apply(Change::Target(member_id, Some(Arc::new(target))));
+        if group.target_ids_size(configured) > DECISION_SIZE_MAX {
+            let detail = "Assignment delayed because its records are too large.";
+            return Some(StatusCode::AssignmentDelayed.with(detail));
+        }
+        let targets = group.compute_target(configured).into_iter();
+        let targets = targets.map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
+        if let Err(error) = self.try_apply(targets, &shared.memory, Growth::Existing) {
+            return Some(StatusCode::AssignmentDelayed.with(error.text()));
         }
         self.apply(Change::TargetEpoch(Some((epoch, now_ms.max(0)))));
         None
@@ -46,6 +54,15 @@ impl Decision<'_> {
 }
 
 impl StreamsGroup {
+    /// Estimated bytes of the subtopology ids in a target assignment, which repeats an id for each member with a task.
+    fn target_ids_size(&self, configured: &ConfiguredTopology) -> usize {
+        let copies = 1 + standby_replicas(self.metadata.last_assignment_configs.as_deref());
+        let sizes = configured.task_counts.iter().map(|(id, count)| {
+            id.len() * self.members.len().min(copies.saturating_mul(count.unsigned_abs() as usize))
+        });
+        sizes.sum()
+    }
+
     /// Runs the assignor; gives the members whose target is another than before. Without its topics nobody can work.
     fn compute_target(&self, configured: &ConfiguredTopology) -> Vec<(Arc<str>, ByKind<Tasks>)> {
         let assignments = if configured.is_ready() {

@@ -7,9 +7,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::messages::StreamsOwnedTasks;
 
-/// A task: subtopology and partition.
-pub(super) type Task = (String, i32);
-
 /// Partitions by subtopology. No subtopology is without partitions.
 pub(super) type Tasks = BTreeMap<String, BTreeSet<i32>>;
 
@@ -56,13 +53,9 @@ impl ByKind<HeldTasks> {
         self.iter().all(|(_, tasks)| tasks.is_empty())
     }
 
-    /// Every task with its kind.
-    pub(super) fn tasks(&self) -> impl Iterator<Item = (TaskKind, &String, i32)> {
-        self.iter().flat_map(|(kind, tasks)| {
-            tasks.iter().flat_map(move |(subtopology, partitions)| {
-                partitions.keys().map(move |partition| (kind, subtopology, *partition))
-            })
-        })
+    /// The tasks of each subtopology, with their kind.
+    pub(super) fn subtopologies(&self) -> impl Iterator<Item = (TaskKind, &String, &BTreeMap<i32, i32>)> {
+        self.iter().flat_map(|(kind, tasks)| tasks.iter().map(move |(id, partitions)| (kind, id, partitions)))
     }
 }
 
@@ -94,5 +87,6 @@ pub(super) fn is_subset(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>
 /// Whether `owned` is all of `held`, and nothing else.
 pub(super) fn owns_exactly(owned: &OwnedTasks<'_>, held: &ByKind<HeldTasks>) -> bool {
     let count: usize = owned.iter().flat_map(|(_, owned)| *owned).map(|tasks| tasks.partitions.len()).sum();
-    count == held.tasks().count() && is_subset(Some(owned), held)
+    count == held.subtopologies().map(|(_, _, partitions)| partitions.len()).sum()
+        && is_subset(Some(owned), held)
 }

@@ -14,6 +14,11 @@ use crate::messages::{
 
 /// Topics that are named in a status at most.
 const TOPICS_SHOWN: usize = 3;
+/// Maximum number of tasks of a topology, and of partitions of its internal topics. Subtopologies may read the same
+/// topics, so the size of the cluster does not bound them. Kafka has no limit.
+const TASKS_MAX: i64 = 100_000;
+/// Maximum sum over all subtopologies of tasks times source topics.
+const TASK_SOURCES_MAX: i64 = 1_000_000;
 
 /// What members are told about their group. Source: Kafka `StreamsGroupHeartbeatResponse.Status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -129,6 +134,11 @@ pub(super) fn configure(
             internal.insert(&topic.name, (topic, partitions));
         }
     }
+    check_size(
+        topology,
+        &task_counts,
+        internal.values().map(|(_, partitions)| i64::from(*partitions)).sum(),
+    )?;
     let mut missing_topics = Vec::new();
     for (name, (topic, expected)) in &internal {
         match existing(name) {
@@ -151,6 +161,27 @@ pub(super) fn configure(
     let partition_counts =
         internal.into_iter().map(|(name, (_, partitions))| (name.to_owned(), partitions)).collect();
     Ok(ConfiguredTopology { task_counts, partition_counts, missing_topics, problem })
+}
+
+fn check_size(
+    topology: &StreamsGroupTopologyValue,
+    task_counts: &BTreeMap<String, i32>,
+    internal_partition_count: i64,
+) -> Result<(), ApiError> {
+    let tasks = |subtopology: &StreamsSubtopology| i64::from(task_counts[&subtopology.subtopology_id].max(0));
+    let task_sources = topology.subtopologies.iter().map(|it| tasks(it) * sources(it).count() as i64);
+    let counts = [
+        ("tasks", topology.subtopologies.iter().map(tasks).sum(), TASKS_MAX),
+        ("partitions of internal topics", internal_partition_count, TASKS_MAX),
+        ("source partitions", task_sources.sum(), TASK_SOURCES_MAX),
+    ];
+    match counts.into_iter().find(|(_, count, limit)| count > limit) {
+        None => Ok(()),
+        Some((unit, count, limit)) => Err(ApiError::new(
+            ErrorCode::STREAMS_INVALID_TOPOLOGY,
+            format!("The topology has {count} {unit}, but at most {limit} are supported."),
+        )),
+    }
 }
 
 fn summary(topics: &[&str]) -> String {

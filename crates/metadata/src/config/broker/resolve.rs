@@ -332,6 +332,9 @@ impl Keys<'_> {
             offsets_retention_minutes: self.int("offsets.retention.minutes"),
             offsets_retention_check_interval_ms: self.long("offsets.retention.check.interval.ms"),
             offsets_commit_timeout_ms: self.int("offsets.commit.timeout.ms"),
+            coordinator_memory_bytes_max: usize::try_from(self.long("ottla.coordinator.memory.max.bytes"))
+                .ok()
+                .filter(|bytes| *bytes > 0),
             session_timeout_ms_min: self.int("group.min.session.timeout.ms"),
             session_timeout_ms_max: self.int("group.max.session.timeout.ms"),
             initial_rebalance_delay_ms: self.int("group.initial.rebalance.delay.ms"),

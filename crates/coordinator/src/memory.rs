@@ -1,0 +1,74 @@
+//! Memory accounting for the state of all coordinators of a broker (docs/decisions/0031).
+//!
+//! Every group, member, offset, transaction and share partition holds a reservation for its estimated size. Replay always
+//! succeeds, because a log must load whatever its size. Requests that would add state check the limit first.
+
+use ottla_protocol::budget::{Budget, Reservation};
+use ottla_protocol::error::ErrorCode;
+
+/// The error of a request that the budget does not admit. Clients retry it.
+pub(crate) const EXHAUSTED: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+/// The message that goes with [`EXHAUSTED`] where a response has one.
+pub(crate) const EXHAUSTED_MESSAGE: &str =
+    "The coordinators of this broker have reached ottla.coordinator.memory.max.bytes.";
+
+/// Estimated bytes of a `String` in a collection, without its text.
+pub(crate) const STRING_SIZE: usize = 40;
+
+/// The broker-wide budget for coordinator state. The default is an unlimited budget of its own.
+#[derive(Clone, Debug)]
+pub struct MemoryBudget {
+    /// Estimated bytes in use.
+    pub usage: Budget,
+    /// `ottla.coordinator.memory.max.bytes`.
+    pub limit: usize,
+}
+
+/// The reason why state grows, which determines the limit that applies.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Growth {
+    /// A new group, member, subscription or transactional id.
+    New,
+    /// Assignments, offsets and partitions of admitted clients. They may exceed the limit by a quarter, so that a flood
+    /// of new groups does not stop running ones.
+    Existing,
+}
+
+impl Default for MemoryBudget {
+    fn default() -> Self {
+        Self { usage: Budget::default(), limit: usize::MAX }
+    }
+}
+
+impl MemoryBudget {
+    /// Reserves `size` bytes regardless of the limit.
+    pub(crate) fn charge(&self, size: usize) -> Reservation {
+        self.usage.reserve(size)
+    }
+
+    /// Returns `true` if state may grow by `size` bytes. State that does not grow is always admitted.
+    pub(crate) fn admits(&self, size: usize, growth: Growth) -> bool {
+        let limit = match growth {
+            Growth::New => self.limit,
+            Growth::Existing => self.limit.saturating_add(self.limit / 4),
+        };
+        size == 0 || self.usage.used().saturating_add(size) <= limit
+    }
+
+    /// Returns `true` if usage has reached the limit for `growth`.
+    pub(crate) fn is_full(&self, growth: Growth) -> bool {
+        !self.admits(1, growth)
+    }
+}
+
+/// Grows `reservation` by `added` bytes and shrinks it by `removed` bytes.
+pub(crate) fn adjust(reservation: &mut Reservation, added: usize, removed: usize) {
+    let size = reservation.amount() + added;
+    debug_assert!(removed <= size, "{removed} bytes are released, but only {size} are reserved");
+    reservation.resize(size.saturating_sub(removed));
+}
+
+/// Estimated bytes of a collection of strings.
+pub(crate) fn strings_size<'a>(strings: impl IntoIterator<Item = &'a String>) -> usize {
+    strings.into_iter().map(|string| STRING_SIZE + string.len()).sum()
+}
