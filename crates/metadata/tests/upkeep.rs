@@ -7,6 +7,7 @@ use std::time::Duration;
 use ottla_metadata::controller::ELECTIONS_PER_ROUND_MAX;
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::topic_name::INTERNAL_TOPICS;
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_partition_request::{
     AlterPartitionRequest, BrokerState, PartitionData, TopicData,
 };
@@ -208,4 +209,15 @@ fn brokers_that_are_down_or_stopping_count_toward_the_replication_factor() {
     for name in ["while-stopping", "__consumer_offsets", "explicit"] {
         assert_eq!((replica_counts(&scenario, name), led_by(&scenario, name, 1)), (vec![3, 3], 2), "{name}");
     }
+}
+
+#[test]
+fn topic_is_not_created_with_too_few_replicas_before_the_other_seeds_register() {
+    let keys = format!("{AUTOMATIC}ottla.initial.broker.count=3");
+    let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, &keys);
+    let code = scenario.create(vec![topic("orders", 1, -1)])[0].1;
+    assert_eq!(ErrorCode::from(code), ErrorCode::INVALID_REPLICATION_FACTOR);
+    [2, 3].into_iter().for_each(|id| scenario.register(id, -1));
+    scenario.create_ok(topic("orders", 1, -1));
+    assert_eq!(replica_counts(&scenario, "orders"), [3]);
 }

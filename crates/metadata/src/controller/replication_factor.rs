@@ -8,7 +8,7 @@ use ottla_protocol::types::BrokerId;
 use super::Controller;
 use super::placement::UsableBroker;
 use super::upkeep::ELECTIONS_PER_ROUND_MAX;
-use crate::config::ConfigLayers;
+use crate::config::{ConfigLayers, ConfigValue, broker_def};
 use crate::image::TopicImage;
 use crate::topic_name::INTERNAL_TOPICS;
 
@@ -17,7 +17,13 @@ impl Controller {
     /// leaves no topic with too few replicas.
     pub(super) fn automatic_replication_factor(&self, topic: &str, layers: &ConfigLayers) -> Option<usize> {
         let max = layers.automatic_replication_factor_max(topic)?;
-        Some(self.uncordoned_brokers().count().clamp(1, max))
+        // The first broker of a new cluster serves clients a moment before the other seeds have registered.
+        let expected = match layers.value(broker_def("ottla.initial.broker.count")?) {
+            Some(ConfigValue::Int(count)) => usize::try_from(count).unwrap_or(0),
+            _ => 0,
+        };
+        let missing = expected.saturating_sub(self.latest.cluster.brokers.len());
+        Some((self.uncordoned_brokers().count() + missing).clamp(1, max))
     }
 
     /// Reassignments that add active brokers to the partitions of internal topics that have too few replicas.

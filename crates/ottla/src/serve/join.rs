@@ -151,7 +151,12 @@ impl Joiner<'_> {
             if other == cluster_id {
                 continue;
             }
-            tracing::error!(%seed, cluster_id, other_cluster_id = other, "cluster id mismatch: a seed belongs to another cluster");
+            tracing::error!(
+                %seed,
+                cluster_id,
+                other_cluster_id = other,
+                "cluster id mismatch: a seed belongs to another cluster"
+            );
             if let Some(SeedState::Running(running)) = state {
                 // The controller rejects this registration, and logs the mismatch on its side.
                 let registration = self.register(running, cluster_id, node_id, Vec::new());
@@ -171,10 +176,7 @@ impl Joiner<'_> {
     async fn join_as_new(&mut self, config: &mut StaticConfig) -> anyhow::Result<()> {
         loop {
             self.responder.cluster_id.take();
-            let Some(running) = self.find_cluster().await? else {
-                tracing::info!("all seeds are new: forming a new cluster");
-                return Ok(());
-            };
+            let Some(running) = self.find_cluster(config).await? else { return Ok(()) };
             self.responder.cluster_id.replace(running.cluster_id.clone());
             check_reachable(self.local, &running)?;
             match self.try_join(&running, config).await? {
@@ -186,13 +188,19 @@ impl Joiner<'_> {
     }
 
     /// Probes the seeds until one belongs to a running cluster. Returns `None` if this node is to form the cluster.
-    async fn find_cluster(&mut self) -> anyhow::Result<Option<Running>> {
+    async fn find_cluster(&mut self, config: &mut StaticConfig) -> anyhow::Result<Option<Running>> {
         let mut prober = Prober::start(self.seeds, self.responder.greeting.token, PROBE_TIMEOUT);
         let mut found_at = None;
         loop {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
             match seeds::decide(&prober.states) {
-                Decision::Bootstrap => return Ok(None),
+                Decision::Bootstrap(node_count) => {
+                    tracing::info!(node_count, "all seeds are new: forming a new cluster");
+                    if config.get("ottla.initial.broker.count").is_none() {
+                        config.set("ottla.initial.broker.count", node_count.to_string());
+                    }
+                    return Ok(None);
+                }
                 // The other seeds get a moment to reveal a second cluster.
                 Decision::Join(running) => {
                     if prober.is_complete() || found_at.get_or_insert_with(Instant::now).elapsed() >= BRIEFLY

@@ -62,8 +62,8 @@ pub(super) type SeedStates = BTreeMap<Address, Option<SeedState>>;
 /// The next step of a node with an empty disk.
 #[derive(Debug, PartialEq)]
 pub(super) enum Decision<'a> {
-    /// Form a new cluster.
-    Bootstrap,
+    /// Form a new cluster, which is expected to have this number of nodes.
+    Bootstrap(usize),
     /// Join this cluster.
     Join(&'a Running),
     /// Keep probing, for this reason.
@@ -103,7 +103,14 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
     let obstacles: Vec<String> = states.iter().filter_map(obstacle).collect();
     match first_state {
         _ if !obstacles.is_empty() => Decision::Wait(obstacles.join("; ")),
-        Some(SeedState::Local) => Decision::Bootstrap,
+        Some(SeedState::Local) => {
+            // A list may name a node twice, by different names.
+            let others = states.values().filter_map(|state| match state {
+                Some(SeedState::New(greeting)) => Some(greeting.token),
+                _ => None,
+            });
+            Decision::Bootstrap(1 + others.collect::<BTreeSet<_>>().len())
+        }
         _ => Decision::Wait(format!("{first} is to form the cluster")),
     }
 }
@@ -294,7 +301,8 @@ mod tests {
     #[test]
     fn only_the_lowest_seed_bootstraps_and_only_if_all_seeds_are_new() {
         for (a, b, c, expected) in [
-            (Local, new(2, "a"), Some(new(3, "a")), "Bootstrap"),
+            (Local, new(2, "a"), Some(new(3, "a")), "Bootstrap(3)"),
+            (Local, new(2, "a"), Some(new(2, "a")), "Bootstrap(2)"),
             (new(1, "a"), Local, Some(new(3, "a")), "Wait"),
             (Local, new(2, "a"), None, "Wait"),
             (Local, new(2, "a"), Some(down()), "Wait"),
