@@ -1,4 +1,5 @@
-//! Error messages about nodes of another cluster. The usual cause is a node that formed a new cluster on an empty disk.
+//! Error messages about nodes of another cluster. The usual cause is a node that formed a new cluster on an
+//! empty disk.
 
 use ottla_protocol::time::Monotonic;
 

@@ -15,7 +15,8 @@ pub struct LogThrottle {
 }
 
 impl LogThrottle {
-    /// Counts an occurrence. If it is to be logged, returns the number of occurrences suppressed since the last message.
+    /// Counts an occurrence. If it is to be logged, returns the number of occurrences suppressed since the
+    /// last message.
     pub fn allow(&mut self, now: Monotonic) -> Option<u64> {
         if now < self.next_at {
             self.suppressed += 1;

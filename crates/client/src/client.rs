@@ -198,7 +198,8 @@ impl Client {
     }
 
     /// Sends `request` to any broker: one that a connection is open to, else one of the cluster, else one of the bootstrap
-    /// list. The request is sent to each at most once. An address that does not respond delays the next only briefly.
+    /// list. The request is sent to each at most once. An address that does not respond delays the next only
+    /// briefly.
     async fn ask_any<R: Request>(&self, request: &R) -> Result<(Arc<Connection>, R::Response), Error> {
         let cluster = self.cluster();
         let mut addresses: Vec<&Address> = cluster.brokers.values().map(|broker| &broker.address).collect();

@@ -1,4 +1,5 @@
-//! Opens TCP connections to hosts with several addresses, of which some may be dead. Source: RFC 8305 (Happy Eyeballs).
+//! Opens TCP connections to hosts with several addresses, of which some may be dead. Source: RFC 8305 (Happy
+//! Eyeballs).
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -17,8 +18,8 @@ use crate::error::ConnectFailure;
 
 /// Head start of each attempt over the next one.
 const ATTEMPT_DELAY: Duration = Duration::from_millis(250);
-/// Interval of additional connection attempts to an address that does not respond. The kernel doubles its own interval
-/// after each SYN, and would notice the end of a network partition seconds late.
+/// Interval of additional connection attempts to an address that does not respond. The kernel doubles its own
+/// interval after each SYN, and would notice the end of a network partition seconds late.
 const SYN_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Opens a plain TCP connection to the first address of `address` that accepts one. No timeout applies.
@@ -60,8 +61,8 @@ pub(crate) async fn dial<T, F: Future<Output = Result<T, ConnectFailure>>>(
     }
 }
 
-/// Runs `attempt` for each candidate in order, and returns the first success. An attempt starts when an earlier one fails
-/// or has had its head start.
+/// Runs `attempt` for each candidate in order, and returns the first success. An attempt starts when an
+/// earlier one fails or has had its head start.
 ///
 /// Errors: every attempt failed; the failures are in the order in which they occurred.
 pub(crate) async fn first_success<C, T, E, F: Future<Output = Result<T, E>>>(

@@ -1,7 +1,8 @@
 //! Host name lookups that block no runtime thread and whose late results are not lost.
 //!
-//! A lookup runs on a thread of its own, because the runtime's blocking pool may be busy with disk work, and it continues
-//! when its caller times out. Callers share one lookup per host. While a lookup is slow, they use the previous result.
+//! A lookup runs on a thread of its own, because the runtime's blocking pool may be busy with disk work, and
+//! it continues when its caller times out. Callers share one lookup per host. While a lookup is slow, they
+//! use the previous result.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr, ToSocketAddrs};
@@ -13,8 +14,8 @@ use tokio::sync::watch;
 
 use crate::address::Address;
 
-/// Time for which a result, or a failure, is reused without another lookup. It only limits the rate of lookups during
-/// reconnects: a host that moved to another address must be found quickly.
+/// Time for which a result, or a failure, is reused without another lookup. It only limits the rate of
+/// lookups during reconnects: a host that moved to another address must be found quickly.
 const REUSE_TIME: Duration = Duration::from_secs(1);
 /// Time to wait for a lookup before the previous result is used.
 const REFRESH_WAIT: Duration = Duration::from_millis(100);
@@ -24,7 +25,8 @@ const HOSTS_MAX: usize = 4096;
 type Lookup = dyn Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync;
 type LookupResult = Result<Vec<SocketAddr>, Arc<io::Error>>;
 
-/// A caching host name resolver. Clones share the cache; the default uses the system's resolver and one cache per process.
+/// A caching host name resolver. Clones share the cache; the default uses the system's resolver and one cache
+/// per process.
 #[derive(Clone)]
 pub struct Resolver {
     lookup: Arc<Lookup>,
@@ -53,13 +55,14 @@ impl fmt::Debug for Resolver {
 }
 
 impl Resolver {
-    /// A resolver with an empty cache that calls `lookup`, which may block. The ports that `lookup` returns are ignored.
+    /// A resolver with an empty cache that calls `lookup`, which may block. The ports that `lookup` returns
+    /// are ignored.
     pub fn new(lookup: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static) -> Self {
         Self { lookup: Arc::new(lookup), hosts: Arc::default() }
     }
 
-    /// Returns the socket addresses of `address`, at least one. If the lookup is slow and the previous one succeeded,
-    /// returns the previous result.
+    /// Returns the socket addresses of `address`, at least one. If the lookup is slow and the previous one
+    /// succeeded, returns the previous result.
     ///
     /// Errors: the name does not resolve.
     pub async fn resolve(&self, address: &Address) -> Result<Vec<SocketAddr>, Arc<io::Error>> {

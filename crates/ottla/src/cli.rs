@@ -89,7 +89,8 @@ pub struct ServeOptions {
     /// Id of this node in its cluster [default: 1, or the next free one with --join]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
-    /// Join the cluster of these seed nodes; if all of them are new, they form one. The list may include this node
+    /// Join the cluster of these seed nodes; if all of them are new, they form one. The list may include this
+    /// node
     #[arg(long, short = 'j', value_name = "HOST:PORT,...", conflicts_with = "config")]
     pub join: Option<String>,
     /// A server.properties with Kafka's keys

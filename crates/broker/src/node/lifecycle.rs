@@ -31,7 +31,8 @@ const EAGER_INTERVAL: Duration = Duration::from_millis(10);
 const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(50);
 /// First wait after a failure; it doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// Longest wait after a failure, before jitter. It bounds how late a broker notices that its controller is back.
+/// Longest wait after a failure, before jitter. It bounds how late a broker notices that its controller is
+/// back.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
 /// How far the broker has come (Kafka `BrokerState`).
@@ -249,8 +250,8 @@ impl Lifecycle {
         self.registration.log_dirs.iter().any(|directory| !self.offline_dirs.contains_key(directory))
     }
 
-    /// The broker shall stop. If it runs and controlled shutdown is enabled, the controller moves its leaderships away
-    /// first; else it may stop at once.
+    /// The broker shall stop. If it runs and controlled shutdown is enabled, the controller moves its
+    /// leaderships away first; else it may stop at once.
     pub fn begin_shutdown(&mut self, now: Monotonic) -> Option<LifecycleEvent> {
         match self.state {
             LifecycleState::Running if self.config.is_controlled_shutdown_enabled => {

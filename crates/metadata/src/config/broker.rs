@@ -130,12 +130,13 @@ pub struct InterNodeConfig {
     pub request_timeout: Duration,
     /// `controller.socket.timeout.ms`: for one attempt of a request to the active controller.
     pub controller_request_timeout: Duration,
-    /// `socket.connection.setup.timeout.ms`: for the name lookup, the TCP connection and the version negotiation.
+    /// `socket.connection.setup.timeout.ms`: for the name lookup, the TCP connection and the version
+    /// negotiation.
     pub connection_setup_timeout: Duration,
     /// `socket.connection.setup.timeout.max.ms`: the limit up to which that timeout doubles after failures.
     pub connection_setup_timeout_max: Duration,
-    /// `replica.socket.receive.buffer.bytes`; `None` if it is -1 or not set. Kafka's default of 64 KiB would turn off the
-    /// kernel's tuning and limit replication to 64 KiB per round trip.
+    /// `replica.socket.receive.buffer.bytes`; `None` if it is -1 or not set. Kafka's default of 64 KiB would
+    /// turn off the kernel's tuning and limit replication to 64 KiB per round trip.
     pub fetcher_receive_buffer_bytes: Option<u32>,
 }
 
@@ -152,8 +153,8 @@ pub struct TopicDefaults {
     pub num_partitions_set: Option<i32>,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// For each of [`INTERNAL_TOPICS`](crate::topic_name::INTERNAL_TOPICS), whether the controller chooses its replication
-    /// factor (`ottla.replication.factor.max`).
+    /// For each of [`INTERNAL_TOPICS`](crate::topic_name::INTERNAL_TOPICS), whether the controller chooses
+    /// its replication factor (`ottla.replication.factor.max`).
     pub is_replicated_by_size: [bool; 3],
     /// `default.replication.factor` if the configuration file sets it, which auto creation asks.
     pub replication_factor_set: Option<i16>,

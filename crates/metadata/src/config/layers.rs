@@ -59,8 +59,8 @@ pub struct ConfigLayers {
 }
 
 impl ConfigLayers {
-    /// `ottla.replication.factor.max` if the replication factor of `topic` follows the number of brokers. `None` if that is
-    /// off, or if Kafka's key for the topic is set.
+    /// `ottla.replication.factor.max` if the replication factor of `topic` follows the number of brokers.
+    /// `None` if that is off, or if Kafka's key for the topic is set.
     #[must_use]
     pub fn automatic_replication_factor_max(&self, topic: &str) -> Option<usize> {
         let Some(ConfigValue::Int(max @ 1..)) = self.value(broker_def("ottla.replication.factor.max")?)

@@ -78,15 +78,17 @@ impl Controller {
         }
     }
 
-    /// Brokers that may get new replicas. A broker is excluded during its controlled shutdown; once it has stopped, it is a
-    /// fenced broker like any other. Source: Kafka `BrokerHeartbeatManager.usableBrokers`, `touch`.
+    /// Brokers that may get new replicas. A broker is excluded during its controlled shutdown; once it has
+    /// stopped, it is a fenced broker like any other. Source: Kafka `BrokerHeartbeatManager.usableBrokers`,
+    /// `touch`.
     pub(super) fn usable_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         self.uncordoned_brokers().filter(|usable| {
             self.latest.cluster.broker(usable.id).is_some_and(|it| it.fenced || !it.in_controlled_shutdown)
         })
     }
 
-    /// Registered brokers with a log directory that is not cordoned. Those that are shutting down count as fenced.
+    /// Registered brokers with a log directory that is not cordoned. Those that are shutting down count as
+    /// fenced.
     pub(super) fn uncordoned_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         let with_cordoned = self.metadata_version().is_cordoned_log_dirs_supported();
         let brokers = self.latest.cluster.brokers.values();

@@ -1,4 +1,5 @@
-//! Replication factors that follow the number of brokers (`ottla.replication.factor.max`, docs/decisions/0030).
+//! Replication factors that follow the number of brokers (`ottla.replication.factor.max`,
+//! docs/decisions/0030).
 
 use std::collections::BTreeMap;
 
@@ -13,8 +14,8 @@ use crate::image::TopicImage;
 use crate::topic_name::INTERNAL_TOPICS;
 
 impl Controller {
-    /// The replication factor of `topic`, or `None` if Kafka's keys set it. Brokers that are down count, so that an outage
-    /// leaves no topic with too few replicas.
+    /// The replication factor of `topic`, or `None` if Kafka's keys set it. Brokers that are down count, so
+    /// that an outage leaves no topic with too few replicas.
     pub(super) fn automatic_replication_factor(&self, topic: &str, layers: &ConfigLayers) -> Option<usize> {
         let max = layers.automatic_replication_factor_max(topic)?;
         // The first broker of a new cluster serves clients a moment before the other seeds have registered.

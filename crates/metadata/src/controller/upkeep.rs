@@ -19,8 +19,8 @@ use crate::topic_name::INTERNAL_TOPICS;
 /// `QuorumController.DEFAULT_MAX_ELECTIONS_PER_IMBALANCE` (1000).
 pub const ELECTIONS_PER_ROUND_MAX: usize = 1000;
 
-/// Delay before a new controller grows internal topics. A controller is rebuilt after each write to a full disk, and would
-/// otherwise retry in a busy loop.
+/// Delay before a new controller grows internal topics. A controller is rebuilt after each write to a full
+/// disk, and would otherwise retry in a busy loop.
 const GROWTH_DELAY: Duration = Duration::from_secs(1);
 
 /// Something that the controller looks at now and then, as long as there is something to look at.

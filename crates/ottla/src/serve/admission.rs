@@ -64,8 +64,8 @@ impl Admission {
         })
     }
 
-    /// Applies a changed configuration without blocking: the caller is the control plane. Host names keep their previous
-    /// addresses until another thread has resolved them.
+    /// Applies a changed configuration without blocking: the caller is the control plane. Host names keep
+    /// their previous addresses until another thread has resolved them.
     pub(super) fn configure(self: &Arc<Self>, config: &BrokerConfig, layers: &ConfigLayers) {
         let mut names = self.names();
         let has_names = Cell::new(false);

@@ -1,8 +1,10 @@
-//! `--join`: a node finds its cluster through a list of seeds, or forms one with them, and needs no file for it.
+//! `--join`: a node finds its cluster through a list of seeds, or forms one with them, and needs no file for
+//! it.
 //!
-//! A broker of the cluster reports its id, its controllers and the node ids that are taken. The new node formats its
-//! directory with the next free id, and claims the id by a first registration: if another new node was faster it takes the next
-//! one. From then on the directory has all that, and the cluster need not respond when the node is started again.
+//! A broker of the cluster reports its id, its controllers and the node ids that are taken. The new node
+//! formats its directory with the next free id, and claims the id by a first registration: if another new
+//! node was faster it takes the next one. From then on the directory has all that, and the cluster need not
+//! respond when the node is started again.
 
 mod responder;
 mod seeds;
@@ -53,8 +55,9 @@ pub(super) struct LocalNode<'a> {
     pub(super) disk: &'a Arc<dyn Disk>,
 }
 
-/// Completes the configuration of a node that belongs to the cluster at `seeds`. A new node waits for that cluster, and its
-/// directories are formatted, unless it is the node that forms the cluster: then booting formats them.
+/// Completes the configuration of a node that belongs to the cluster at `seeds`. A new node waits for that
+/// cluster, and its directories are formatted, unless it is the node that forms the cluster: then booting
+/// formats them.
 pub(super) fn join(
     seeds: &[Address],
     config: &mut StaticConfig,
@@ -101,7 +104,8 @@ struct Joiner<'a> {
 }
 
 impl Joiner<'_> {
-    /// Starts a node whose directories are formatted. Its metadata log names the voters, so the seeds need not respond.
+    /// Starts a node whose directories are formatted. Its metadata log names the voters, so the seeds need
+    /// not respond.
     async fn rejoin(&mut self, stored: &StoredIdentity, config: &mut StaticConfig) -> anyhow::Result<()> {
         let StoredIdentity { cluster_id, node_id } = stored;
         // Booting rejects an explicit id that differs from the stored one.
@@ -126,8 +130,9 @@ impl Joiner<'_> {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
         }
         self.check_cluster_ids(&prober, cluster_id, node_id).await?;
-        // A node that stopped before its first fetch of the metadata log can only learn the voters from a seed. The node
-        // that formed the cluster is never one of these: its directory has a bootstrap snapshot.
+        // A node that stopped before its first fetch of the metadata log can only learn the voters from a
+        // seed. The node that formed the cluster is never one of these: its directory has a bootstrap
+        // snapshot.
         while !has_metadata && own_cluster(&prober).is_none() {
             self.keep_waiting("no seed reports the controllers of this node's cluster")?;
             prober.update(Instant::now() + RETRY_INTERVAL).await;
@@ -187,7 +192,8 @@ impl Joiner<'_> {
         }
     }
 
-    /// Probes the seeds until one belongs to a running cluster. Returns `None` if this node is to form the cluster.
+    /// Probes the seeds until one belongs to a running cluster. Returns `None` if this node is to form the
+    /// cluster.
     async fn find_cluster(&mut self, config: &mut StaticConfig) -> anyhow::Result<Option<Running>> {
         let mut prober = Prober::start(self.seeds, self.responder.greeting.token, PROBE_TIMEOUT);
         let mut found_at = None;
@@ -209,8 +215,8 @@ impl Joiner<'_> {
                     }
                 }
                 Decision::Conflict(members) => bail!("cluster id mismatch among the seeds: {members}"),
-                // Seeds wait for each other without a default limit, so that they can be started in any order, however far
-                // apart.
+                // Seeds wait for each other without a default limit, so that they can be started in any
+                // order, however far apart.
                 Decision::Wait(reason) if prober.includes_local() && !self.is_timeout_set => {
                     // The time for the registration counts from the end of this wait.
                     self.log_wait(&reason);

@@ -39,7 +39,8 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let shown = ottla_client::Address::new(host, listener.port);
     let addresses =
         (host, listener.port).to_socket_addrs().with_context(|| format!("cannot resolve {shown}"))?;
-    // A name that is listed twice in `/etc/hosts` resolves to the same address twice, which cannot be bound twice.
+    // A name that is listed twice in `/etc/hosts` resolves to the same address twice, which cannot be bound
+    // twice.
     let mut seen = std::collections::BTreeSet::new();
     let addresses = addresses.filter(|address| seen.insert(*address));
     let mut sockets = Vec::new();

@@ -41,8 +41,9 @@ const IN_FLIGHT_MAX: usize = 256;
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
 /// The longest time between two tries: how late a node that came back is noticed.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(250);
-/// Maximum time that a request waits for its connection. The sender can then turn to another node, for example a new
-/// controller. The connection attempt continues until `socket.connection.setup.timeout.ms`, and serves the retry.
+/// Maximum time that a request waits for its connection. The sender can then turn to another node, for
+/// example a new controller. The connection attempt continues until `socket.connection.setup.timeout.ms`, and
+/// serves the retry.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of addresses whose failures are logged separately.
 const LOGGED_ADDRESSES_MAX: usize = 1024;
@@ -66,7 +67,8 @@ impl PeerOptions {
         Self { client_id, config: config.inter_node, resolver: Resolver::default() }
     }
 
-    /// Options of a connection attempt that follows `failures` failed ones. The setup timeout doubles with each (KIP-601).
+    /// Options of a connection attempt that follows `failures` failed ones. The setup timeout doubles with
+    /// each (KIP-601).
     fn connection(&self, channel: PeerChannel, failures: u32) -> ConnectionOptions {
         let InterNodeConfig { connection_setup_timeout: first, connection_setup_timeout_max, .. } =
             self.config;
@@ -327,7 +329,8 @@ impl Channel {
         }
     }
 
-    /// Logs a failure, at a limited rate for each address: all channels of all threads fail together when a node is down.
+    /// Logs a failure, at a limited rate for each address: all channels of all threads fail together when a
+    /// node is down.
     fn log_failure(&self, cause: &dyn Display) {
         static THROTTLES: Mutex<BTreeMap<Address, (std::time::Instant, LogThrottle)>> =
             Mutex::new(BTreeMap::new());

@@ -1,7 +1,7 @@
 //! Responds to the probes of other seeds on the client listeners, before the node has started.
 //!
-//! A probe is an ApiVersions and a DescribeCluster request with the client id [`CLIENT_ID`]. Every other connection is
-//! closed, so that clients retry as they do while a broker is down.
+//! A probe is an ApiVersions and a DescribeCluster request with the client id [`CLIENT_ID`]. Every other
+//! connection is closed, so that clients retry as they do while a broker is down.
 
 use std::cell::RefCell;
 use std::io;
@@ -35,7 +35,8 @@ const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 /// Identity of a node that has not started. It travels as the error message of a DescribeCluster response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Greeting {
-    /// A random number, by which a process recognizes itself behind any name, wildcard address or port mapping.
+    /// A random number, by which a process recognizes itself behind any name, wildcard address or port
+    /// mapping.
     pub(super) token: u64,
     /// The seed that the node expects to form the cluster.
     pub(super) bootstrap_seed: Address,

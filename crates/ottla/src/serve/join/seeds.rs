@@ -1,4 +1,5 @@
-//! The seeds of `--join`: probes that find out their state, and the rule for forming a new cluster (docs/decisions/0030).
+//! The seeds of `--join`: probes that find out their state, and the rule for forming a new cluster
+//! (docs/decisions/0030).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -74,8 +75,9 @@ pub(super) enum Decision<'a> {
 
 /// Decides the next step of a node with an empty disk.
 ///
-/// Only the seed with the lowest address bootstraps, and only after every other seed has confirmed that it is new and
-/// expects the same seed to bootstrap. A timeout never leads there, because a silent seed may belong to a cluster.
+/// Only the seed with the lowest address bootstraps, and only after every other seed has confirmed that it is
+/// new and expects the same seed to bootstrap. A timeout never leads there, because a silent seed may belong
+/// to a cluster.
 pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
     let members = || states.iter().filter_map(|(seed, state)| Some((seed, state.as_ref()?.cluster_id()?)));
     if members().map(|(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>().len() > 1 {
@@ -115,7 +117,8 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
     }
 }
 
-/// Probes every seed repeatedly and independently, so that a slow one delays no other. Dropping it ends the probes.
+/// Probes every seed repeatedly and independently, so that a slow one delays no other. Dropping it ends the
+/// probes.
 pub(super) struct Prober {
     pub(super) states: SeedStates,
     results: mpsc::Receiver<(Address, SeedState)>,
