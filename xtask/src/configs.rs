@@ -15,6 +15,7 @@ use crate::root;
 const CONFIG: &str = "crates/metadata/src/config";
 /// Where values take effect.
 const READERS: &[&str] = &[
+    "crates/metadata/src/config/support.rs",
     "crates/metadata/src/controller",
     "crates/metadata/src/controller.rs",
     "crates/coordinator/src",
@@ -23,8 +24,12 @@ const READERS: &[&str] = &[
 ];
 
 /// Keys that are read for one of their values, or for one of their purposes, alone: their mark says so.
-const PARTLY: &[&str] =
-    &["authorizer.class.name", "inter.broker.listener.name", "security.inter.broker.protocol"];
+const PARTLY: &[&str] = &[
+    "authorizer.class.name",
+    "remote.storage.enable",
+    "inter.broker.listener.name",
+    "security.inter.broker.protocol",
+];
 
 /// Errors: a key is marked otherwise than the code treats it.
 pub fn check() -> anyhow::Result<()> {

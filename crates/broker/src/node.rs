@@ -13,8 +13,9 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::config::{BrokerConfig, check_startup};
 use ottla_metadata::controller::Outcome;
+use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::random::Random;
 use ottla_protocol::error::ErrorCode;
@@ -52,6 +53,7 @@ mod stop;
 pub mod suspicion;
 #[cfg(test)]
 mod tests;
+mod warnings;
 
 pub use boot::{
     AutoFormat, BootError, Booted, BootedLogDir, NodeSetup, ReplicaFolder, settle_interrupted_moves,
@@ -197,6 +199,9 @@ impl Node {
 
     /// Begins with what was found at boot.
     fn begin(&mut self) {
+        let empty = MetadataImage::default();
+        let all = MetadataChanges::between(&empty, &self.published);
+        warnings::warn_of_ignored(&empty, &self.published, &all, self.identity.node_id);
         if self.member.as_ref().is_some_and(|member| member.broker.is_none()) {
             // A controller without a broker has nobody to wait for.
             self.phase = Phase::Running;
@@ -219,6 +224,10 @@ impl Node {
         clean_shutdowns: Vec<Result<Option<CleanShutdown>, StorageError>>,
         image: &MetadataImage,
     ) -> Result<Vec<BootedLogDir>, BootError> {
+        // A node with other controllers has only now learned the current dynamic configs.
+        let layers = self.control().layers(image);
+        check_startup(&layers)?;
+        warnings::warn_of_overridden_min_isr(&layers);
         let mut inventories = Vec::new();
         for (directory, clean_shutdown) in directories.online.iter().zip(clean_shutdowns) {
             let is_metadata = directory.dir.path() == directories.metadata;
@@ -540,7 +549,7 @@ impl Node {
         let committed = self.control().commit()?;
         let is_new = committed.is_some();
         let has_new_configs =
-            committed.as_ref().is_some_and(|committed| !committed.changes.configs.is_empty());
+            committed.as_ref().is_some_and(|committed| committed.changes.has_broker_configs());
         if let Some(committed) = committed {
             self.publish(committed);
         }
@@ -564,6 +573,7 @@ impl Node {
         self.snapshots.bytes_since += committed.bytes;
         let image = Arc::new(committed.image);
         if !committed.changes.is_empty() {
+            warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);
             let changes = Arc::new(committed.changes);
             self.effects.push_back(NodeEffect::Publish { image: Arc::clone(&image), changes });
         }

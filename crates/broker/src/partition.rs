@@ -66,8 +66,10 @@ pub(crate) struct Partition {
     sync_wanted: Offset,
     /// Segments were read again after a crash, and would be after the next one: until a sync has ended, and its checkpoint is written.
     is_rereading: bool,
-    /// When `flush.ms` last asked for a sync.
-    synced_by_time: Monotonic,
+    /// When `flush.ms` requires the next sync; `None` if no record waits for one.
+    pub flush_deadline: Option<Monotonic>,
+    /// Writes that `flush.messages` holds back, each with the offset that the recovery point must reach.
+    pub flush_waiters: VecDeque<(Offset, ParkedId)>,
     /// The high watermark when waiting fetches were last looked at.
     pub fetch_seen: Offset,
     /// Acks=all writes that wait: the offset that must be acknowledgeable, ascending.
@@ -137,7 +139,8 @@ impl Partition {
             sync_running: false,
             sync_wanted: Offset::ZERO,
             is_rereading: false,
-            synced_by_time: Monotonic(0),
+            flush_deadline: None,
+            flush_waiters: VecDeque::new(),
             fetch_seen: Offset::ZERO,
             produce_waiters: VecDeque::new(),
             delete_waiters: Vec::new(),
@@ -166,6 +169,9 @@ impl Partition {
     /// Errors: `KAFKA_STORAGE_ERROR` if it is offline, or cannot be opened and so goes offline; too many open files or a full disk
     /// take nothing offline.
     pub fn log(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Result<&mut Log, ErrorCode> {
+        if self.is_tiered() {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
         self.last_used = now.mono;
         if let LogState::Closed { folder, open, is_new } = &self.log {
             if self.is_quarantined() {
@@ -238,10 +244,18 @@ impl Partition {
 
     /// The log if it is open.
     pub fn open_log(&mut self) -> Option<&mut Log> {
+        if self.is_tiered() {
+            return None;
+        }
         match &mut self.log {
             LogState::Open(log) => Some(log),
             LogState::Closed { .. } | LogState::Offline => None,
         }
+    }
+
+    /// Whether the topic uses tiered storage. The replica is offline then, and its log must stay unchanged.
+    pub fn is_tiered(&self) -> bool {
+        self.settings.topic.remote_storage_enable
     }
 
     /// The log's state, for reports that must not open it.
@@ -333,7 +347,7 @@ impl Partition {
 
     /// Settles the high watermark of a leader whose log is open.
     pub fn restore_leadership(&mut self, now: Monotonic) {
-        if !self.is_leader {
+        if !self.is_leader || self.is_tiered() {
             return;
         }
         let (epoch, offsets) = (self.leader_epoch, self.leader_log());
@@ -470,30 +484,33 @@ impl Partition {
         }
     }
 
-    /// Asks for a sync if as many records as `flush.messages` says are not known to be on the disk, or if replication
-    /// waits for one.
+    /// Returns `true` if at least `flush.messages` records below `end` are not known to be on the disk.
     /// Source: Kafka `UnifiedLog.append`.
+    pub fn is_flush_due(&self, end: Offset) -> bool {
+        let limit = self.settings.topic.flush_messages;
+        matches!(&self.log, LogState::Open(log) if end.0 - log.recovery_point().0 >= limit)
+    }
+
+    /// Requests a sync if `flush.messages` requires one, or if replication waits for one.
     pub fn limit_unsynced(&mut self) {
-        let LogState::Open(log) = &self.log else { return };
-        let (from, end) = (log.recovery_point(), log.log_end_offset());
-        if end.0 - from.0 >= self.settings.topic.flush_messages || self.replicates_synced() {
-            self.sync_wanted = self.sync_wanted.max(end);
+        let end = self.readable_end(ReaderKind::Follower);
+        if self.is_flush_due(end) || (self.replicates_synced() && matches!(self.log, LogState::Open(_))) {
+            self.sync_up_to(end);
         }
     }
 
-    /// Asks for a sync if the last one that this asked for is `flush.ms` ago, and there is something to sync. Whether it
-    /// did. Source: Kafka `LogManager.flushDirtyLogs`.
-    pub fn sync_by_time(&mut self, now: Monotonic) -> bool {
-        let LogState::Open(log) = &self.log else { return false };
-        let interval =
-            u64::try_from(self.settings.topic.flush_ms).map_or(Duration::MAX, Duration::from_millis);
-        let end = log.log_end_offset();
-        let is_due = log.recovery_point() < end && now.since(self.synced_by_time) >= interval;
-        if is_due {
-            self.sync_wanted = self.sync_wanted.max(end);
-            self.synced_by_time = now;
-        }
-        is_due
+    /// Returns the time by which `flush.ms` requires a sync, if the log has records that no requested sync covers.
+    pub fn required_flush(&self, now: Monotonic) -> Option<Monotonic> {
+        let LogState::Open(log) = &self.log else { return None };
+        let ms = self.settings.topic.flush_ms;
+        let is_required = ms != i64::MAX && log.log_end_offset() > log.recovery_point().max(self.sync_wanted);
+        is_required.then(|| now + Duration::from_millis(ms.unsigned_abs()))
+    }
+
+    /// Takes the first write that `flush.messages` held back, if its records are on the disk.
+    pub fn pop_flushed(&mut self) -> Option<(Offset, ParkedId)> {
+        let LogState::Open(log) = &self.log else { return None };
+        self.flush_waiters.pop_front_if(|(end, _)| *end <= log.recovery_point())
     }
 
     /// Begins a sync of everything that is written.
@@ -526,6 +543,7 @@ impl Partition {
     /// Everybody who waits for the partition, taken out of it.
     pub fn take_waiters(&mut self) -> PartitionWaiters {
         let mut produces = std::mem::take(&mut self.produce_waiters);
+        produces.append(&mut self.flush_waiters);
         let mut fetches = std::mem::take(&mut self.fetch_waiters);
         if let Some(replicas) = &mut self.replicas {
             fetches.append(&mut replicas.waiters);
@@ -607,7 +625,7 @@ impl Partition {
 
     /// Whether the log is usable, as far as is known.
     pub fn is_online(&self) -> bool {
-        !matches!(self.log, LogState::Offline)
+        !matches!(self.log, LogState::Offline) && !self.is_tiered()
     }
 }
 

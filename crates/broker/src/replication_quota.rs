@@ -39,9 +39,17 @@ impl ReplicationQuota {
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
     }
 
-    /// Until when nothing more may be copied.
+    /// Returns the time at which to check again if nothing may be copied now. A long wait is split up, because the
+    /// rate may change meanwhile.
     pub fn exceeded_until(&self, now: Monotonic) -> Option<Monotonic> {
-        Some(Monotonic(self.0.load(Ordering::Relaxed))).filter(|paid_at| *paid_at > now)
+        const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+        let paid_at = Monotonic(self.0.load(Ordering::Relaxed));
+        (paid_at > now).then(|| paid_at.min(now + RECHECK_INTERVAL))
+    }
+
+    /// Drops the debt. It was computed from a rate that no longer applies.
+    pub fn reset(&self) {
+        self.0.store(0, Ordering::Relaxed);
     }
 }
 

@@ -103,6 +103,12 @@ impl TopicSettings {
         settings
     }
 
+    /// The settings of a topic without configs of its own.
+    #[must_use]
+    pub fn defaults(broker: &BrokerConfig) -> Self {
+        Self::new(broker.topic_config.clone(), broker)
+    }
+
     fn new(topic: TopicConfig, broker: &BrokerConfig) -> Self {
         Self {
             log: Arc::new(log_config(&topic, broker)),
@@ -116,7 +122,12 @@ impl TopicSettings {
 fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
     LogConfig {
         segment_bytes: non_negative(topic.segment_bytes),
-        segment_ms: topic.segment_ms,
+        // The active segment is never compacted, so it must roll within the lag (Kafka `LogConfig.maxSegmentMs`).
+        segment_ms: if topic.cleanup_policy.compact {
+            topic.segment_ms.min(topic.max_compaction_lag_ms)
+        } else {
+            topic.segment_ms
+        },
         segment_jitter_ms: topic.segment_jitter_ms,
         segment_index_bytes: non_negative(topic.segment_index_bytes),
         index_interval_bytes: non_negative(topic.index_interval_bytes),

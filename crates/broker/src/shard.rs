@@ -54,7 +54,9 @@ use crate::share::reading::{self, Reading};
 use crate::share::sessions::ShareSessions;
 
 mod cleaning;
+mod configs;
 mod creations;
+mod flush_policy;
 mod following;
 mod leading;
 mod moves;
@@ -68,6 +70,7 @@ mod report;
 mod resigning;
 mod room;
 mod standing;
+mod tiered;
 mod turns;
 
 use cleaning::LogCleaner;
@@ -284,11 +287,14 @@ pub struct Shard {
     isr_changes: IsrChanges,
     pub(crate) budgets: BrokerBudgets,
     next_checkpoint: Monotonic,
+    deleted_logs: publish::DeletedLogs,
+    /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
+    unconfirmed: BTreeSet<PartitionId>,
     next_retention: Monotonic,
     /// Both clocks when retention was last due.
     retention_clock: ClockWatch,
-    /// When to look for logs that `flush.ms` wants synced.
-    next_flush: Monotonic,
+    /// The [`Partition::flush_deadline`] of every partition that has one.
+    flush_deadlines: BTreeSet<(Monotonic, PartitionId)>,
     cleaner: LogCleaner,
     /// Replicas on their way into another log directory.
     moves: ReplicaMoves,
@@ -361,9 +367,11 @@ impl Shard {
             isr_changes: IsrChanges::new(),
             budgets: setup.budgets,
             next_checkpoint: now.mono + checkpoint_interval(&config),
+            deleted_logs: publish::DeletedLogs::default(),
+            unconfirmed: BTreeSet::new(),
             next_retention: now.mono + millis(config.log_manager.initial_task_delay_ms),
             retention_clock: ClockWatch::new(now),
-            next_flush: now.mono + millis(config.log_manager.flush_scheduler_interval_ms),
+            flush_deadlines: BTreeSet::new(),
             cleaner: LogCleaner::new(now.mono, &config.log_manager),
             moves: ReplicaMoves::default(),
             removals: Removals::default(),
@@ -486,7 +494,7 @@ impl Shard {
         let removal = self.removals.first_due().unwrap_or(Monotonic::NEVER);
         let timers =
             self.next_checkpoint.min(self.next_retention).min(self.cleaner.next_deadline()).min(removal);
-        let timers = timers.min(self.next_flush).min(self.isr_changes.deadline()).min(self.next_fetch());
+        let timers = timers.min(self.next_flush()).min(self.isr_changes.deadline()).min(self.next_fetch());
         let timers = timers.min(self.creation_failures.next_deadline()).min(self.moves.next_deadline());
         let coordinators = self.next_coordinator_deadline().min(self.share.next_deadline());
         let timers =
@@ -658,10 +666,7 @@ impl Shard {
                 self.retain(now);
             }
         }
-        if self.next_flush <= now.mono {
-            self.next_flush = now.mono + millis(self.config.log_manager.flush_scheduler_interval_ms);
-            self.sync_by_time(now);
-        }
+        self.flush_expired(now);
         self.tick_cleaner(now);
         self.tick_moves(now);
         self.run_removals(now.mono);

@@ -21,7 +21,7 @@ mod streams;
 
 pub use classic::reduce_list_filters;
 pub use config::GroupConfig;
-pub use consumer::{ConsumerGroupConfig, MigrationPolicy, RegexJob, ResolvedRegexes, is_assignor_served};
+pub use consumer::{ConsumerGroupConfig, MigrationPolicy, RegexJob, ResolvedRegexes};
 pub use coordinator::{GroupCoordinator, LoadedBatch};
 pub(crate) use error::from_append;
 pub use interface::{

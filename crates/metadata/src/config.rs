@@ -4,6 +4,7 @@
 //! * [`StaticConfig`] is what the configuration file and the command line say.
 //! * [`ConfigLayers`] puts the dynamic broker configs of the image over it.
 //! * [`BrokerConfig`] and [`TopicConfig`] are the typed results that the rest of the program uses.
+//! * [`support`] rejects, or warns about, the settings that Ottla cannot honor.
 //! * [`describe`] answers DescribeConfigs; [`markdown`] writes the reference documentation.
 
 mod broker;
@@ -12,8 +13,10 @@ pub mod describe;
 mod layers;
 mod listeners;
 pub mod markdown;
+mod placeholder;
 mod properties;
 mod static_config;
+pub mod support;
 mod table;
 mod topic;
 pub mod validate;
@@ -27,10 +30,21 @@ pub use broker::{
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
 pub use listeners::{Listener, parse_listeners};
+pub use placeholder::{Placeholder, placeholders};
 pub use properties::{PropertiesError, parse_properties, properties_text};
 pub use static_config::{StaticConfig, StaticConfigError};
 pub use topic::{AckDurability, CleanupPolicy, StoredCompression, TimestampType, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};
+
+/// Checks that a node can start with these layers, beyond the validity of each single value.
+///
+/// Errors: a setting that Ottla rejects, or static settings that violate a rule across keys.
+pub fn check_startup(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
+    support::check(layers)?;
+    let static_layers = ConfigLayers::of_static(layers.static_config().clone());
+    let error = validate::broker_errors(&static_layers).into_iter().next();
+    error.map_or(Ok(()), |error| Err(StaticConfigError::Conflict(error)))
+}
 
 /// The row of a broker key: Kafka's, Kafka's dynamic-only ones, and Ottla's own.
 #[must_use]

@@ -31,6 +31,7 @@ use std::sync::Arc;
 
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
 pub use acls::{describe_acls, refuse_create_acls, refuse_delete_acls};
+pub use configs::check_broker_changes;
 pub use features::KRaftFeature;
 use heartbeats::Heartbeats;
 use ottla_protocol::error::ErrorCode;

@@ -15,6 +15,7 @@ mod broker_listeners;
 mod budget;
 mod buffers;
 mod clock;
+mod config_providers;
 mod connection;
 mod descriptors;
 mod job_pools;
@@ -35,8 +36,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener};
-use ottla_broker::image::SecurityProtocol;
+use ottla_broker::config::{
+    BrokerConfig, ConfigLayers, Listener, StaticConfig, check_startup, support, validate,
+};
+use ottla_broker::image::ConfigResourceType;
 use ottla_broker::node::{AutoFormat, Node, NodeInput, NodeSetup};
 use ottla_client::Address;
 use ottla_storage::io::Disk;
@@ -65,8 +68,8 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     let seeds = options.join.as_deref().map(Address::parse_list).transpose().context("invalid --join")?;
     let is_node_id_set = options.is_node_id_set();
     let mut static_config = options.into_config()?;
+    check_settings(&static_config)?;
     let mut config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
-    check_security(&config)?;
     let listeners = Listeners::bind(&config)?;
     if let Some(seeds) = seeds {
         let local = join::LocalNode {
@@ -103,14 +106,19 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     threads.join()
 }
 
-/// Whoever has asked for encryption must not be served without. Errors: a listener asks for it, or for passwords.
-fn check_security(config: &BrokerConfig) -> anyhow::Result<()> {
-    let wants_more = |listener: &&Listener| listener.security_protocol != SecurityProtocol::PLAINTEXT;
-    if let Some(listener) = config.node.listeners.iter().find(wants_more) {
-        let (name, protocol) = (&listener.name, listener.security_protocol.name());
-        bail!(
-            "listener {name} asks for {protocol}: Ottla speaks PLAINTEXT only so far, and would serve it to anybody"
-        );
+/// Rejects settings that Ottla cannot honor before anything is created or bound, and warns about ignored ones.
+fn check_settings(config: &StaticConfig) -> anyhow::Result<()> {
+    let layers = ConfigLayers::of_static(Arc::new(config.clone()));
+    check_startup(&layers)?;
+    // Unknown keys have their warning already.
+    let unknown = config.check()?;
+    for (key, value) in config.iter().filter(|(key, _)| !unknown.contains(key)) {
+        if let Some(reason) = support::why_ignored(ConfigResourceType::Broker, key, value) {
+            tracing::warn!(key, reason, "configuration key has no effect");
+        }
+    }
+    for rule in validate::broker_warnings(&layers) {
+        tracing::warn!(rule, "Apache Kafka would reject this configuration");
     }
     Ok(())
 }

@@ -418,12 +418,26 @@ fn park(shard: &mut Shard, mut parked: Parked, deadline: Monotonic) -> ParkedId 
     let waiter = shard.purgatory.park(Waiting::Produce(Box::new(parked)), deadline, connection);
     for (id, needed) in needs {
         match shard.partitions.get_mut(&id) {
+            Some(partition) if partition.is_online() && partition.is_flush_due(needed) => {
+                partition.flush_waiters.push_back((needed, waiter));
+                partition.sync_up_to(needed);
+            }
             Some(partition) if partition.is_online() => partition.await_ack(needed, waiter),
             // Another partition of the request has taken its directory along.
             _ => fail(shard, waiter, id, ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }
     waiter
+}
+
+/// The sync that `flush.messages` required for the records below `end` has finished. An acks=all request goes on
+/// waiting for the replicas.
+pub(crate) fn flushed(shard: &mut Shard, waiter: ParkedId, id: PartitionId, end: Offset) {
+    let Some(Waiting::Produce(parked)) = shard.purgatory.get_mut(waiter) else { return };
+    match shard.partitions.get_mut(&id) {
+        Some(partition) if parked.acks == -1 => partition.await_ack(end, waiter),
+        _ => advance(shard, waiter, id),
+    }
 }
 
 /// One of the partitions that a request waits for is durable: answers if it was the last.

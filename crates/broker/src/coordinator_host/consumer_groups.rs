@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ottla_coordinator::group::{
     ConsumerGroupConfig, GroupTime, Input, MigrationPolicy, RegexJob, ResolvedRegexes, ShareGroupConfig,
-    ShareJobToken, is_assignor_served,
+    ShareJobToken,
 };
 use ottla_metadata::config::{Bounded, BrokerConfig};
 use ottla_metadata::delta::MetadataChanges;
@@ -18,10 +18,9 @@ use super::streams_groups;
 use crate::job::Job;
 use crate::shard::{Shard, ShardEffect};
 
-/// The config of consumer groups. Assignors that are Java classes cannot be served.
+/// The config of consumer groups.
 pub(super) fn config(config: &BrokerConfig) -> ConsumerGroupConfig {
     let consumer_groups = &config.consumer_groups;
-    let assignors = consumer_groups.assignors.iter().filter(|name| is_assignor_served(name));
     ConsumerGroupConfig {
         session_timeout: GroupTime {
             default_ms: consumer_groups.session_timeout_ms,
@@ -39,7 +38,7 @@ pub(super) fn config(config: &BrokerConfig) -> ConsumerGroupConfig {
             max_ms: consumer_groups.assignment_interval_ms_max,
         },
         size_max: usize::try_from(consumer_groups.size_max).unwrap_or(usize::MAX),
-        assignors: assignors.cloned().collect(),
+        assignors: consumer_groups.assignors.clone(),
         migration_policy: MigrationPolicy::from_name(&consumer_groups.migration_policy).unwrap_or_default(),
         regex_refresh_interval_ms: i64::from(consumer_groups.regex_refresh_interval_ms),
     }
@@ -67,7 +66,7 @@ impl Shard {
             return;
         }
         // Some may be set while the broker runs.
-        let settings = (!changes.configs.is_empty()).then(|| {
+        let settings = changes.has_broker_configs().then(|| {
             let streams = Box::new(streams_groups::config(&self.config));
             (Box::new(config(&self.config)), streams, Box::new(share_config(&self.config)))
         });

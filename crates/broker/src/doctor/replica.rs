@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ottla_metadata::config::validate::is_true;
 use ottla_metadata::image::{ConfigResource, MetadataImage};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::Offset;
@@ -37,13 +38,36 @@ impl LookingAtReplica<'_> {
             ..LogConfig::default()
         });
         let found = Log::examine(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
-        self.tell(&found, findings);
+        let is_tiered = self.is_tiered(&found);
+        if is_tiered {
+            // No repair is offered: files that look stale here, such as the leader epochs, describe remote data.
+            findings.push(
+                Finding::problem(
+                    self.path,
+                    "the topic uses tiered storage, which Ottla does not support yet",
+                )
+                .with_start("the broker does not start"),
+            );
+        } else {
+            self.tell(&found, findings);
+        }
         Ok(ReplicaReport {
             name: self.partition.to_string(),
             size: found.size,
             segment_count: found.segment_count,
-            offsets: found.offsets.map(|(start, end)| (start.0, end.0)),
+            offsets: found.offsets.filter(|_| !is_tiered).map(|(start, end)| (start.0, end.0)),
         })
+    }
+
+    /// Whether the topic uses tiered storage. Without the metadata log, the sign is a checkpointed log start offset
+    /// of 0 below the first segment: Kafka writes that entry only for tiered partitions, and Ottla never does.
+    fn is_tiered(&self, found: &LogExamination) -> bool {
+        let Some(image) = self.image else {
+            return self.checkpoints.log_start_offsets.get(self.partition) == Some(&Offset::ZERO)
+                && found.offsets.is_some_and(|(start, _)| start > Offset::ZERO);
+        };
+        let configs = image.configs.get_or_empty(&ConfigResource::topic(&self.partition.topic));
+        configs.get("remote.storage.enable").is_some_and(|value| is_true(value))
     }
 
     fn context(&self) -> OpenContext {

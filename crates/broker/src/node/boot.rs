@@ -19,7 +19,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
+use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, check_startup};
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::random::Random;
 use ottla_protocol::time::Now;
@@ -160,9 +160,12 @@ impl Node {
     /// makes up its own.
     pub fn boot(disk: Arc<dyn Disk>, setup: &NodeSetup, now: Now, seed: u64) -> Result<Booted, BootError> {
         let mut random = Random::new(seed);
-        let config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::clone(&setup.static_config)))?;
+        let layers = ConfigLayers::of_static(Arc::clone(&setup.static_config));
+        let config = BrokerConfig::resolve(&layers)?;
+        check_startup(&layers)?;
         let directories = open_directories(&disk, setup, &config, now.wall, &mut random)?;
         let mut control = ControlPlane::open(&disk, setup, &config, &directories, now, &mut random)?;
+        check_startup(&control.layers(&control.committed_image()))?;
         control.start(now)?;
         let mut clean_shutdowns = Vec::new();
         for directory in &directories.online {

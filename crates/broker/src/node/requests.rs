@@ -16,6 +16,7 @@ use ottla_metadata::controller::{Controller, Outcome, RequestContext};
 use ottla_protocol::api::{ApiKey, Listener};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
+use ottla_protocol::messages::alter_configs_request::AlterConfigsRequest;
 use ottla_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use ottla_protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
@@ -242,7 +243,6 @@ impl Node {
             }
             return Ok(());
         }
-        let node_id = self.identity.node_id;
         match request.context.api_key {
             ApiKey::CreateTopics => {
                 let timeout = |request: &CreateTopicsRequest| request.timeout_ms;
@@ -269,12 +269,14 @@ impl Node {
                 })
             }
             ApiKey::UpdateFeatures => self.update_features(request),
-            ApiKey::AlterConfigs => self.decide(request, |controller, request, context| {
-                configs::alter_configs(controller, is_asked_itself.then_some(node_id), request, context)
-            }),
+            ApiKey::AlterConfigs => {
+                let local = self.local_configs(is_asked_itself);
+                self.decide(request, |controller, request, context| {
+                    configs::alter_configs(controller, &local, request, context)
+                })
+            }
             ApiKey::IncrementalAlterConfigs => {
-                let log_levels = Arc::clone(&self.log_levels);
-                let local = configs::Local { node_id, is_asked_itself, log_levels };
+                let local = self.local_configs(is_asked_itself);
                 let decided = self.decide(request, |controller, request, context| {
                     configs::incremental_alter_configs(controller, &local, request, context)
                 });
@@ -326,12 +328,25 @@ impl Node {
         }
     }
 
-    /// Whether the request concerns nobody but this broker.
-    fn answers_alone(&self, request: &NodeRequest) -> bool {
-        let context = &request.context;
-        context.api_key == ApiKey::IncrementalAlterConfigs
-            && IncrementalAlterConfigsRequest::decode(&mut Reader::new(&request.body), context.api_version)
-                .is_ok_and(|body| configs::is_for_broker_alone(&body, self.identity.node_id))
+    /// Whether this broker responds to a client's request without the active controller.
+    fn answers_alone(&mut self, request: &NodeRequest) -> bool {
+        let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
+        match request.context.api_key {
+            ApiKey::IncrementalAlterConfigs => IncrementalAlterConfigsRequest::decode(&mut reader, version)
+                .is_ok_and(|body| configs::is_for_broker_alone(&body, &self.local_configs(true))),
+            ApiKey::AlterConfigs => AlterConfigsRequest::decode(&mut reader, version)
+                .is_ok_and(|body| configs::is_rejected_by_broker(&body, &self.local_configs(true))),
+            _ => false,
+        }
+    }
+
+    fn local_configs(&mut self, is_asked_itself: bool) -> configs::Local {
+        let (node_id, log_levels) = (self.identity.node_id, Arc::clone(&self.log_levels));
+        let published = Arc::clone(&self.published);
+        let control = self.control();
+        let is_active = control.is_active();
+        let layers = control.layers(if is_active { control.controller.image() } else { &published });
+        configs::Local { node_id, is_asked_itself, is_active, layers, log_levels }
     }
 
     /// Another broker forwards a client's request: it is answered as if the client had asked here.

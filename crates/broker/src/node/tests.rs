@@ -2,6 +2,7 @@
 
 mod boot;
 mod cluster;
+mod configs;
 mod crash;
 mod directories;
 mod quorum;

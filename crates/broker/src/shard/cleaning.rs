@@ -65,6 +65,11 @@ impl LogCleaner {
         Self { next_look: now + backoff(config), ..Self::default() }
     }
 
+    /// Applies changed settings at once: the pause that the old backoff began may last for hours.
+    pub(super) fn reconfigure(&mut self, now: Monotonic, config: &LogManagerConfig) {
+        self.next_look = self.next_look.min(now + backoff(config));
+    }
+
     /// When there may be something to do.
     pub(super) fn next_deadline(&self) -> Monotonic {
         let paused = self.rounds.values().filter_map(|round| match round {
@@ -169,7 +174,7 @@ impl Shard {
     fn find_dirtiest(&mut self, now: Now) -> Option<(PartitionId, Dirt)> {
         self.forget_uncleanable();
         let mut dirtiest: Option<(f64, PartitionId, Dirt)> = None;
-        let mut failed = Vec::new();
+        let (mut failed, mut rolled) = (Vec::new(), Vec::new());
         for (id, partition) in &mut self.partitions {
             let settings = &partition.settings.log;
             let (compaction, compacts) = (settings.compaction, settings.cleanup_policy.compact);
@@ -180,6 +185,11 @@ impl Shard {
             }
             let high_watermark = partition.high_watermark;
             let Some(log) = partition.open_log() else { continue };
+            match log.roll_if_overdue(now.wall) {
+                Ok(true) => rolled.push((*id, log.log_end_offset())),
+                Ok(false) => {}
+                Err(error) => failed.push((*id, error)),
+            }
             // What is not on the disk yet may be lost, and must not take the place of what is.
             match log.dirt(high_watermark.min(log.recovery_point()), now.wall) {
                 Ok(Some(dirt)) if dirt.wants_cleaning(compaction.min_cleanable_dirty_ratio) => {
@@ -196,6 +206,9 @@ impl Shard {
                 Ok(_) => {}
                 Err(error) => failed.push((*id, error)),
             }
+        }
+        for (id, end) in rolled {
+            self.request_sync(id, end);
         }
         for (id, error) in failed {
             self.cleaning_failed(id, &error.into(), now);

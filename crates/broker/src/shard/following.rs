@@ -244,6 +244,14 @@ impl Shard {
         match ErrorCode::from(data.error_code) {
             ErrorCode::NONE => {}
             ErrorCode::OFFSET_OUT_OF_RANGE => return Next::AskBounds,
+            // Restarting the log at the leader's first local offset would raise the log start offset.
+            ErrorCode::OFFSET_MOVED_TO_TIERED_STORAGE => {
+                tracing::error!(
+                    partition = name(),
+                    "cannot replicate: the next records are in tiered storage, which Ottla does not support yet"
+                );
+                return Next::Wait;
+            }
             error => {
                 tracing::debug!(partition = name(), %error, "the leader refuses a fetch");
                 return Next::Retry;

@@ -19,7 +19,7 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 use ottla_storage::recovery::OnDamage;
 
 use super::turns::SyncOwner;
-use super::{Peer, Shard, ShardEffect};
+use super::{Peer, Shard, ShardEffect, checkpoint_interval};
 use crate::api;
 use crate::effect::PartitionCheckpoint;
 use crate::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
@@ -33,6 +33,18 @@ use crate::settings::TopicSettings;
 const CHECKPOINT_AFTER_RECOVERY: Duration = Duration::from_millis(500);
 /// Delay before a flush that found no file descriptor is retried.
 const SYNC_RETRY_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The logs that were deleted since the last checkpoint report.
+///
+/// Checkpoint entries go by name, so those of a deleted log must not be applied to a later log of the same name. A
+/// report visits every partition, so a deletion waits for the periodic one unless the name is reused first. After
+/// a crash in between, the start drops the entries of every partition that has a `-delete` directory.
+#[derive(Default)]
+pub(super) struct DeletedLogs {
+    names: BTreeSet<(Arc<str>, i32)>,
+    /// Whether a `-delete` directory may be gone before the next periodic report, or no such report will come.
+    is_urgent: bool,
+}
 
 impl Shard {
     /// Takes the first image.
@@ -76,16 +88,7 @@ impl Shard {
         for topic in changes.deleted_topics.values() {
             self.drop_topic(topic, now);
         }
-        if !changes.deleted_topics.is_empty() {
-            // What is known of these logs is not true of others of their names.
-            self.report_checkpoints();
-        }
-        // The ELR feature decides which topics need syncs.
-        if !changes.configs.is_empty() || changes.features {
-            self.apply_configs(now);
-            self.configure_share_partitions();
-            self.update_coordinator_limits();
-        }
+        self.apply_configs(changes, now);
         self.tell_groups(&image, changes, now);
         self.tell_share_states(&image, now);
         let changed = || changes.topics.keys().filter_map(|id| image.topics.by_id(*id));
@@ -102,12 +105,12 @@ impl Shard {
             // Directories may count from now on.
             self.report_replicas(image.topics.iter());
         } else {
-            self.report_replicas(changed());
+            self.report_changed(changes);
         }
-        for (topic, index) in
-            changed().flat_map(|topic| topic.partitions.keys().map(|index| (topic.id, *index)))
-        {
-            self.go_on_moving(PartitionId { topic_id: topic, partition: index }, now);
+        for (topic_id, changed) in &changes.topics {
+            for index in &changed.partitions {
+                self.go_on_moving(PartitionId { topic_id: *topic_id, partition: *index }, now);
+            }
         }
         let has_changed = |name: &str| changed().any(|topic| &*topic.name == name);
         if has_changed(CONSUMER_OFFSETS) {
@@ -124,12 +127,15 @@ impl Shard {
         if changes.features {
             self.tell_transaction_version(now);
         }
+        if self.deleted_logs.is_urgent {
+            self.report_checkpoints();
+        }
         self.run_coordinators(now);
     }
 
     /// Takes what the cluster's state says of these partitions of a topic.
     fn take_partitions<'a>(&mut self, topic: &TopicImage, indexes: impl Iterator<Item = &'a i32>, now: Now) {
-        let (mut settings, mut has_dropped) = (None, false);
+        let mut settings = None;
         for index in indexes {
             let Some(registration) = topic.partition(*index) else { continue };
             let id = PartitionId { topic_id: topic.id, partition: *index };
@@ -137,24 +143,25 @@ impl Shard {
                 continue;
             }
             if !registration.replicas.contains(&self.identity.node_id) {
-                has_dropped |= self.partitions.contains_key(&id);
                 self.drop_partition(id, now);
                 continue;
             }
             if !self.partitions.contains_key(&id) {
+                if self.deleted_logs.names.contains(&(Arc::clone(&topic.name), *index)) {
+                    self.report_checkpoints();
+                }
                 let settings = settings.get_or_insert_with(|| {
                     Arc::new(TopicSettings::of_topic(&topic.name, &self.image, &self.config))
                 });
                 let partition = self.make_partition(id, topic, registration, Arc::clone(settings), now);
+                if partition.is_tiered() {
+                    super::tiered::report_tiered(&partition);
+                }
                 self.log_dirs.count(partition.log_dir, 1);
                 self.partitions.insert(id, partition);
                 self.unopened.push_back(id);
             }
             self.take_registration(id, registration, now);
-        }
-        if has_dropped {
-            // Checkpoint entries go by name, and would be applied to the new log of a replica that returns.
-            self.report_checkpoints();
         }
     }
 
@@ -286,11 +293,18 @@ impl Shard {
         }
         self.cleaner.cancel(id);
         self.unfollow(id);
+        self.unconfirmed.remove(&id);
+        if let Some(deadline) = partition.flush_deadline {
+            self.flush_deadlines.remove(&(deadline, id));
+        }
         self.log_dirs.count(partition.log_dir, -1);
         self.unload_coordinators(id);
         self.drop_share_partition(id);
         let waiters = partition.take_waiters();
         self.release_waiters(id, waiters, self.missing_partition_error(id), now);
+        self.deleted_logs.names.insert((Arc::clone(&partition.topic), id.partition));
+        self.deleted_logs.is_urgent |=
+            self.stopping || partition.settings.log.file_delete_delay < 2 * checkpoint_interval(&self.config);
         self.delete_folder(partition, now);
     }
 
@@ -326,7 +340,13 @@ impl Shard {
     }
 
     /// Whoever waits for a partition that is gone, offline or led elsewhere gets the answer now.
-    fn release_waiters(&mut self, id: PartitionId, waiters: PartitionWaiters, error: ErrorCode, now: Now) {
+    pub(super) fn release_waiters(
+        &mut self,
+        id: PartitionId,
+        waiters: PartitionWaiters,
+        error: ErrorCode,
+        now: Now,
+    ) {
         for (_, waiter) in waiters.produces {
             api::produce::fail(self, waiter, id, error);
             api::transactions::markers::fail(self, waiter, id, error);
@@ -334,35 +354,6 @@ impl Shard {
         }
         for waiter in waiters.fetches {
             api::fetch::conclude(self, waiter, now);
-        }
-    }
-
-    fn apply_configs(&mut self, now: Now) {
-        match self.source.broker(&self.image) {
-            Ok(config) => {
-                self.log_dirs.cordon(&config.node.cordoned_log_dirs);
-                self.config = Arc::new(config);
-            }
-            Err(error) => {
-                tracing::error!(%error, "the changed configs contradict each other: the old ones stay")
-            }
-        }
-        let mut by_topic = std::collections::BTreeMap::new();
-        for partition in self.partitions.values_mut() {
-            let settings = by_topic.entry(Arc::clone(&partition.topic)).or_insert_with(|| {
-                Arc::new(TopicSettings::of_topic(&partition.topic, &self.image, &self.config))
-            });
-            if *partition.settings != **settings {
-                partition.settings = Arc::clone(settings);
-                if let Some(log) = partition.open_log() {
-                    log.set_config(Arc::clone(&settings.log));
-                }
-                partition.sync_if_exposed();
-                self.touched.push(partition.id);
-            }
-            if let Some(replicas) = &mut partition.replicas {
-                replicas.configured(settings, &self.config, now.mono);
-            }
         }
     }
 
@@ -400,8 +391,8 @@ impl Shard {
     /// Starts a sync if somebody waits for one, and answers whoever need not wait any more.
     pub(super) fn settle(&mut self, id: PartitionId, now: Now) {
         self.go_on_moving(id, now);
+        self.apply_flush_policy(id, now);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        partition.limit_unsynced();
         if partition.is_leader && partition.replicas.is_some() {
             partition.advance_high_watermark(now.mono);
         }
@@ -587,15 +578,6 @@ impl Shard {
         }
     }
 
-    /// Begins the syncs that `flush.ms` asks for.
-    pub(super) fn sync_by_time(&mut self, now: Now) {
-        let due = self.partitions.values_mut().filter_map(|it| it.sync_by_time(now.mono).then_some(it.id));
-        let due: Vec<PartitionId> = due.collect();
-        for id in due {
-            self.touch(id);
-        }
-    }
-
     /// Applies retention to every open log.
     pub(super) fn retain(&mut self, now: Now) {
         let ids: Vec<PartitionId> = self.partitions.keys().copied().collect();
@@ -641,6 +623,7 @@ impl Shard {
 
     /// Tells the control plane where every log stands.
     pub(super) fn report_checkpoints(&mut self) {
+        self.deleted_logs = DeletedLogs::default();
         let entries = if self.stopping {
             // The logs are closed. What was said of them last stays true, but for those that are deleted.
             let names = self.partitions.values().map(|it| (Arc::clone(&it.topic), it.id.partition));
@@ -745,11 +728,15 @@ impl Shard {
     }
 
     pub(super) fn stop_if_done(&mut self) {
+        // This runs after every sync, and the check below visits all partitions.
+        if !self.stopping || self.has_stopped {
+            return;
+        }
         // A sync that is under way may fail, and then no later one of the same file would say so.
         let is_syncing = || self.partitions.values().any(Partition::is_syncing);
         let is_busy =
             self.closing > 0 || is_syncing() || self.cleaner.is_running() || self.moves.is_running();
-        if !self.stopping || self.has_stopped || is_busy {
+        if is_busy {
             return;
         }
         self.has_stopped = true;

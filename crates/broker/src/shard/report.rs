@@ -2,8 +2,10 @@
 //!
 //! Source: Kafka `ReplicaManager.maybeUpdateTopicAssignment`, `Partition.makeLeader`.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 use ottla_protocol::types::{DirectoryId, PartitionId};
 
@@ -14,12 +16,35 @@ use crate::partition::LogCheck;
 impl Shard {
     /// Tells where the cluster's state is wrong, or not yet right, about the replicas of these topics.
     pub(super) fn report_replicas<'a>(&mut self, topics: impl Iterator<Item = &'a Arc<TopicImage>>) {
+        let ids = topics.flat_map(|topic| {
+            topic.partitions.keys().map(|index| PartitionId { topic_id: topic.id, partition: *index })
+        });
+        self.report_partitions(ids);
+    }
+
+    /// Reports the changed partitions, and repeats the unconfirmed reports of their topics, which may have been lost.
+    pub(super) fn report_changed(&mut self, changes: &MetadataChanges) {
+        let mut ids = BTreeSet::new();
+        for (topic_id, changed) in &changes.topics {
+            let id = |partition| PartitionId { topic_id: *topic_id, partition };
+            ids.extend(changed.partitions.iter().copied().map(id));
+            ids.extend(self.unconfirmed.range(id(0)..=id(i32::MAX)));
+        }
+        self.report_partitions(ids);
+    }
+
+    /// The same as [`Self::report_replicas`] for single partitions.
+    pub(super) fn report_partitions(&mut self, ids: impl IntoIterator<Item = PartitionId>) {
         let (mut replicas, mut partitions) = (Vec::new(), Vec::new());
-        for topic in topics {
-            for (index, registration) in &topic.partitions {
-                let id = PartitionId { topic_id: topic.id, partition: *index };
-                replicas.extend(self.misplaced(id, registration).map(|directory| (id, directory)));
-                partitions.extend(self.has_recovered(id, registration).then_some(id));
+        for id in ids {
+            self.unconfirmed.remove(&id);
+            let Some(registration) = self.image.topics.partition(id) else { continue };
+            let (directory, has_recovered) =
+                (self.misplaced(id, registration), self.has_recovered(id, registration));
+            replicas.extend(directory.map(|directory| (id, directory)));
+            partitions.extend(has_recovered.then_some(id));
+            if directory.is_some() || has_recovered {
+                self.unconfirmed.insert(id);
             }
         }
         if !replicas.is_empty() {
@@ -97,8 +122,14 @@ impl Shard {
     /// The directory that a replica lies in, if the cluster's state has another. Of one that has lost what it had the controller must know
     /// that first: others may have it.
     fn misplaced(&self, id: PartitionId, registration: &PartitionRegistration) -> Option<DirectoryId> {
-        let partition = self.partitions.get(&id).filter(|partition| partition.is_online())?;
+        let partition = self.partitions.get(&id)?;
         let known = registration.directory(self.identity.node_id)?;
+        if !partition.is_online() {
+            // A leader cannot resign, but the controller replaces one whose directory is lost. The last in-sync
+            // replica stays the leader: it must remain electable for the time after tiered storage is disabled.
+            let must_hand_over = partition.is_tiered() && partition.is_leader && registration.isr.len() > 1;
+            return (must_hand_over && known != DirectoryId::LOST).then_some(DirectoryId::LOST);
+        }
         if let Some(directory) = partition.log_check.and_then(LogCheck::directory_to_report) {
             return (known != directory).then_some(directory);
         }

@@ -431,3 +431,59 @@ fn a_round_that_hangs_in_a_stalled_directory_releases_its_cleaner_thread() {
     client.settle();
     assert_eq!(segments(&client, "/more/payments-0"), 2);
 }
+
+#[test]
+fn an_append_rolls_the_segment_of_a_compacted_topic_after_max_compaction_lag() {
+    for (policy, expected) in [("compact", 3), ("delete", 1)] {
+        let mut client =
+            Harness::with_configs(&[("cleanup.policy", policy), ("max.compaction.lag.ms", "1000")]);
+        fill(&mut client, &["a"], 3);
+        assert_eq!(segments(&client, "/data/orders-0"), expected, "{policy}");
+    }
+}
+
+#[test]
+fn an_idle_topic_is_compacted_after_max_compaction_lag() {
+    let mut client =
+        Harness::with_configs(&[("cleanup.policy", "compact"), ("max.compaction.lag.ms", "60000")]);
+    fill(&mut client, &["a"], 2);
+    let mut read_after = |rounds| {
+        for _ in 0..rounds {
+            client.pass(BACKOFF);
+            client.settle();
+        }
+        read(&mut client)
+    };
+    assert_eq!(read_after(3), ["0 a=0", "1 a=1"]);
+    assert_eq!(read_after(2), ["1 a=1"]);
+}
+
+#[test]
+fn a_lower_cleaner_backoff_applies_at_once() {
+    let mut client = Harness::with_configs(&COMPACTED);
+    fill(&mut client, &["a"], 3);
+    client.publish(&[cluster::broker_config("log.cleaner.backoff.ms", Some("100"))]);
+    client.pass(Duration::from_millis(100));
+    client.settle();
+    assert_eq!(read(&mut client), ["1 a=1", "2 a=2"]);
+}
+
+#[test]
+fn removing_a_throttle_ends_the_pause_that_it_began() {
+    const RATE: &str = "log.cleaner.io.max.bytes.per.second";
+    let mut client = Harness::with_configs(&COMPACTED);
+    client.publish(&[cluster::broker_config(RATE, Some("1"))]);
+    fill(&mut client, &["a"], 3);
+    client.pass(BACKOFF);
+    client.settle();
+    fill(&mut client, &["a"], 3);
+    client.pass(BACKOFF);
+    client.settle();
+    assert!(read(&mut client).len() >= 5, "the first round has used up the rate for minutes");
+    client.publish(&[cluster::broker_config(RATE, None)]);
+    for _ in 0..2 {
+        client.pass(BACKOFF);
+        client.settle();
+    }
+    assert_eq!(read(&mut client).len(), 2);
+}

@@ -357,35 +357,39 @@ fn flushes(client: &Harness) -> usize {
 }
 
 #[test]
-fn no_more_records_than_flush_messages_are_not_on_the_disk() {
-    let mut client = Harness::with_configs(&[("flush.messages", "3")]);
-    for (records, expected) in [(vec!["a", "b"], 0), (vec!["c"], 1)] {
-        client.ask(&produce(1, batch(client.now, &records)));
-        assert_eq!(flushes(&client), expected, "{records:?}");
+fn the_write_that_reaches_flush_messages_is_acknowledged_after_its_sync() {
+    for acks in [1, -1] {
+        let mut client = Harness::with_configs(&[("flush.messages", "3"), ("ack.durability", "replicated")]);
+        client.ask(&produce(acks, batch(client.now, &["a", "b"])));
+        assert_eq!(flushes(&client), 0);
+        client.send(9, &produce(acks, batch(client.now, &["c"]))).later();
+        assert_eq!((flushes(&client), client.responses_left()), (1, 0));
+        client.run_jobs();
+        assert_eq!(client.responses_left(), 1);
+        client.ask(&produce(acks, batch(client.now, &["d", "e"])));
+        assert_eq!(flushes(&client), 0, "the sync that has ended counts");
     }
-    client.run_jobs();
-    client.ask(&produce(1, batch(client.now, &["d", "e"])));
-    assert_eq!(flushes(&client), 0, "the sync that has ended counts");
 }
 
+/// Kafka ignores `flush.ms` unless `log.flush.scheduler.interval.ms` is set too.
 #[test]
-fn records_are_synced_after_flush_ms_where_the_scheduler_looks() {
+fn no_record_stays_unsynced_for_longer_than_flush_ms() {
     let second = std::time::Duration::from_secs(1);
-    let topic_configs = vec![("flush.ms", "5000")];
-    let mut client = Harness::start(Options { topic_configs: topic_configs.clone(), ..Options::default() });
-    client.ask(&produce(1, batch(client.now, &["a"])));
-    client.pass(second * 20);
-    assert_eq!(flushes(&client), 0, "Kafka's scheduler does not look by default");
-    let broker_configs = vec![("log.flush.scheduler.interval.ms", "2000")];
-    let mut client = Harness::start(Options { topic_configs, broker_configs, ..Options::default() });
-    client.ask(&produce(1, batch(client.now, &["a"])));
-    client.pass(second * 4);
-    assert_eq!(flushes(&client), 0);
-    client.pass(second * 2);
+    let mut client = Harness::with_configs(&[("flush.ms", "5000")]);
+    for _ in 0..2 {
+        assert_eq!(flushes(&client), 0);
+        client.ask(&produce(1, batch(client.now, &["a"])));
+        client.pass(second * 3);
+    }
     assert_eq!(flushes(&client), 1);
     client.run_jobs();
     client.pass(second * 20);
     assert_eq!(flushes(&client), 0, "there is nothing new");
+    client.ask(&produce(1, batch(client.now, &["b"])));
+    client.publish(&[cluster::topic_config("orders", "flush.ms", Some("0"))]);
+    client.pass(std::time::Duration::ZERO);
+    assert_eq!(flushes(&client), 1, "a lower value applies to records that are already written");
+    assert!(client.poll_deadline() > client.now.mono, "the shard is idle while the sync runs");
 }
 
 #[test]

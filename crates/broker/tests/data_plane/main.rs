@@ -6,6 +6,7 @@ mod compaction;
 mod configs;
 mod consumer_groups;
 mod coordinator_limits;
+mod cost;
 mod disks;
 mod expired_session;
 mod fetching;
@@ -23,6 +24,7 @@ mod producing;
 mod recreation;
 mod sessions;
 mod share_groups;
+mod tiered;
 mod transactions;
 
 use std::time::Duration;

@@ -10,6 +10,7 @@ mod leading;
 #[path = "../../../metadata/tests/scenario/mod.rs"]
 mod scenario;
 mod share_groups;
+mod tiered;
 mod transactions;
 mod world;
 

@@ -47,7 +47,6 @@ mod target;
 mod timers;
 mod topics;
 
-pub use assignor::is_served as is_assignor_served;
 pub(super) use change::Change;
 pub(super) use decision::ConsumerDone;
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;

@@ -167,8 +167,6 @@ pub struct LogManagerConfig {
     pub initial_task_delay_ms: i64,
     /// `log.retention.check.interval.ms`.
     pub retention_check_interval_ms: i64,
-    /// `log.flush.scheduler.interval.ms`.
-    pub flush_scheduler_interval_ms: i64,
     /// `log.flush.offset.checkpoint.interval.ms`.
     pub recovery_point_checkpoint_interval_ms: i32,
     /// `log.flush.start.offset.checkpoint.interval.ms`.

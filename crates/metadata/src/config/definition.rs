@@ -139,6 +139,9 @@ pub enum Status {
     NotYet(&'static str),
     /// It is accepted and kept, and will never have an effect; the text says why.
     NotApplicable(&'static str),
+    /// Only the default is accepted, because ignoring another value would remove protection or durability that
+    /// the operator relies on. The text gives the reason.
+    Rejected(&'static str),
 }
 
 /// What the table says about one key.

@@ -161,11 +161,11 @@ impl ConfigLayers {
                 if broker_def(broker_key).is_none_or(|broker| broker.parse(text).is_err()) {
                     continue;
                 }
-                return Resolved {
-                    name: (*broker_key).to_string(),
-                    value: Some(in_unit(text, *unit)),
-                    source,
-                };
+                // Kafka reads every negative retention time as unlimited; the topic key admits only -1.
+                let is_unlimited =
+                    def.name == "retention.ms" && text.trim().parse().is_ok_and(|ms: i64| ms < 0);
+                let value = if is_unlimited { "-1".to_owned() } else { in_unit(text, *unit) };
+                return Resolved { name: (*broker_key).to_string(), value: Some(value), source };
             }
         }
         let value = def.default_text().map(ToString::to_string);
@@ -179,7 +179,7 @@ pub(super) fn topic_synonyms(topic_key: &str) -> &'static [(&'static str, Unit)]
     found.map_or(&[], |index| TOPIC_SYNONYMS[index].broker_keys)
 }
 
-/// Hours or minutes in milliseconds. Negative means "no limit", which is -1 in any unit.
+/// Hours or minutes in milliseconds.
 fn in_unit(text: &str, unit: Unit) -> String {
     let factor: i64 = match unit {
         Unit::Same => return text.to_string(),
@@ -187,7 +187,6 @@ fn in_unit(text: &str, unit: Unit) -> String {
         Unit::Minutes => 60_000,
     };
     match text.trim().parse::<i64>() {
-        Ok(count) if count < 0 => "-1".to_string(),
         Ok(count) => count.saturating_mul(factor).to_string(),
         Err(_) => text.to_string(),
     }
@@ -227,6 +226,12 @@ mod tests {
         expect(&[hours, minutes], "log.retention.minutes", "180000", ConfigSource::StaticBroker);
         expect(&[hours, minutes, millis], "log.retention.ms", "5", ConfigSource::StaticBroker);
         expect(&[("log.retention.hours", "-1")], "log.retention.hours", "-1", ConfigSource::StaticBroker);
+    }
+
+    #[test]
+    fn every_negative_retention_time_is_unlimited() {
+        let config = crate::config::TopicConfig::defaults(&layers(&[("log.retention.ms", "-2")], &[], &[]));
+        assert_eq!(config.retention_ms, -1);
     }
 
     #[test]

@@ -14,7 +14,8 @@ pub fn render() -> String {
     let mut page = String::from(
         "# Configuration keys\n\n\
          Generated from the config table: do not edit. Names, types, defaults and update modes are Apache Kafka's. \
-         Keys that have no effect yet are accepted and kept, and say what they wait for.\n\n\
+         A key marked `no` or `not yet` is accepted with a warning and has no effect. For a key marked `rejected`, any \
+         value but the default stops the start, or gets INVALID_CONFIG as a dynamic config.\n\n\
          Update: `read-only` keys stand in the configuration file; `per-broker` and `cluster-wide` keys can be changed \
          while the broker runs.\n",
     );
@@ -50,6 +51,7 @@ fn row(page: &mut String, def: &ConfigDef) {
         Status::Implemented => "yes".to_string(),
         Status::NotYet(reason) => format!("not yet: {reason}"),
         Status::NotApplicable(reason) => format!("no: {reason}"),
+        Status::Rejected(reason) => format!("rejected: {reason}"),
     };
     let doc = def.doc.replace('|', "\\|");
     let (name, kind, update) = (def.name, def.value_type.name().to_lowercase(), def.update_mode.name());

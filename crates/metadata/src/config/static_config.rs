@@ -20,6 +20,9 @@ pub enum StaticConfigError {
     /// Keys contradict each other.
     #[error("{0}")]
     Conflict(String),
+    /// A setting requests protection or durability that Ottla does not provide.
+    #[error("{0}")]
+    Unsupported(String),
 }
 
 /// Values by key, as text. Keys that Kafka does not know are kept: listener-scoped keys and plug-ins' keys are among
@@ -69,6 +72,7 @@ impl StaticConfig {
                     let parsed = def.parse(value);
                     parsed.map_err(|error| StaticConfigError::InvalidValue(error.to_string()))?;
                 }
+                None if key.starts_with("config.providers.") => {}
                 None => unknown.push(key),
             }
         }
@@ -77,9 +81,10 @@ impl StaticConfig {
 }
 
 /// The plain key in `listener.name.<listener>.<key>` or `listener.name.<listener>.<mechanism>.<key>`.
-fn listener_scoped(key: &str) -> Option<&str> {
+pub(super) fn listener_scoped(key: &str) -> Option<&str> {
     let (_, plain) = key.strip_prefix("listener.name.")?.split_once('.')?;
-    if broker_def(plain).is_some() { Some(plain) } else { plain.split_once('.').map(|(_, key)| key) }
+    let without_mechanism = plain.split_once('.').map(|(_, key)| key).filter(|key| broker_def(key).is_some());
+    Some(without_mechanism.filter(|_| broker_def(plain).is_none()).unwrap_or(plain))
 }
 
 impl<K: Into<String>, V: Into<String>> FromIterator<(K, V)> for StaticConfig {

@@ -7,7 +7,7 @@
 use super::definition::ConfigType::{Boolean, Class, Double, Int, List, Long, Password, Short, String};
 use super::definition::DefaultValue::{Null, Required, Text};
 use super::definition::EmptyList::{AllowEmpty, NotEmpty};
-use super::definition::Status::{Implemented, NotApplicable, NotYet};
+use super::definition::Status::{Implemented, NotApplicable, NotYet, Rejected};
 use super::definition::UpdateMode::{ClusterWide, OnResource, PerBroker, ReadOnly};
 use super::definition::Validator::{
     Any, AtLeast, Between, BetweenOr, ListOf, NotEmptyText, OffsetReset, OneOf, OneOfAnyCase, QuorumVoters,
@@ -15,7 +15,7 @@ use super::definition::Validator::{
 };
 use super::definition::{ConfigDef, ConfigType, DefaultValue, Status, UpdateMode, Validator};
 
-const AUTHORIZATION: &str = "ACLs are kept but not enforced: everybody may do everything";
+const AUTHORIZATION: &str = "ACLs are stored but not enforced yet, so every client has full access";
 const LIMITS: &str = "this limit is not enforced yet";
 const PREALLOCATE: &str = "segment files grow as they are written";
 const QUOTAS: &str = "quotas are not enforced yet";
@@ -67,10 +67,10 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("add.partitions.to.txn.retry.backoff.max.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "total inner retry time of implicit add", Implemented),
     key("add.partitions.to.txn.retry.backoff.ms", Int, Text("20"), AtLeast(1.0), ReadOnly, "inner retry wait on CONCURRENT_TRANSACTIONS", Implemented),
     key("advertised.listeners", List, Null, ListOf(NotEmpty, &[]), ReadOnly, "addresses given to clients; controller role may list controller listeners too", Implemented),
-    key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", NotApplicable(PLUGIN)),
+    key("alter.config.policy.class.name", Class, Null, Any, ReadOnly, "config change policy plug-in (runs on controller)", Rejected(PLUGIN)),
     key("alter.log.dirs.replication.quota.window.num", Int, Text("11"), AtLeast(1.0), ReadOnly, "dir-move quota windows", NotYet(QUOTAS)),
     key("alter.log.dirs.replication.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "dir-move quota window length", NotYet(QUOTAS)),
-    key("authorizer.class.name", String, Text(""), Any, ReadOnly, "authorizer class; empty = no authorization (StandardAuthorizer is org.apache.kafka.metadata.authorizer.StandardAuthorizer)", NotYet(AUTHORIZATION)),
+    key("authorizer.class.name", String, Text(""), Any, ReadOnly, "authorizer class; empty = no authorization (StandardAuthorizer is org.apache.kafka.metadata.authorizer.StandardAuthorizer)", Rejected(AUTHORIZATION)),
     key("auto.create.topics.enable", Boolean, Text("true"), Any, ReadOnly, "create topics named in Metadata", Implemented),
     key("auto.leader.rebalance.enable", Boolean, Text("true"), Any, ReadOnly, "controller returns leaders to preferred replicas", Implemented),
     key("background.threads", Int, Text("10"), AtLeast(1.0), ClusterWide, "scheduler threads", NotApplicable(SHARDS)),
@@ -78,12 +78,12 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("broker.id", Int, Text("-1"), Any, ReadOnly, "legacy node id; must equal node.id if both set", Implemented),
     key("broker.rack", String, Null, Any, ReadOnly, "rack name", Implemented),
     key("broker.session.timeout.ms", Int, Text("9000"), Any, ReadOnly, "controller fences after this silence", Implemented),
-    key("client.quota.callback.class", Class, Null, Any, ReadOnly, "quota plug-in", NotApplicable(PLUGIN)),
+    key("client.quota.callback.class", Class, Null, Any, ReadOnly, "quota plug-in", Rejected(PLUGIN)),
     key("compression.gzip.level", Int, Text("-1"), BetweenOr(1.0, 9.0, -1.0), ClusterWide, "gzip level when recompressing; -1 default", Implemented),
     key("compression.lz4.level", Int, Text("9"), Between(1.0, 17.0), ClusterWide, "lz4 level", Implemented),
     key("compression.type", String, Text("producer"), OneOf(&["uncompressed", "zstd", "lz4", "snappy", "gzip", "producer"]), ClusterWide, "default codec of stored batches; producer = keep", Implemented),
     key("compression.zstd.level", Int, Text("3"), Between(-131072.0, 22.0), ClusterWide, "zstd level", Implemented),
-    key("config.providers", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "config value providers by alias", NotApplicable(PLUGIN)),
+    key("config.providers", List, Text(""), ListOf(AllowEmpty, &[]), ClusterWide, "aliases of the providers that resolve placeholders in the configuration file: Kafka's EnvVarConfigProvider, FileConfigProvider and DirectoryConfigProvider", Implemented),
     key("connection.failed.authentication.delay.ms", Int, Text("100"), AtLeast(0.0), ReadOnly, "wait before closing after failed auth", NotYet(SASL)),
     key("connections.max.idle.ms", Long, Text("600000"), Any, ReadOnly, "close idle connections", Implemented),
     key("connections.max.reauth.ms", Long, Text("0"), Any, ReadOnly, "SASL session lifetime cap; 0 off", NotYet(SASL)),
@@ -106,7 +106,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("controller.quota.window.size.seconds", Int, Text("1"), AtLeast(1.0), ReadOnly, "mutation quota window length", NotYet(QUOTAS)),
     key("controller.socket.timeout.ms", Int, Text("30000"), Any, ReadOnly, "broker to controller request timeout", Implemented),
     key("cordoned.log.dirs", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "dirs that get no new replicas; * = all (KIP-1066)", Implemented),
-    key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", NotApplicable(PLUGIN)),
+    key("create.topic.policy.class.name", Class, Null, Any, ReadOnly, "topic creation policy plug-in (runs on controller)", Rejected(PLUGIN)),
     key("default.replication.factor", Int, Text("1"), Any, ReadOnly, "RF of auto-created or -1 topics", Implemented),
     key("delegation.token.expiry.check.interval.ms", Long, Text("3600000"), AtLeast(1.0), ReadOnly, "expired token removal period", NotYet(TOKENS)),
     key("delegation.token.expiry.time.ms", Long, Text("86400000"), AtLeast(1.0), ReadOnly, "default time to next renewal", NotYet(TOKENS)),
@@ -141,7 +141,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("group.max.size", Int, Text("2147483647"), AtLeast(1.0), ReadOnly, "classic members limit", Implemented),
     key("group.min.session.timeout.ms", Int, Text("6000"), Any, ReadOnly, "classic minimum session timeout", Implemented),
     key("group.share.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between share assignments", Implemented),
-    key("group.share.assignors", List, Text("simple"), ListOf(NotEmpty, &[]), ReadOnly, "share assignor (one)", NotApplicable(PLUGIN)),
+    key("group.share.assignors", List, Text("simple"), ListOf(NotEmpty, &[]), ReadOnly, "share assignor (one)", Rejected(PLUGIN)),
     key("group.share.delivery.count.limit", Int, Text("5"), Between(2.0, 10.0), ReadOnly, "delivery attempts", Implemented),
     key("group.share.heartbeat.interval.ms", Int, Text("5000"), AtLeast(1.0), ReadOnly, "share heartbeat interval", Implemented),
     internal("group.share.initialize.retry.interval.ms", Int, Text("30000"), AtLeast(1.0), ReadOnly, "retry of share-partition initialization", Implemented),
@@ -160,7 +160,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("group.share.min.record.lock.duration.ms", Int, Text("15000"), Between(1000.0, 30000.0), ReadOnly, "lower bound", Implemented),
     key("group.share.min.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "lower bound", Implemented),
     key("group.share.partition.max.record.locks", Int, Text("2000"), Between(100.0, 10000.0), ReadOnly, "in-flight records per share-partition", Implemented),
-    internal("group.share.persister.class.name", String, Text("org.apache.kafka.server.share.persister.DefaultStatePersister"), Any, ReadOnly, "share state persister", NotApplicable(PLUGIN)),
+    internal("group.share.persister.class.name", String, Text("org.apache.kafka.server.share.persister.DefaultStatePersister"), Any, ReadOnly, "share state persister", Rejected(PLUGIN)),
     key("group.share.record.lock.duration.ms", Int, Text("30000"), Between(1000.0, 3600000.0), ReadOnly, "acquisition lock time", Implemented),
     key("group.share.session.timeout.ms", Int, Text("45000"), AtLeast(1.0), ReadOnly, "share member session timeout", Implemented),
     key("group.streams.assignment.interval.ms", Int, Text("1000"), AtLeast(0.0), ClusterWide, "minimum time between streams assignments", Implemented),
@@ -204,7 +204,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("log.flush.interval.messages", Long, Text("9223372036854775807"), AtLeast(1.0), ClusterWide, "default flush.messages", Implemented),
     key("log.flush.interval.ms", Long, Null, Any, ClusterWide, "default flush.ms; falls back to log.flush.scheduler.interval.ms", Implemented),
     key("log.flush.offset.checkpoint.interval.ms", Int, Text("60000"), AtLeast(0.0), ReadOnly, "recovery-point checkpoint period", Implemented),
-    key("log.flush.scheduler.interval.ms", Long, Text("9223372036854775807"), Any, ReadOnly, "flush scan period", Implemented),
+    key("log.flush.scheduler.interval.ms", Long, Text("9223372036854775807"), Any, ReadOnly, "default of log.flush.interval.ms", Implemented),
     key("log.flush.start.offset.checkpoint.interval.ms", Int, Text("60000"), AtLeast(0.0), ReadOnly, "log-start checkpoint period", Implemented),
     key("log.index.interval.bytes", Int, Text("4096"), AtLeast(0.0), ClusterWide, "default index.interval.bytes", Implemented),
     key("log.index.size.max.bytes", Int, Text("10485760"), AtLeast(4.0), ClusterWide, "default segment.index.bytes", Implemented),
@@ -226,7 +226,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("log.roll.ms", Long, Null, Any, ClusterWide, "default segment.ms", Implemented),
     key("log.segment.bytes", Int, Text("1073741824"), AtLeast(1048576.0), ClusterWide, "default segment.bytes", Implemented),
     key("log.segment.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), ClusterWide, "default file.delete.delay.ms", Implemented),
-    key("max.connection.creation.rate", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "new connections per second (also with listener prefix)", NotYet(LIMITS)),
+    key("max.connection.creation.rate", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "new connections per second (also with listener prefix)", Rejected(LIMITS)),
     key("max.connections", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "connections on the broker (also with listener prefix)", Implemented),
     key("max.connections.per.ip", Int, Text("2147483647"), AtLeast(0.0), ClusterWide, "connections per IP", Implemented),
     key("max.connections.per.ip.overrides", String, Text(""), Any, ClusterWide, "host:count list", Implemented),
@@ -262,7 +262,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("offsets.topic.num.partitions", Int, Text("50"), AtLeast(1.0), ReadOnly, "partitions of __consumer_offsets", Implemented),
     key("offsets.topic.replication.factor", Short, Text("3"), AtLeast(1.0), ReadOnly, "RF of __consumer_offsets", Implemented),
     key("offsets.topic.segment.bytes", Int, Text("104857600"), AtLeast(1.0), ReadOnly, "segment size of __consumer_offsets", Implemented),
-    key("principal.builder.class", Class, Text("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any, PerBroker, "principal builder; must also be a principal serde for forwarding", NotApplicable(PLUGIN)),
+    key("principal.builder.class", Class, Text("org.apache.kafka.common.security.authenticator.DefaultKafkaPrincipalBuilder"), Any, PerBroker, "principal builder; must also be a principal serde for forwarding", Rejected(PLUGIN)),
     key("process.roles", List, Required, ListOf(NotEmpty, &["broker", "controller"]), ReadOnly, "broker, controller or both", Implemented),
     internal("producer.id.expiration.check.interval.ms", Int, Text("600000"), AtLeast(1.0), ReadOnly, "scan period", NotApplicable(PRODUCERS)),
     key("producer.id.expiration.ms", Int, Text("86400000"), AtLeast(1.0), ClusterWide, "forget idle producer state", Implemented),
@@ -299,7 +299,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("remote.log.storage.manager.class.name", String, Null, NotEmptyText, ReadOnly, "remote storage plug-in class", NotYet(TIERED)),
     key("remote.log.storage.manager.class.path", String, Null, Any, ReadOnly, "class path of that plug-in", NotApplicable(PLUGIN)),
     key("remote.log.storage.manager.impl.prefix", String, Text("rsm.config."), NotEmptyText, ReadOnly, "prefix of keys handed to the remote storage plug-in", NotApplicable(PLUGIN)),
-    key("remote.log.storage.system.enable", Boolean, Text("false"), Any, ReadOnly, "turn tiered storage on for this broker", NotYet(TIERED)),
+    key("remote.log.storage.system.enable", Boolean, Text("false"), Any, ReadOnly, "turn tiered storage on for this broker", Rejected(TIERED)),
     key("replica.fetch.backoff.ms", Int, Text("1000"), AtLeast(0.0), ReadOnly, "wait after a fetch error", Implemented),
     key("replica.fetch.max.bytes", Int, Text("1048576"), AtLeast(0.0), ReadOnly, "per-partition fetch bytes of fetchers", Implemented),
     key("replica.fetch.min.bytes", Int, Text("1"), Any, ReadOnly, "fetcher min bytes", Implemented),
@@ -388,7 +388,7 @@ pub(super) static BROKER_CONFIGS: [ConfigDef; 360] = [
     key("ssl.allow.dn.changes", Boolean, Text("false"), Any, ReadOnly, "allow new keystore with another DN on reload", NotYet(TLS)),
     key("ssl.allow.san.changes", Boolean, Text("false"), Any, ReadOnly, "allow new keystore with other SANs on reload", NotYet(TLS)),
     key("ssl.cipher.suites", List, Text(""), ListOf(AllowEmpty, &[]), PerBroker, "TLS: cipher suites", NotYet(TLS)),
-    key("ssl.client.auth", String, Text("none"), OneOf(&["required", "requested", "none"]), PerBroker, "client certificate demand", NotYet(TLS)),
+    key("ssl.client.auth", String, Text("none"), OneOf(&["required", "requested", "none"]), PerBroker, "client certificate demand", Rejected(TLS)),
     key("ssl.enabled.protocols", List, Text("TLSv1.2,TLSv1.3"), ListOf(AllowEmpty, &[]), PerBroker, "TLS: enabled protocols", NotYet(TLS)),
     key("ssl.endpoint.identification.algorithm", String, Text("https"), Any, PerBroker, "TLS: endpoint identification algorithm", NotYet(TLS)),
     key("ssl.engine.factory.class", Class, Null, Any, PerBroker, "TLS: engine factory class", NotApplicable(PLUGIN)),
@@ -437,14 +437,14 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
     key("delete.retention.ms", Long, Text("86400000"), AtLeast(0.0), OnResource, "tombstone and marker keep time", Implemented),
     key("file.delete.delay.ms", Long, Text("60000"), AtLeast(0.0), OnResource, "wait between rename to .deleted and unlink", Implemented),
     key("flush.messages", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "fsync after this many messages", Implemented),
-    key("flush.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "fsync after this time", Implemented),
+    key("flush.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "longest time that a record stays unsynced", Implemented),
     key("follower.replication.throttled.replicas", List, Text(""), ThrottledReplicas, OnResource, "replicas under follower throttle or *", Implemented),
     key("index.interval.bytes", Int, Text("4096"), AtLeast(0.0), OnResource, "bytes between index entries", Implemented),
     internal("internal.segment.bytes", Int, Null, Any, OnResource, "test override", NotApplicable(JVM)),
     key("leader.replication.throttled.replicas", List, Text(""), ThrottledReplicas, OnResource, "replicas under leader throttle or *", Implemented),
     key("local.retention.bytes", Long, Text("-2"), AtLeast(-2.0), OnResource, "local part of size; -2 = retention.bytes", NotYet(TIERED)),
     key("local.retention.ms", Long, Text("-2"), AtLeast(-2.0), OnResource, "local part of retention; -2 = retention.ms", NotYet(TIERED)),
-    key("max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "force compaction after this", Implemented),
+    key("max.compaction.lag.ms", Long, Text("9223372036854775807"), AtLeast(1.0), OnResource, "roll the active segment and compact it once its first record is this old", Implemented),
     key("max.message.bytes", Int, Text("1048588"), AtLeast(0.0), OnResource, "largest batch", Implemented),
     key("message.timestamp.after.max.ms", Long, Text("3600000"), AtLeast(0.0), OnResource, "newest accepted distance to now", Implemented),
     key("message.timestamp.before.max.ms", Long, Text("9223372036854775807"), AtLeast(0.0), OnResource, "oldest accepted distance to now", Implemented),
@@ -455,7 +455,7 @@ pub(super) static TOPIC_CONFIGS: [ConfigDef; 34] = [
     key("preallocate", Boolean, Text("false"), Any, OnResource, "allocate segment file up front", NotYet(PREALLOCATE)),
     key("remote.log.copy.disable", Boolean, Text("false"), Any, OnResource, "stop copying, keep reading remote", NotYet(TIERED)),
     key("remote.log.delete.on.disable", Boolean, Text("false"), Any, OnResource, "drop remote data when remote.storage.enable is set false", NotYet(TIERED)),
-    key("remote.storage.enable", Boolean, Text("false"), Any, OnResource, "tiered storage on the topic", NotYet(TIERED)),
+    key("remote.storage.enable", Boolean, Text("false"), Any, OnResource, "tiered storage on the topic", Rejected(TIERED)),
     key("retention.bytes", Long, Text("-1"), Any, OnResource, "size per partition; -1 none (delete policy)", Implemented),
     key("retention.ms", Long, Text("604800000"), AtLeast(-1.0), OnResource, "age; -1 none (delete policy)", Implemented),
     key("segment.bytes", Int, Text("1073741824"), AtLeast(1048576.0), OnResource, "roll at this size", Implemented),
@@ -505,8 +505,9 @@ pub(super) static DYNAMIC_ONLY_BROKER_CONFIGS: [ConfigDef; 3] = [
 
 /// Broker keys of Ottla's own.
 #[rustfmt::skip]
-pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 6] = [
+pub(super) static OTTLA_BROKER_CONFIGS: [ConfigDef; 8] = [
     key("ack.durability", String, Text("auto"), OneOf(DURABILITY), ClusterWide, "what an acknowledged acks=all record has survived: synced = an fdatasync on every in-sync replica, replicated = their page caches, auto = synced while min.insync.replicas is 1 or ELR is off, else replicated", Implemented),
+    key("ottla.allow.unenforced.security", Boolean, Text("false"), Any, ReadOnly, "start although authorizer.class.name is set, or a rejected key is stored as a dynamic config; neither is enforced", Implemented),
     key("ottla.coordinator.memory.max.bytes", Long, Text("0"), AtLeast(0.0), ClusterWide, "estimated memory of a broker's groups, offsets, transactions and share state at which new groups, members and transactional ids are rejected; existing ones may exceed it by 25%; 0 = a quarter of the memory", Implemented),
     key("ottla.disk.reserve.bytes", Long, Text("1073741824"), AtLeast(0.0), ClusterWide, "room on a log directory's file system that clients' records leave alone, so that the broker itself can go on; at most a twentieth of the file system", Implemented),
     key("ottla.initial.broker.count", Int, Text("0"), AtLeast(0.0), ReadOnly, "number of brokers that ottla.replication.factor.max assumes while fewer are registered; --join sets it on the node that forms a cluster", Implemented),

@@ -3,19 +3,22 @@
 //! Source: Kafka `LogConfig.validate`, `GroupConfig.validate`, `ClientMetricsConfigs.validate`,
 //! `DynamicBrokerConfig.validateConfigs`, `ControllerConfigurationValidator`.
 
+mod broker;
 mod groups;
 mod listeners;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+pub(super) use broker::assignor_name;
+pub use broker::{broker_errors, broker_warnings};
 pub use groups::group_configs;
 
 use ottla_protocol::error::ErrorCode;
 
 use super::table::DYNAMIC_ONLY_BROKER_CONFIGS;
 use super::{BrokerConfig, ConfigDef, ConfigValue};
-use super::{ConfigLayers, UpdateMode, broker_def, client_metrics_def, topic_def};
+use super::{ConfigLayers, UpdateMode, broker_def, client_metrics_def, support, topic_def};
 use crate::api_error::ApiError;
 use crate::image::ConfigMap;
 use crate::topic_name;
@@ -98,66 +101,45 @@ impl TopicValues<'_> {
     }
 }
 
-/// Tiered storage: only where the broker has it, only with policy delete, local limits within the whole ones.
+/// Tiered storage can only be switched off, on a topic for which Kafka has switched it on.
 fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), ApiError> {
-    let refuse = |reason: &str| Err(ApiError::invalid_config(reason));
-    if !values.boolean("remote.storage.enable") {
-        let was_enabled =
-            existing.get("remote.storage.enable").is_some_and(|text| text.eq_ignore_ascii_case("true"));
-        if was_enabled && !values.boolean("remote.log.delete.on.disable") {
-            return refuse(
-                "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \
-                 data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If \
-                 you want to disable remote storage and delete all remote data, please set \
-                 `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
-            );
-        }
-        return Ok(());
+    if values.boolean("remote.storage.enable") {
+        return Err(ApiError::invalid_config(
+            "Tiered Storage functionality is disabled in the broker: Ottla does not support it yet. Topic cannot \
+             be configured with remote log storage.",
+        ));
     }
-    let system = broker_def("remote.log.storage.system.enable").and_then(|def| values.layers.value(def));
-    if system != Some(ConfigValue::Boolean(true)) {
-        return refuse(
-            "Tiered Storage functionality is disabled in the broker. Topic cannot be configured with remote log \
-             storage.",
-        );
+    let was_enabled = existing.get("remote.storage.enable").is_some_and(|text| is_true(text));
+    if was_enabled && !values.boolean("remote.log.delete.on.disable") {
+        return Err(ApiError::invalid_config(
+            "It is invalid to disable remote storage without deleting remote data. If you want to keep the remote \
+             data and turn to read only, please set `remote.storage.enable=true,remote.log.copy.disable=true`. If \
+             you want to disable remote storage and delete all remote data, please set \
+             `remote.storage.enable=false,remote.log.delete.on.disable=true`.",
+        ));
     }
-    if let Some(ConfigValue::List(policies)) = values.value("cleanup.policy")
-        && !policies.is_empty()
-        && policies != ["delete"]
-    {
-        return refuse(
-            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list.",
-        );
-    }
-    local_limit(values, "local.retention.bytes", "retention.bytes")?;
-    local_limit(values, "local.retention.ms", "retention.ms")
+    Ok(())
 }
 
-fn local_limit(values: &TopicValues<'_>, local_key: &str, whole_key: &str) -> Result<(), ApiError> {
-    let (local, whole) = (values.long(local_key), values.long(whole_key));
-    if whole <= -1 || local == -2 {
-        return Ok(());
+/// Returns `true` if the text is the value `true` of a boolean key.
+#[must_use]
+pub fn is_true(text: &str) -> bool {
+    text.trim().eq_ignore_ascii_case("true")
+}
+
+/// Errors: the broker's default for local retention exceeds its default for total retention.
+fn local_limit(values: &TopicValues<'_>, local_key: &str, total_key: &str) -> Result<(), String> {
+    let (local, total) = (values.long(local_key), values.long(total_key));
+    if total >= 0 && (local == -1 || local > total) {
+        return Err(format!("log.{local_key} ({local}) must not exceed log.{total_key} ({total})"));
     }
-    let reason = if local == -1 {
-        format!("Value must not be -1 as {whole_key} value is set as {whole}.")
-    } else if local > whole {
-        format!("Value must not be more than {whole_key} property value: {whole}")
-    } else if values.boolean("remote.log.copy.disable") && local != whole {
-        return Err(ApiError::invalid_config(format!(
-            "When `remote.log.copy.disable` is set to true, the `{local_key}` and `{whole_key}` must be set to the \
-             identical value because there will be no more logs copied to the remote storage."
-        )));
-    } else {
-        return Ok(());
-    };
-    Err(ApiError::invalid_config(format!("Invalid value {local} for configuration {local_key}: {reason}")))
+    Ok(())
 }
 
 /// Checks all configs that a client metrics subscription is about to have.
 ///
 /// Errors: `INVALID_REQUEST` for an empty name, an unknown key or an interval out of bounds; `INVALID_CONFIG` for values
-/// of the wrong type and for match patterns that are not `selector=pattern`. Whether the pattern is a regular expression
-/// is not checked.
+/// of the wrong type and for match patterns that are not `selector=pattern`.
 pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiError> {
     const SELECTORS: [&str; 6] = [
         "client_instance_id",
@@ -185,7 +167,7 @@ pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiEr
                 let is_valid = |pattern: &&String| {
                     let mut parts = pattern.split('=');
                     let selector = parts.next().is_some_and(|selector| SELECTORS.contains(&selector.trim()));
-                    selector && parts.next().is_some_and(|value| !value.is_empty()) && parts.next().is_none()
+                    selector && parts.next().is_some_and(is_regex) && parts.next().is_none()
                 };
                 if let Some(pattern) = patterns.iter().find(|pattern| !is_valid(pattern)) {
                     return Err(ApiError::invalid_config(format!(
@@ -197,6 +179,26 @@ pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiEr
         }
     }
     Ok(())
+}
+
+/// Returns `false` if Java cannot compile the pattern. Java's syntax is a superset of the parser's (look-around,
+/// back references, more escapes), so only the errors that both have count.
+fn is_regex(pattern: &str) -> bool {
+    use regex_syntax::ast::{ErrorKind, parse::Parser};
+    let is_invalid = |kind: &ErrorKind| {
+        matches!(
+            kind,
+            ErrorKind::ClassUnclosed
+                | ErrorKind::ClassRangeInvalid
+                | ErrorKind::EscapeUnexpectedEof
+                | ErrorKind::GroupUnclosed
+                | ErrorKind::GroupUnopened
+                | ErrorKind::RepetitionCountInvalid
+                | ErrorKind::RepetitionCountUnclosed
+                | ErrorKind::RepetitionMissing
+        )
+    };
+    !pattern.is_empty() && !Parser::new().parse(pattern.trim()).is_err_and(|error| is_invalid(error.kind()))
 }
 
 /// Checks the dynamic configs that a broker, or with `per_broker` false all brokers, are about to have. The broker that
@@ -261,16 +263,10 @@ pub fn broker_as_a_whole(
         // It is not these that are wrong.
         Err(_) => return Ok(()),
     };
-    let value = |key| broker_def(key).and_then(|def| layers.value(def));
-    if value("log.retention.ms") == Some(ConfigValue::Long(0)) {
-        return refuse("log.retention.ms must be unlimited (-1) or, greater than or equal to 1".into());
-    }
-    let has_overrides = matches!(value("max.connections.per.ip.overrides"), Some(ConfigValue::Text(text)) if !text.is_empty());
-    if value("max.connections.per.ip") == Some(ConfigValue::Int(0)) && !has_overrides {
-        return refuse(
-            "max.connections.per.ip can be set to zero only if max.connections.per.ip.overrides property is set."
-                .into(),
-        );
+    let violations = |layers| [broker_errors(layers), broker_warnings(layers)].concat();
+    let known = violations(present);
+    if let Some(violation) = violations(layers).into_iter().find(|violation| !known.contains(violation)) {
+        return refuse(violation);
     }
     if !per_broker {
         // Others have other directories.
@@ -293,6 +289,25 @@ pub fn broker_as_a_whole(
         ));
     }
     Ok(())
+}
+
+/// Checks the dynamic configs that this broker, or with `per_broker` false all brokers, are about to have. The
+/// broker that receives the request does this before it forwards the request: the controller does not know the
+/// broker's static configuration, and a Kafka controller does not know what Ottla supports.
+///
+/// Errors: `INVALID_CONFIG` for a setting that Ottla cannot honor, `INVALID_REQUEST` for an invalid one.
+pub fn broker_update(present: &ConfigLayers, configs: &Configs, per_broker: bool) -> Result<(), ApiError> {
+    dynamic_broker_configs(configs, per_broker)?;
+    let existing = if per_broker { present.broker() } else { present.cluster_default() };
+    for (key, value) in configs {
+        if existing.get(key.as_str()).is_none_or(|old| **old != **value) {
+            support::check_dynamic(key, value).map_err(ApiError::invalid_config)?;
+        }
+    }
+    broker_as_a_whole(present, configs, per_broker)?;
+    let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
+    broker::check_thread_counts(present, &present.with_dynamic(configs, per_broker))
+        .map_err(ApiError::invalid_request)
 }
 
 /// Keys that hold secrets or files of a listener. Source: Kafka `DYNAMIC_SECURITY_CONFIGS`.
@@ -365,24 +380,11 @@ mod tests {
     }
 
     #[test]
-    fn tiered_topics_keep_local_limits_within_the_whole() {
+    fn tiered_storage_cannot_be_enabled_even_if_the_broker_key_is_set() {
         let fixed = [("remote.log.storage.system.enable", "true")].into_iter().collect();
         let layers = ConfigLayers::of_static(Arc::new(fixed));
-        let check = |pairs: &[(&str, &str)]| {
-            let mut pairs = pairs.to_vec();
-            pairs.push(("remote.storage.enable", "true"));
-            refusal(topic_configs(&configs(&pairs), &ConfigMap::new(), &layers)).1
-        };
-        assert_eq!(check(&[]), "");
-        assert!(check(&[("cleanup.policy", "compact")]).starts_with("Remote log storage only supports"));
-        assert_eq!(
-            check(&[("retention.ms", "5"), ("local.retention.ms", "6")]),
-            "Invalid value 6 for configuration local.retention.ms: Value must not be more than retention.ms property \
-             value: 5"
-        );
-        assert!(
-            check(&[("retention.bytes", "5"), ("local.retention.bytes", "-1")]).contains("must not be -1")
-        );
+        let tiered = configs(&[("remote.storage.enable", "true")]);
+        assert_eq!(refusal(topic_configs(&tiered, &ConfigMap::new(), &layers)).0, 40);
     }
 
     #[test]
@@ -393,6 +395,9 @@ mod tests {
         assert_eq!(check(&[("interval.ms", "x")]), 40);
         assert_eq!(check(&[("match", "nope=1")]), 40);
         assert_eq!(check(&[("match", "client_id")]), 40);
+        assert_eq!(check(&[("match", "client_id=(a")]), 40);
+        assert_eq!(check(&[("match", "client_id=*")]), 40);
+        assert_eq!(check(&[("match", "client_id=(?!a)\\Q(\\E")]), 0, "valid in Java");
         assert_eq!(check(&[("other", "1")]), 42);
     }
 

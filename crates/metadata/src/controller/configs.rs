@@ -168,25 +168,7 @@ impl Controller {
         layers: &ConfigLayers,
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let resource = resource_of(request.resource_type, &request.resource_name)?;
-        let mut names = BTreeSet::new();
-        if !request.configs.iter().all(|config| names.insert(config.name.as_str())) {
-            return Err(ApiError::invalid_request("Error due to duplicate config keys"));
-        }
-        let mut changes = Vec::with_capacity(request.configs.len());
-        let mut nulls = Vec::new();
-        for config in &request.configs {
-            let operation = AlterOperation::from_id(config.config_operation).ok_or_else(|| {
-                ApiError::invalid_request(format!("Unknown operations type {}", config.config_operation))
-            })?;
-            if config.value.is_none() && operation != AlterOperation::Delete {
-                nulls.push(config.name.as_str());
-            }
-            changes.push(ConfigChange { name: config.name.clone(), operation, value: config.value.clone() });
-        }
-        if !nulls.is_empty() {
-            let reason = format!("Null value not supported for : {}", nulls.join(", "));
-            return Err(ApiError::invalid_request(reason));
-        }
+        let changes = changes_of(request)?;
         let existing = self.latest.configs.get_or_empty(&resource);
         let values = new_values(&resource, &changes, &existing)?;
         self.check(&resource, &existing, &values, context.is_forwarded, layers)?;
@@ -348,14 +330,20 @@ impl Controller {
         if cleared.is_empty() || !(self.latest.features.is_elr_enabled() || has_elr()) {
             return Vec::new();
         }
-        let names = cleared.iter().filter_map(|record| match record {
-            MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
-            _ => None,
-        });
-        let names: BTreeSet<&str> = names.collect();
-        let is_concerned = |name: &str| names.contains("") || names.contains(name);
-        let topics = self.latest.topics.iter().filter(|topic| is_concerned(&topic.name));
-        let kept = topics.flat_map(|topic| {
+        let names: BTreeSet<&str> = cleared
+            .iter()
+            .filter_map(|record| match record {
+                MetadataRecord::ClearElr(record) => Some(record.topic_name.as_str()),
+                _ => None,
+            })
+            .collect();
+        // The empty name stands for all topics.
+        let topics: Vec<_> = if names.contains("") {
+            self.latest.topics.iter().collect()
+        } else {
+            names.iter().filter_map(|name| self.latest.topics.by_name(name)).collect()
+        };
+        let kept = topics.into_iter().flat_map(|topic| {
             let waiting = topic.partitions.iter().filter(|(_, partition)| partition.isr.is_empty());
             waiting.map(|(index, partition)| {
                 let ids = |brokers: &[BrokerId]| Some(brokers.iter().map(|id| id.0).collect());
@@ -384,6 +372,47 @@ impl Controller {
         });
         cleared.collect()
     }
+}
+
+/// Checks one broker resource of an IncrementalAlterConfigs request on the broker that received it.
+///
+/// Errors: those of [`validate::broker_update`], or the changes are malformed.
+pub fn check_broker_changes(layers: &ConfigLayers, request: &AlterConfigsResource) -> Result<(), ApiError> {
+    let resource = resource_of(request.resource_type, &request.resource_name)?;
+    let per_broker = !resource.name.is_empty();
+    let existing = if per_broker { layers.broker() } else { layers.cluster_default() };
+    let mut all: validate::Configs =
+        existing.iter().map(|(name, value)| (name.to_string(), value.to_string())).collect();
+    for (name, value) in new_values(&resource, &changes_of(request)?, existing)? {
+        match value {
+            Some(value) => all.insert(name, value),
+            None => all.remove(&name),
+        };
+    }
+    validate::broker_update(layers, &all, per_broker)
+}
+
+fn changes_of(request: &AlterConfigsResource) -> Result<Vec<ConfigChange>, ApiError> {
+    let mut names = BTreeSet::new();
+    if !request.configs.iter().all(|config| names.insert(config.name.as_str())) {
+        return Err(ApiError::invalid_request("Error due to duplicate config keys"));
+    }
+    let mut changes = Vec::with_capacity(request.configs.len());
+    let mut nulls = Vec::new();
+    for config in &request.configs {
+        let operation = AlterOperation::from_id(config.config_operation).ok_or_else(|| {
+            ApiError::invalid_request(format!("Unknown operations type {}", config.config_operation))
+        })?;
+        if config.value.is_none() && operation != AlterOperation::Delete {
+            nulls.push(config.name.as_str());
+        }
+        changes.push(ConfigChange { name: config.name.clone(), operation, value: config.value.clone() });
+    }
+    if !nulls.is_empty() {
+        let reason = format!("Null value not supported for : {}", nulls.join(", "));
+        return Err(ApiError::invalid_request(reason));
+    }
+    Ok(changes)
 }
 
 fn repeated<'a>(keys: impl Iterator<Item = (i8, &'a str)>) -> BTreeSet<(i8, &'a str)> {

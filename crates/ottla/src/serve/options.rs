@@ -3,7 +3,9 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use ottla_broker::config::{StaticConfig, Status, broker_def, properties_text};
+use ottla_broker::config::{StaticConfig, properties_text};
+
+use super::config_providers;
 
 /// What `ottla serve` is asked for. Later ones win: defaults, the file, options, `--set`.
 #[derive(Clone, Debug, Default)]
@@ -38,7 +40,7 @@ const DEFAULTS: [(&str, &str); 8] = [
 const LISTEN: &str = "localhost:9092";
 
 impl Options {
-    /// The configuration, checked key by key. Unknown keys are warned of.
+    /// The configuration, with its placeholders resolved and checked key by key. Unknown keys produce a warning.
     pub fn into_config(self) -> anyhow::Result<StaticConfig> {
         let mut config = match &self.config {
             None => StaticConfig::from_iter(DEFAULTS),
@@ -63,13 +65,9 @@ impl Options {
             };
             config.set(key.trim(), value.trim());
         }
+        config_providers::resolve(&mut config, |name| std::env::var(name).ok())?;
         for key in config.check()? {
             tracing::warn!(key, "unknown configuration key: it has no effect");
-        }
-        for (key, def) in config.iter().filter_map(|(key, _)| Some((key, broker_def(key)?))) {
-            if let Status::NotYet(reason) = def.status {
-                tracing::warn!(key, reason, "this configuration key has no effect yet");
-            }
         }
         Ok(config)
     }

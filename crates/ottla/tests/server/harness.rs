@@ -100,6 +100,14 @@ impl Server {
         status
     }
 
+    /// The CPU time that the process has used, in user and kernel mode.
+    pub fn cpu_time(&self) -> Duration {
+        let stat = fs::read_to_string(format!("/proc/{}/stat", self.process.as_ref().unwrap().id())).unwrap();
+        let fields = stat.rsplit_once(") ").unwrap().1.split(' ');
+        // `utime` and `stime` are fields 14 and 15, in ticks of 10 ms.
+        Duration::from_millis(fields.skip(11).take(2).map(|ticks| ticks.parse::<u64>().unwrap() * 10).sum())
+    }
+
     /// Standard output and standard error of the latest run.
     pub fn output(&self) -> String {
         String::from_utf8_lossy(&fs::read(self.path("output")).unwrap_or_default()).into_owned()

@@ -2,7 +2,9 @@
 
 mod harness;
 
+mod config;
 mod connections;
+mod cost;
 mod dynamic_listeners;
 mod formation;
 mod restart;

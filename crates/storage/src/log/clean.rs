@@ -67,6 +67,22 @@ impl Log {
         Ok(Some(Dirt { first_dirty, first_uncleanable, clean_bytes, dirty_bytes, overdue_ms }))
     }
 
+    /// Rolls the active segment if its first batch is older than `max.compaction.lag.ms`, so that it can be
+    /// compacted although nothing more is appended. Returns `true` if it rolled.
+    pub fn roll_if_overdue(&mut self, now: Timestamp) -> Result<bool, StorageError> {
+        let due = now.0.saturating_sub(self.config.compaction.max_compaction_lag_ms);
+        if due <= 0 || self.active().size == 0 {
+            return Ok(false);
+        }
+        let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
+        let first = self.active_mut().first_timestamp(&*disk, &dir)?;
+        let is_overdue = first.is_some_and(|first| first.0 > 0 && first.0 < due);
+        if is_overdue {
+            self.roll(now)?;
+        }
+        Ok(is_overdue)
+    }
+
     /// Plans a round over what [`Self::dirt`] told just now.
     pub fn plan_cleaning(
         &mut self,

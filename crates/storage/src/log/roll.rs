@@ -106,9 +106,11 @@ impl Log {
 
     /// Removes snapshots that are neither at a segment's beginning nor `newest`: those of earlier closes.
     fn remove_stray_snapshots(&mut self, newest: Offset) {
-        let is_base = |offset: Offset| self.segments.iter().any(|segment| segment.base_offset == offset);
-        let strays: Vec<_> =
-            self.snapshots.range(..newest).filter(|offset| !is_base(**offset)).copied().collect();
+        // Strays in older segments were removed when those were rolled, or when the log was opened.
+        let from = self.segments[self.segments.len().saturating_sub(2)].base_offset.min(newest);
+        let is_base =
+            |offset: &Offset| self.segments.binary_search_by_key(offset, |it| it.base_offset).is_ok();
+        let strays: Vec<_> = self.snapshots.range(from..newest).copied().filter(|it| !is_base(it)).collect();
         for offset in strays {
             // If it stays, the next opening removes it.
             let _ =

@@ -124,7 +124,9 @@ fn append_to(
         // A segment that is complete is synced, as Kafka does.
         partition.sync_up_to(appended.base_offset);
     }
-    let is_durable = acks != -1 || partition.acknowledgeable() >= end;
+    // Kafka syncs inside the append when `flush.messages` is reached, so even acks=1 waits for that sync.
+    let is_flushed = acks == 0 || !partition.is_flush_due(end);
+    let is_durable = is_flushed && (acks != -1 || partition.acknowledgeable() >= end);
     let pending = if is_durable { Pending::Nothing } else { Pending::Durability(end) };
     let response = PartitionProduceResponse {
         index: id.partition,

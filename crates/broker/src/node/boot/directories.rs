@@ -21,7 +21,7 @@ use ottla_storage::meta_properties::check_agreement;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, mend_topic_id};
-use super::unknown::refuse_unknown;
+use super::unknown::{refuse_unknown, reject_tiered_replicas};
 use super::{AutoFormat, BootError, BootedLogDir, NodeSetup, ReplicaFolder};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
 use ottla_metadata::random::Random;
@@ -69,7 +69,8 @@ pub(in crate::node) fn open_directories(
     let Locked { mut opened, offline } = lock(disk, config, &metadata)?;
     check_node_id(&opened, config.node.id)?;
     if let Some((_, dir)) = opened.iter().find(|(_, dir)| dir.path() == metadata) {
-        refuse_unknown(dir)?;
+        let tiered_topics = refuse_unknown(dir)?;
+        opened.iter().try_for_each(|(_, dir)| reject_tiered_replicas(dir, &tiered_topics))?;
     }
     format_if_needed(&mut opened, setup, config, &metadata, now, random)?;
     for (_, dir) in &opened {

@@ -37,6 +37,14 @@ pub enum BootError {
         path = .0.display()
     )]
     BeforeKraft(PathBuf),
+    /// A replica of a topic with tiered storage. Its log start offset is below its first local segment.
+    #[error(
+        "{path} belongs to a topic with tiered storage (remote.storage.enable=true), which Ottla does not support \
+         yet; serving it would make Kafka delete the remote segments. Nothing was changed. Run Apache Kafka on \
+         this node until the topic is reassigned or no longer tiered",
+        path = .0.display()
+    )]
+    TieredReplica(PathBuf),
     /// The metadata directory is not formatted, but another one is: the metadata log is lost or not mounted.
     #[error(
         "the metadata directory {metadata} is not formatted, but {other} is: is the disk of the metadata directory mounted?",

@@ -2,16 +2,18 @@
 //!
 //! Opening the metadata log settles what a crash has left, and a first start creates it: both come after this.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use ottla_metadata::config::validate::is_true;
 use ottla_metadata::features::supported_features;
+use ottla_metadata::image::ConfigResourceType;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::record::batches;
-use ottla_protocol::types::Offset;
+use ottla_protocol::types::{Offset, Uuid};
 use ottla_storage::io::{Disk, OpenMode};
 use ottla_storage::layout::{
-    BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, FileKind, FileName, FileState, SnapshotName,
+    BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, FileKind, FileName, FileState, ReplicaDirKind, SnapshotName,
 };
 use ottla_storage::log_dir::LogDir;
 
@@ -22,8 +24,8 @@ use crate::quorum_host::{BatchContent, batch_content};
 const CHUNK_SIZE: usize = 8 << 20;
 
 /// Refuses a metadata directory whose records or features this version does not know, and one with replicas that no metadata
-/// log knows of.
-pub(super) fn refuse_unknown(dir: &LogDir) -> Result<(), BootError> {
+/// log knows of. Returns the names of the topics that use tiered storage.
+pub(super) fn refuse_unknown(dir: &LogDir) -> Result<BTreeSet<String>, BootError> {
     let (disk, metadata) = (&**dir.disk(), dir.path().join(CLUSTER_METADATA_DIR));
     let names: Vec<String> = match disk.list(&metadata) {
         Ok(entries) => entries.into_iter().map(|entry| entry.name).collect(),
@@ -37,31 +39,54 @@ pub(super) fn refuse_unknown(dir: &LogDir) -> Result<(), BootError> {
         .map(|file| file.offset)
         .collect();
     bases.sort_unstable();
-    let mut levels = Levels::default();
+    let mut scan = Scan::default();
     let from = newest.as_ref().map_or(Offset::ZERO, |(offset, _)| *offset);
     if let Some((_, name)) = newest {
-        levels.read(disk, &metadata.join(name), Offset::ZERO)?;
+        scan.read(disk, &metadata.join(name), Offset::ZERO)?;
     }
     if bases.is_empty() {
         let is_old = dir.meta_properties().is_some_and(|properties| properties.version == 0);
         if is_old && !dir.replicas()?.dirs.is_empty() {
             return Err(BootError::BeforeKraft(dir.path().to_path_buf()));
         }
-        levels.read(disk, &dir.path().join(BOOTSTRAP_CHECKPOINT), Offset::ZERO)?;
+        scan.read(disk, &dir.path().join(BOOTSTRAP_CHECKPOINT), Offset::ZERO)?;
     }
     for (at, base) in bases.iter().enumerate() {
         if bases.get(at + 1).is_none_or(|next| *next > from) {
-            levels.read(disk, &FileName::live(*base, FileKind::Log).in_dir(&metadata), from)?;
+            scan.read(disk, &FileName::live(*base, FileKind::Log).in_dir(&metadata), from)?;
         }
     }
-    levels.check()
+    scan.check_features()?;
+    Ok(scan.tiered_topics)
 }
 
-/// The level of each feature that the records set last.
-#[derive(Default)]
-struct Levels(BTreeMap<String, i16>);
+/// Rejects a log directory with a replica of one of `tiered_topics` (docs/decisions/0033).
+pub(super) fn reject_tiered_replicas(
+    dir: &LogDir,
+    tiered_topics: &BTreeSet<String>,
+) -> Result<(), BootError> {
+    if tiered_topics.is_empty() {
+        return Ok(());
+    }
+    // A directory that cannot be listed goes offline later, and none of its replicas is served.
+    let replicas = dir.replicas().map(|replicas| replicas.dirs).unwrap_or_default();
+    let tiered = replicas.into_iter().find(|(name, _)| {
+        matches!(name.kind, ReplicaDirKind::Current | ReplicaDirKind::Future)
+            && tiered_topics.contains(&*name.topic_partition.topic)
+    });
+    tiered.map_or(Ok(()), |(_, path)| Err(BootError::TieredReplica(path)))
+}
 
-impl Levels {
+/// The parts of the metadata that decide whether the node may start.
+#[derive(Default)]
+struct Scan {
+    /// The level of each feature that the records set last.
+    levels: BTreeMap<String, i16>,
+    topic_names: BTreeMap<Uuid, String>,
+    tiered_topics: BTreeSet<String>,
+}
+
+impl Scan {
     /// Takes in the records of a file from an offset on. Ends at the first thing that is no batch: whoever opens the log knows
     /// what to make of it.
     fn read(&mut self, disk: &dyn Disk, path: &Path, from: Offset) -> Result<(), BootError> {
@@ -97,15 +122,36 @@ impl Levels {
 
     fn take(&mut self, records: Vec<(Offset, MetadataRecord)>) {
         for (_, record) in records {
-            if let MetadataRecord::FeatureLevel(feature) = record {
-                self.0.insert(feature.name, feature.feature_level);
+            match record {
+                MetadataRecord::FeatureLevel(feature) => {
+                    self.levels.insert(feature.name, feature.feature_level);
+                }
+                MetadataRecord::Topic(topic) => {
+                    self.topic_names.insert(topic.topic_id, topic.name);
+                }
+                MetadataRecord::RemoveTopic(topic) => {
+                    if let Some(name) = self.topic_names.remove(&topic.topic_id) {
+                        self.tiered_topics.remove(&name);
+                    }
+                }
+                MetadataRecord::Config(config)
+                    if config.resource_type == ConfigResourceType::Topic.id()
+                        && config.name == "remote.storage.enable" =>
+                {
+                    if config.value.as_deref().is_some_and(is_true) {
+                        self.tiered_topics.insert(config.resource_name);
+                    } else {
+                        self.tiered_topics.remove(&config.resource_name);
+                    }
+                }
+                _ => {}
             }
         }
     }
 
-    fn check(self) -> Result<(), BootError> {
+    fn check_features(&mut self) -> Result<(), BootError> {
         let all = supported_features();
-        for (name, level) in self.0.into_iter().filter(|(_, level)| *level != 0) {
+        for (name, level) in std::mem::take(&mut self.levels).into_iter().filter(|(_, level)| *level != 0) {
             let supported = all.get(name.as_str()).copied().unwrap_or_default();
             if !supported.contains(level) {
                 return Err(BootError::Feature { name, level, supported });

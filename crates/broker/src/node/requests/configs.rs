@@ -2,11 +2,12 @@
 //!
 //! Source: Kafka `ConfigAdminManager`, `RuntimeLoggerManager`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_metadata::api_error::{ApiError, code_and_message};
-use ottla_metadata::controller::{Controller, Outcome, RequestContext};
+use ottla_metadata::config::{ConfigLayers, validate};
+use ottla_metadata::controller::{Controller, Outcome, RequestContext, check_broker_changes};
 use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::messages::alter_configs_request::{
     AlterConfigsRequest, AlterConfigsResource as LegacyResource,
@@ -28,35 +29,56 @@ use crate::log_levels::{LevelChange, LogLevels};
 const OPERATIONS: [&str; 4] = ["SET", "DELETE", "APPEND", "SUBTRACT"];
 const DELETE: i8 = 1;
 
-/// Whether this broker answers an IncrementalAlterConfigs without the controller: it is about its loggers, or about another
-/// broker, which must be asked itself.
-pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, node_id: BrokerId) -> bool {
-    !request.resources.is_empty()
-        && request.resources.iter().all(|resource| {
-            resource.resource_type == ConfigResourceType::BrokerLogger.id()
-                || check_broker(resource.resource_type, &resource.resource_name, Some(node_id)).is_err()
-        })
+/// Whether this broker responds to an IncrementalAlterConfigs without the controller: the request is about its loggers
+/// or about another broker, or it has broker configs that this broker rejects.
+pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, local: &Local) -> bool {
+    let is_local = |resource: &AlterConfigsResource| {
+        resource.resource_type == ConfigResourceType::BrokerLogger.id()
+            || check_broker(resource.resource_type, &resource.resource_name, Some(local.node_id)).is_err()
+    };
+    let mut first = first_of_each();
+    let is_rejected = |resource: &AlterConfigsResource| {
+        !is_local(resource)
+            && first(resource.resource_type, &resource.resource_name)
+            && local.check(resource).is_err()
+    };
+    (!request.resources.is_empty() && request.resources.iter().all(is_local))
+        || request.resources.iter().any(is_rejected)
 }
 
-/// Decides an AlterConfigs request. `node_id` is this broker's, if a client has asked it, and not another broker the controller.
+/// Whether this broker rejects the broker configs of an AlterConfigs, and so responds without the controller.
+pub(super) fn is_rejected_by_broker(request: &AlterConfigsRequest, local: &Local) -> bool {
+    let mut first = first_of_each();
+    request.resources.iter().any(|resource| {
+        first(resource.resource_type, &resource.resource_name) && local.check_legacy(resource).is_err()
+    })
+}
+
+/// Returns a predicate that is `true` the first time it sees a broker resource. Validation is too expensive to
+/// repeat for duplicates, which the controller rejects anyway.
+fn first_of_each() -> impl FnMut(i8, &str) -> bool {
+    let mut seen = BTreeSet::new();
+    move |resource_type, name| {
+        resource_type == ConfigResourceType::Broker.id() && seen.insert(name.to_owned())
+    }
+}
+
+/// Decides an AlterConfigs request.
 pub(super) fn alter_configs(
     controller: &Controller,
-    node_id: Option<BrokerId>,
+    local: &Local,
     request: &AlterConfigsRequest,
     context: &RequestContext<'_>,
 ) -> Outcome<AlterConfigsResponse> {
     let keys =
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let repeated = repeated(keys);
-    let verdict = |resource_type, name: &str| {
-        let check = check_appears_once(&repeated, resource_type, name);
-        check.and_then(|()| check_broker(resource_type, name, node_id))
+    let verdict = |resource: &LegacyResource| {
+        check_appears_once(&repeated, resource.resource_type, &resource.resource_name)?;
+        local.check_legacy(resource)?;
+        local.check_is_active()
     };
-    let verdicts: Vec<_> = request
-        .resources
-        .iter()
-        .map(|resource| verdict(resource.resource_type, &resource.resource_name))
-        .collect();
+    let verdicts: Vec<_> = request.resources.iter().map(verdict).collect();
     let rest = AlterConfigsRequest {
         resources: kept(&request.resources, &verdicts),
         validate_only: request.validate_only,
@@ -84,7 +106,48 @@ pub(super) struct Local {
     pub(super) node_id: BrokerId,
     /// Whether a client has asked this broker, and not another broker the controller.
     pub(super) is_asked_itself: bool,
+    /// Whether this node is the active controller.
+    pub(super) is_active: bool,
+    pub(super) layers: ConfigLayers,
     pub(super) log_levels: Arc<LogLevels>,
+}
+
+impl Local {
+    /// Checks a broker resource against this broker's own configuration, if a client sent it to this broker.
+    fn check(&self, resource: &AlterConfigsResource) -> Result<(), ApiError> {
+        if self.validates(resource.resource_type, &resource.resource_name)? {
+            check_broker_changes(&self.layers, resource)?;
+        }
+        Ok(())
+    }
+
+    /// The same for AlterConfigs, whose values replace all values of the resource.
+    fn check_legacy(&self, resource: &LegacyResource) -> Result<(), ApiError> {
+        if self.validates(resource.resource_type, &resource.resource_name)? {
+            // The controller rejects null values.
+            let values = resource.configs.iter().filter_map(|it| Some((it.name.clone(), it.value.clone()?)));
+            validate::broker_update(&self.layers, &values.collect(), !resource.resource_name.is_empty())?;
+        }
+        Ok(())
+    }
+
+    /// Returns `true` if this node must validate the resource: it is the node itself, or a client sent the
+    /// cluster default to this broker. Errors: a client sent this broker the configs of another one.
+    fn validates(&self, resource_type: i8, name: &str) -> Result<bool, ApiError> {
+        check_broker(resource_type, name, self.is_asked_itself.then_some(self.node_id))?;
+        Ok(resource_type == ConfigResourceType::Broker.id()
+            && (self.is_asked_itself || name.parse() == Ok(self.node_id.0)))
+    }
+
+    /// A request with rejected broker configs is not forwarded, so its other resources fail too.
+    fn check_is_active(&self) -> Result<(), ApiError> {
+        if self.is_active {
+            return Ok(());
+        }
+        Err(ApiError::invalid_request(
+            "Not altered, because the broker rejected another resource of the request.",
+        ))
+    }
 }
 
 /// Decides an IncrementalAlterConfigs request. Levels of loggers change at once: no log keeps them.
@@ -105,7 +168,9 @@ pub(super) fn incremental_alter_configs(
         if kind == ConfigResourceType::BrokerLogger.id() {
             return Verdict::Done(alter_loggers(local, resource, request.validate_only));
         }
-        check_broker(kind, name, local.is_asked_itself.then_some(local.node_id))
+        local
+            .check(resource)
+            .and_then(|()| local.check_is_active())
             .map_or_else(|refusal| Verdict::Done(Err(refusal)), |()| Verdict::Controllers)
     };
     let verdicts: Vec<_> = request.resources.iter().map(verdict).collect();

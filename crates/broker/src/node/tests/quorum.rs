@@ -696,3 +696,27 @@ fn requests_to_controllers_have_the_configured_timeouts() {
         [(PeerChannel::Quorum, 2345), (PeerChannel::Lifecycle, 1234), (PeerChannel::Forwarding, 1234)];
     assert_eq!(timeouts.into_inner(), expected.into());
 }
+
+/// The controller knows neither the broker's static configuration nor, if it is Kafka's, what Ottla supports.
+#[test]
+fn a_broker_validates_its_configs_before_it_forwards_them() {
+    use super::configs::{incremental, legacy};
+    let mut cluster = three();
+    let broker = cluster.leader().unwrap() % 3 + 1;
+    let name = broker.to_string();
+    for (key, value, code) in [
+        ("principal.builder.class", "a.Builder", 40),
+        ("cordoned.log.dirs", "/elsewhere", 42),
+        ("log.retention.ms", "0", 42),
+        ("log.retention.ms", "5", 0),
+    ] {
+        let response = cluster.call(broker, &incremental(&name, key, value), 1);
+        assert_eq!(response.responses[0].error_code, code, "{key}={value}");
+        let response = cluster.call(broker, &legacy(&name, key, value), 2);
+        assert_eq!(response.responses[0].error_code, code, "{key}={value}");
+    }
+    let mut mixed = incremental("", "log.retention.ms", "7");
+    mixed.resources.extend(incremental(&name, "log.roll.ms", "0").resources);
+    let response = cluster.call(broker, &mixed, 1);
+    assert!(response.responses.iter().all(|it| it.error_code == 42), "{response:?}");
+}

@@ -34,12 +34,6 @@ pub(super) struct AssignedMember<'a> {
     pub(super) assigned: &'a Assignment,
 }
 
-/// Whether an assignor of this name is served.
-#[must_use]
-pub fn is_served(name: &str) -> bool {
-    [UNIFORM, RANGE].contains(&name)
-}
-
 /// The assignment of each member, in order. In a homogeneous group all are subscribed to what the first is subscribed to.
 pub(super) fn assign(
     assignor: &str,

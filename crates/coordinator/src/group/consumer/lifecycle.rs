@@ -49,7 +49,7 @@ impl GroupCoordinator {
         let config = &shared.config.consumer;
         match changes {
             None => {
-                share.read_settings(&shared.config.share, topics.image(), |_| true);
+                share.read_settings(&shared.config.share, topics.image());
                 for group in consumer_groups.values_mut() {
                     group.read_settings(config, topics.image());
                 }
@@ -58,7 +58,9 @@ impl GroupCoordinator {
                 let groups =
                     changes.configs.iter().filter(|resource| resource.kind == ConfigResourceType::Group);
                 for resource in groups {
-                    share.read_settings(&shared.config.share, topics.image(), |id| *id == *resource.name);
+                    if let Some(group) = share.groups.get_mut(&resource.name) {
+                        group.read_settings(&shared.config.share, topics.image());
+                    }
                     if let Some(group) = consumer_groups.get_mut(&resource.name) {
                         group.read_settings(config, topics.image());
                     }

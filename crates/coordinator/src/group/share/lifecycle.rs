@@ -17,14 +17,9 @@ use crate::messages::ErrorCode;
 use crate::timers::Entry;
 
 impl ShareGroups {
-    /// Reads the settings of every group that `is_concerned`.
-    pub(in super::super) fn read_settings(
-        &mut self,
-        config: &ShareGroupConfig,
-        image: &MetadataImage,
-        is_concerned: impl Fn(&str) -> bool,
-    ) {
-        for group in self.groups.values_mut().filter(|group| is_concerned(&group.id)) {
+    /// Reads the settings of every group.
+    pub(in super::super) fn read_settings(&mut self, config: &ShareGroupConfig, image: &MetadataImage) {
+        for group in self.groups.values_mut() {
             group.read_settings(config, image);
         }
     }
@@ -56,7 +51,7 @@ impl GroupCoordinator {
     /// The broker's settings have changed.
     pub(in super::super) fn configure_share_groups(&mut self, config: ShareGroupConfig) {
         self.shared.config.share = config;
-        self.share.read_settings(&self.shared.config.share, self.topics.image(), |_| true);
+        self.share.read_settings(&self.shared.config.share, self.topics.image());
     }
 
     /// Replays a record of the log. Source: the `replay` functions of Kafka `GroupMetadataManager`.
@@ -101,7 +96,7 @@ impl GroupCoordinator {
 
 impl ShareGroup {
     /// Reads the settings that hold for the group.
-    pub(super) fn read_settings(&mut self, config: &ShareGroupConfig, image: &MetadataImage) {
+    pub(in super::super) fn read_settings(&mut self, config: &ShareGroupConfig, image: &MetadataImage) {
         self.settings = GroupSettings::of(&self.id, config, image);
     }
 

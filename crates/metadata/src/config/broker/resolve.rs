@@ -10,6 +10,7 @@ use super::{
     ShareCoordinatorConfig, ShareGroupConfig, StreamsGroupConfig, TopicDefaults, TransactionConfig,
 };
 use crate::config::listeners::parse_protocol_map;
+use crate::config::validate::assignor_name;
 use crate::config::{
     ConfigLayers, ConfigValue, Listener, StaticConfigError, TopicConfig, broker_def, parse_listeners,
 };
@@ -259,7 +260,6 @@ impl Keys<'_> {
         LogManagerConfig {
             initial_task_delay_ms: self.long("log.initial.task.delay.ms"),
             retention_check_interval_ms: self.long("log.retention.check.interval.ms"),
-            flush_scheduler_interval_ms: self.long("log.flush.scheduler.interval.ms"),
             recovery_point_checkpoint_interval_ms: self.int("log.flush.offset.checkpoint.interval.ms"),
             log_start_checkpoint_interval_ms: self.int("log.flush.start.offset.checkpoint.interval.ms"),
             high_watermark_checkpoint_interval_ms: self.long("replica.high.watermark.checkpoint.interval.ms"),
@@ -344,6 +344,7 @@ impl Keys<'_> {
 
     fn consumer_groups(&self) -> ConsumerGroupConfig {
         let protocols = self.list("group.coordinator.rebalance.protocols").unwrap_or_default();
+        let assignors = self.list("group.consumer.assignors").unwrap_or_default();
         ConsumerGroupConfig {
             enable: protocols.iter().any(|protocol| protocol == "consumer"),
             session_timeout_ms: self.int("group.consumer.session.timeout.ms"),
@@ -356,7 +357,7 @@ impl Keys<'_> {
             assignment_interval_ms_min: self.int("group.consumer.min.assignment.interval.ms"),
             assignment_interval_ms_max: self.int("group.consumer.max.assignment.interval.ms"),
             size_max: self.int("group.consumer.max.size"),
-            assignors: self.list("group.consumer.assignors").unwrap_or_default(),
+            assignors: assignors.iter().filter_map(|name| assignor_name(name)).map(str::to_owned).collect(),
             migration_policy: self.text("group.consumer.migration.policy").unwrap_or_default(),
             regex_refresh_interval_ms: self.int("group.consumer.regex.refresh.interval.ms"),
         }
@@ -697,6 +698,13 @@ mod tests {
         for keys in ["", "replica.socket.receive.buffer.bytes=-1"] {
             assert_eq!(resolve(keys).unwrap().inter_node.fetcher_receive_buffer_bytes, None);
         }
+    }
+
+    #[test]
+    fn built_in_assignors_can_be_named_by_class() {
+        let config =
+            resolve("group.consumer.assignors=org.apache.kafka.coordinator.group.assignor.RangeAssignor");
+        assert_eq!(config.unwrap().consumer_groups.assignors, ["range"]);
     }
 
     #[test]

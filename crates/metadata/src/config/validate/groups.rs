@@ -46,7 +46,7 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
 }
 
 /// Group keys with the broker keys that bound them below and above.
-const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
+pub(super) const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
     (
         "consumer.heartbeat.interval.ms",
         Some("group.consumer.min.heartbeat.interval.ms"),
@@ -110,7 +110,7 @@ const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
     ),
 ];
 
-fn group_int(key: &str, configs: &Configs, layers: &ConfigLayers) -> i32 {
+pub(super) fn group_int(key: &str, configs: &Configs, layers: &ConfigLayers) -> i32 {
     let def = group_def(key);
     let own = configs.get(key).and_then(|text| def?.parse(text).ok());
     let synonym = || {

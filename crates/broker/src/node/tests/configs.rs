@@ -1,0 +1,146 @@
+//! Settings that the node must reject: at the start, and in requests.
+
+use ottla_metadata::image::ConfigResourceType;
+use ottla_protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
+use ottla_protocol::messages::config_record::ConfigRecord;
+use ottla_protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
+use ottla_storage::log::Thoroughness;
+
+use super::*;
+use crate::doctor;
+
+const BROKER: i8 = ConfigResourceType::Broker.id();
+
+/// A request that sets one config of a broker, or with an empty name of all brokers.
+pub(super) fn incremental(broker: &str, key: &str, value: &str) -> IncrementalAlterConfigsRequest {
+    let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
+    let resource = AlterConfigsResource { resource_type: BROKER, resource_name: broker.into(), configs };
+    IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }
+}
+
+/// The same as an AlterConfigs request.
+pub(super) fn legacy(broker: &str, key: &str, value: &str) -> AlterConfigsRequest {
+    let configs =
+        vec![alter_configs_request::AlterableConfig { name: key.into(), value: Some(value.into()) }];
+    let resource = alter_configs_request::AlterConfigsResource {
+        resource_type: BROKER,
+        resource_name: broker.into(),
+        configs,
+    };
+    AlterConfigsRequest { resources: vec![resource], validate_only: false }
+}
+
+/// Commits a config without validation, as a Kafka controller would have written it.
+fn store(harness: &mut Harness, kind: ConfigResourceType, name: &str, key: &str, value: &str) {
+    let record = ConfigRecord {
+        resource_type: kind.id(),
+        resource_name: name.into(),
+        name: key.into(),
+        value: Some(value.into()),
+    };
+    harness.node.append(Outcome { records: vec![record.into()], response: (), atomic: true }).unwrap();
+    harness.run();
+}
+
+/// A stopped node whose topic `orders` had these values of `remote.storage.enable`, with a replica in `/b`.
+fn tiered_node(values: &[&str]) -> SimulatedDisk {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    harness.create_topic("orders", 1);
+    for value in values {
+        store(&mut harness, ConfigResourceType::Topic, "orders", "remote.storage.enable", value);
+    }
+    let disk = harness.stop();
+    disk.create_dir_all(Path::new("/b/orders-0")).unwrap();
+    disk
+}
+
+/// The contents of all files in the log directories and their subdirectories.
+fn files(disk: &SimulatedDisk) -> Vec<(PathBuf, Option<Vec<u8>>)> {
+    let list = |dir: &PathBuf| {
+        let entries = disk.list(dir).unwrap_or_default();
+        entries.into_iter().map(|entry| dir.join(entry.name)).collect::<Vec<_>>()
+    };
+    let top: Vec<_> = ["/a".into(), "/b".into()].iter().flat_map(list).collect();
+    let all = top.iter().flat_map(list).chain(top.iter().cloned());
+    all.map(|path| (path.clone(), disk.contents(&path))).collect()
+}
+
+#[test]
+fn a_directory_with_a_tiered_replica_is_rejected_unchanged() {
+    let disk = tiered_node(&["true"]);
+    let before = files(&disk);
+    let error = boot_error(&disk, &setup(""));
+    assert!(matches!(&error, BootError::TieredReplica(path) if path == Path::new("/b/orders-0")), "{error}");
+    assert_eq!(files(&disk), before);
+    disk.remove_dir_all(Path::new("/b/orders-0")).unwrap();
+    Harness::start(&disk, &setup(""), 2);
+}
+
+#[test]
+fn a_replica_of_a_topic_that_is_no_longer_tiered_is_accepted() {
+    Harness::start(&tiered_node(&["true", "false"]), &setup(""), 2);
+}
+
+#[test]
+fn doctor_reports_a_tiered_replica_and_offers_no_repair() {
+    let (disk, paths) = (tiered_node(&["true"]).shared(), ["/a".into(), "/b".into()]);
+    let findings = doctor::examine(&disk, &paths, Thoroughness::Thorough, start_time(), &mut |_| {}).findings;
+    let [finding] = &findings[..] else { panic!("{findings:?}") };
+    assert!(finding.what.contains("tiered storage"), "{finding:?}");
+    assert_eq!((finding.severity, &finding.repair), (doctor::Severity::Problem, &None));
+}
+
+#[test]
+fn an_authorizer_stops_the_start_before_anything_is_created() {
+    const AUTHORIZER: &str =
+        "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
+    let disk = SimulatedDisk::new(0);
+    let error = boot_error(&disk, &setup(AUTHORIZER)).to_string();
+    assert!(error.contains("set ottla.allow.unenforced.security=true"), "{error}");
+    assert_eq!(files(&disk), []);
+    Harness::start(&disk, &setup(&format!("{AUTHORIZER}ottla.allow.unenforced.security=true")), 1);
+}
+
+#[test]
+fn a_stored_dynamic_limit_that_is_not_enforced_stops_the_start() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    store(&mut harness, ConfigResourceType::Broker, "", "max.connection.creation.rate", "5");
+    let disk = harness.stop();
+    let error = boot_error(&disk, &setup("")).to_string();
+    assert!(error.starts_with("max.connection.creation.rate is not supported"), "{error}");
+    Harness::start(&disk, &setup("ottla.allow.unenforced.security=true"), 2);
+}
+
+#[test]
+fn unsupported_and_invalid_dynamic_broker_configs_are_rejected() {
+    let mut harness =
+        Harness::start(&SimulatedDisk::new(0), &setup("log.cleaner.max.compaction.lag.ms=9"), 1);
+    for (broker, key, value, code) in [
+        ("1", "principal.builder.class", "a.Builder", 40),
+        ("", "max.connection.creation.rate", "5", 40),
+        ("", "listener.name.plaintext.max.connection.creation.rate", "5", 40),
+        ("1", "listener.name.plaintext.ssl.keystore.location", "/keys", 40),
+        ("1", "listener.name.plaintext.plain.sasl.jaas.config", "secret", 40),
+        ("1", "config.providers", "env", 40),
+        ("1", "custom.key", "${env:A}", 40),
+        ("", "log.roll.ms", "0", 42),
+        ("", "log.roll.jitter.ms", "-1", 42),
+        ("", "log.flush.interval.ms", "-1", 42),
+        ("", "log.cleaner.min.compaction.lag.ms", "10", 42),
+        ("", "log.cleaner.threads", "0", 42),
+        ("", "log.cleaner.threads", "3", 42),
+        ("", "log.cleaner.dedupe.buffer.size", "1000", 42),
+        ("", "log.local.retention.ms", "-1", 42),
+        ("1", "num.io.threads", "17", 42),
+        ("", "max.connections.per.ip.overrides", "host", 42),
+        ("", "group.consumer.assignment.interval.ms", "15001", 42),
+        ("1", "num.io.threads", "16", 0),
+        ("1", "num.io.threads", "32", 0),
+        ("1", "custom.key", "a", 0),
+    ] {
+        let response = harness.call(&incremental(broker, key, value), 1).responses.remove(0);
+        assert_eq!(response.error_code, code, "{key}={value}: {:?}", response.error_message);
+    }
+}

@@ -1,0 +1,51 @@
+//! An operation on one topic or partition leaves the others alone.
+
+use std::time::Duration;
+
+use ottla_broker::node::NodeInput;
+
+use crate::harness::cluster::{self, ORDERS, ORDERS_AGAIN, PAYMENTS};
+use crate::harness::{Harness, Options};
+
+fn start(topic_configs: Vec<(&'static str, &'static str)>) -> Harness {
+    let mut client =
+        Harness::start(Options { topics: vec![ORDERS, PAYMENTS], topic_configs, ..Options::default() });
+    client.settle();
+    client.to_node.clear();
+    client
+}
+
+/// Takes the checkpoint reports, and returns the topics in them; `None` if there was no report.
+fn reported_topics(client: &mut Harness) -> Option<Vec<String>> {
+    let reports = client.to_node.drain(..).filter_map(|input| match input {
+        NodeInput::Checkpoints { entries, .. } => Some(entries),
+        _ => None,
+    });
+    let topics =
+        reports.map(|entries| entries.iter().map(|entry| entry.topic.to_string()).collect::<Vec<_>>());
+    topics.reduce(|all, more| [all, more].concat())
+}
+
+#[test]
+fn deleting_a_topic_leaves_the_checkpoints_to_the_periodic_report() {
+    let mut client = start(Vec::new());
+    client.publish(&[cluster::delete(ORDERS)]);
+    assert_eq!(reported_topics(&mut client), None);
+    client.pass(Duration::from_secs(5));
+    assert_eq!(reported_topics(&mut client).unwrap(), ["payments"]);
+}
+
+#[test]
+fn checkpoints_of_a_deleted_topic_are_dropped_before_its_name_is_reused() {
+    let mut client = start(Vec::new());
+    client.publish(&[cluster::delete(ORDERS)]);
+    client.publish(&cluster::create(ORDERS_AGAIN));
+    assert!(!reported_topics(&mut client).unwrap().contains(&"orders".to_owned()));
+}
+
+#[test]
+fn checkpoints_of_a_deleted_topic_are_dropped_before_its_renamed_directory_is_removed() {
+    let mut client = start(vec![("file.delete.delay.ms", "100")]);
+    client.publish(&[cluster::delete(ORDERS)]);
+    assert!(!reported_topics(&mut client).unwrap().contains(&"orders".to_owned()));
+}

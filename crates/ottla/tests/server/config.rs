@@ -1,0 +1,65 @@
+//! The static configuration of a real process: rejected and ignored settings, and config providers.
+
+use ottla_protocol::messages::alter_client_quotas_request::{
+    AlterClientQuotasRequest, EntityData, EntryData, OpData,
+};
+use ottla_protocol::messages::metadata_request::MetadataRequest;
+
+use crate::harness::{Server, eventually};
+
+const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+
+#[tokio::test]
+async fn an_authorizer_stops_the_start_unless_unenforced_security_is_allowed() {
+    let mut server = Server::new(1).set("authorizer.class.name", AUTHORIZER);
+    server.spawn();
+    assert!(!server.wait_for_exit().await.success());
+    assert!(server.output().contains("authorizer.class.name is not supported"));
+    assert!(!server.path("data").exists());
+
+    let mut server = server.set("ottla.allow.unenforced.security", "true");
+    server.start().await;
+    assert!(server.output().contains("ACLs are stored but not enforced"));
+}
+
+#[tokio::test]
+async fn settings_without_effect_produce_warnings() {
+    // From the `server.properties` that Kafka ships.
+    let protocols =
+        "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
+    let mut server =
+        Server::new(1).set("listener.security.protocol.map", protocols).set("num.io.threads", "8");
+    server.start().await;
+    assert!(
+        server.output().lines().any(|line| line.contains("no effect") && line.contains("num.io.threads"))
+    );
+
+    let entry = EntryData {
+        entity: vec![EntityData { entity_type: "client-id".into(), entity_name: Some("a".into()) }],
+        ops: vec![OpData { key: "producer_byte_rate".into(), value: 1.0, remove: false }],
+    };
+    let request = AlterClientQuotasRequest { entries: vec![entry], validate_only: false };
+    let response = server.connection().await.send(&request).await.unwrap();
+    assert_eq!(response.entries[0].error_code, 0);
+    eventually("the quota has a warning", async || {
+        server.output().contains("quotas are stored but not enforced").then_some(())
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_placeholder_is_resolved_from_the_environment() {
+    let mut server = Server::new(1)
+        .set("config.providers", "env")
+        .set("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider")
+        .set("broker.rack", "${env:OTTLA_TEST_RACK}");
+    server.spawn();
+    assert!(!server.wait_for_exit().await.success());
+    assert!(server.output().contains("cannot resolve ${env:OTTLA_TEST_RACK} in broker.rack"));
+
+    server.environment.push(("OTTLA_TEST_RACK".into(), "hidden-rack".into()));
+    server.start().await;
+    let metadata = server.connection().await.send(&MetadataRequest::default()).await.unwrap();
+    assert_eq!(metadata.brokers[0].rack.as_deref(), Some("hidden-rack"));
+    assert!(!server.output().contains("hidden-rack") && !server.output().contains("no effect"));
+}
