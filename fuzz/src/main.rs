@@ -4,6 +4,7 @@
 //! 32 times the size of the input plus 1 MiB). The input of an execution depends on the seed and the execution's number
 //! alone, so that a failure can be repeated by its number.
 
+mod amplification;
 mod record_targets;
 mod watchdog;
 
@@ -15,10 +16,6 @@ use std::{fs, process};
 use anyhow::{Context, ensure};
 use clap::Parser;
 use ottla_protocol::fuzzing::{Random, TARGETS, Target};
-use tikv_jemalloc_ctl::thread;
-
-#[global_allocator]
-static ALLOCATOR: tikv_jemallocator::Jemalloc = tikv_jemallocator::Jemalloc;
 
 /// Executions with one valid input: first as it is, then damaged.
 const EXECUTIONS_PER_INPUT: u64 = 16;
@@ -30,6 +27,9 @@ struct Arguments {
     /// Only the target of this name (may be given several times).
     #[arg(long)]
     target: Vec<String>,
+    /// Skip the target of this name (may be given several times).
+    #[arg(long)]
+    skip: Vec<String>,
     /// Executions of each target.
     #[arg(long, default_value_t = 100_000)]
     executions: u64,
@@ -50,7 +50,7 @@ struct Arguments {
 fn main() -> anyhow::Result<()> {
     let arguments = Arguments::parse();
     let targets = TARGETS.iter().chain(record_targets::TARGETS).chain(ottla_broker::fuzzing::TARGETS);
-    let all: Vec<Target> = targets.copied().collect();
+    let all: Vec<Target> = targets.copied().chain([amplification::TARGET]).collect();
     if arguments.list {
         all.iter().for_each(|target| println!("{}", target.name));
         return Ok(());
@@ -60,7 +60,8 @@ fn main() -> anyhow::Result<()> {
     }
     let chosen =
         |target: &&Target| arguments.target.is_empty() || arguments.target.iter().any(|n| n == target.name);
-    let targets: Vec<&Target> = all.iter().filter(chosen).collect();
+    let targets: Vec<&Target> =
+        all.iter().filter(chosen).filter(|target| !arguments.skip.iter().any(|n| n == target.name)).collect();
     if let Some(path) = &arguments.input {
         let input = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
         for target in targets {
@@ -94,7 +95,6 @@ struct Report {
 
 /// Fuzzes one target and prints a line. Gives whether all rules were kept.
 fn fuzz(target: &Target, arguments: &Arguments) -> anyhow::Result<bool> {
-    let allocated = thread::allocatedp::read().map_err(|error| anyhow::anyhow!("jemalloc: {error}"))?;
     let mut report = Report::default();
     let began = Instant::now();
     let mut valid = Vec::new();
@@ -107,11 +107,11 @@ fn fuzz(target: &Target, arguments: &Arguments) -> anyhow::Result<bool> {
         let is_valid = number % EXECUTIONS_PER_INPUT == 0;
         let input = if is_valid { valid.clone() } else { random.mutated(valid.clone()) };
         watchdog::begin(target.name, number);
-        let before = allocated.get();
         let start = Instant::now();
-        let outcome = panic::catch_unwind(AssertUnwindSafe(|| (target.run)(&input)));
+        let mut outcome = Ok(false);
+        let execute = || outcome = panic::catch_unwind(AssertUnwindSafe(|| (target.run)(&input)));
+        let memory = allocation_counter::measure(execute).bytes_total;
         let took = start.elapsed();
-        let memory = allocated.get() - before;
         let broken = match outcome {
             Err(_) => Some("panicked".to_owned()),
             Ok(_) if took > EXECUTION_TIME_MAX => Some(format!("took {took:?}")),

@@ -6,7 +6,7 @@
 /// Options of `cargo xtask fuzz`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// `--target NAME`, `--executions N`, `--seed N`, `--first N`, `--input FILE`, `--list`.
+    /// `--target NAME`, `--skip NAME`, `--executions N`, `--seed N`, `--first N`, `--input FILE`, `--list`.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
