@@ -27,6 +27,8 @@ pub struct BrokerBudgets {
     pub process_memory: ProcessMemory,
     /// Estimated bytes of memory that requests in progress need (docs/decisions/0032).
     pub request_bytes: Budget,
+    /// Bytes of responses in memory that clients have not read.
+    pub response_bytes: Budget,
     /// Bytes of produced batches that are queued for validation by a job.
     pub validation_queue_bytes: Budget,
     /// Number of fetch sessions.
@@ -65,6 +67,12 @@ impl ProcessMemory {
     pub fn for_connections(self, config: &BrokerConfig) -> usize {
         let configured = config.network.memory_bytes_max.and_then(|bytes| usize::try_from(bytes).ok());
         configured.unwrap_or(self.0 / 4)
+    }
+
+    /// Limit of [`BrokerBudgets::response_bytes`].
+    #[must_use]
+    pub fn for_responses(self) -> usize {
+        self.0 / 8
     }
 
     /// Limit of [`BrokerBudgets::session_bytes`]. The minimum holds one session of the largest size.

@@ -250,8 +250,20 @@ pub(crate) fn footprint(api: ApiKey, version: i16, body: &[u8]) -> Result<Footpr
 /// accounts for, or the part of a response that depends on the size of the cluster alone.
 pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
     let Footprint { elements, text_bytes, repeated_text_bytes } = footprint(api, version, body)?;
+    let bytes_per_element = match api {
+        // Their state for one element passes through several queues, or is a large struct.
+        ApiKey::Fetch
+        | ApiKey::AlterUserScramCredentials
+        | ApiKey::DescribeShareGroupOffsets
+        | ApiKey::InitializeShareGroupState
+        | ApiKey::ReadShareGroupState
+        | ApiKey::ReadShareGroupStateSummary
+        | ApiKey::WriteShareGroupState
+        | ApiKey::DeleteShareGroupState => 2 * BYTES_PER_ELEMENT,
+        _ => BYTES_PER_ELEMENT,
+    };
     // A string is decoded, copied into the response and into its error message, and encoded twice.
-    let content = elements * BYTES_PER_ELEMENT + 4 * text_bytes;
+    let content = elements * bytes_per_element + 4 * text_bytes;
     let content = content.saturating_add(repeated_text_bytes.saturating_mul(3));
     let copies = 2 * body.len();
     Ok(match api {

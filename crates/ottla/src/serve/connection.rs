@@ -16,6 +16,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
+use ottla_broker::budget::Reservation;
 use ottla_broker::connection::ConnectionState;
 use ottla_broker::effect::RequestId;
 use ottla_broker::ordering::RequestClass;
@@ -49,6 +50,8 @@ pub(super) struct Limits {
 const LARGE_FRAME: usize = 48 * 1024;
 /// So many bytes of large requests are taken before the responses to them leave.
 const READ_BEFORE_A_SEND: usize = 256 * 1024;
+/// Time after which a connection with more requests yields to the other connections of its shard.
+const TIME_SLICE: Duration = Duration::from_millis(10);
 /// First size of a buffer for a frame that has not arrived whole.
 const PARTIAL_MIN: usize = 4 * 1024;
 
@@ -63,6 +66,8 @@ pub(super) struct Mailbox {
     is_half_closed: Cell<bool>,
     claim: RefCell<Claim>,
     active_at: Cell<Monotonic>,
+    /// Bytes of responses in memory that the socket has not taken.
+    unsent_bytes: Cell<usize>,
 }
 
 #[derive(Default)]
@@ -114,6 +119,7 @@ impl Mailbox {
             is_half_closed: Cell::new(false),
             claim: RefCell::new(claim),
             active_at: Cell::new(now),
+            unsent_bytes: Cell::new(0),
         }
     }
 
@@ -168,6 +174,11 @@ impl Mailbox {
         self.finishing.get() || self.is_half_closed.get()
     }
 
+    /// Bytes of unsent responses, and whether the connection is already closing and about to release them.
+    pub(super) fn unsent(&self) -> (usize, bool) {
+        (self.unsent_bytes.get(), self.closed.get())
+    }
+
     /// Whether no request waits for its response.
     pub(super) fn is_idle(&self) -> bool {
         self.slots.borrow().queue.is_empty()
@@ -194,6 +205,8 @@ pub(super) async fn serve(
     let mut connection = Connection {
         stream,
         limits: host.limits(),
+        unsent: RefCell::new(host.response_budget().reserve(0)),
+        slice_end: Monotonic::NEVER,
         host,
         state,
         mailbox,
@@ -226,6 +239,10 @@ struct Connection<'a> {
     mailbox: Rc<Mailbox>,
     partial: Partial,
     output: Output,
+    /// The size of `output` in the broker's budget for unsent responses.
+    unsent: RefCell<Reservation>,
+    /// End of the current [`TIME_SLICE`].
+    slice_end: Monotonic,
     /// Sequence number of the next request.
     sequence: u64,
     /// Sequence number of the last request that had to stand in line for memory.
@@ -249,6 +266,7 @@ struct Partial {
 
 impl Connection<'_> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.slice_end = self.host.monotonic() + TIME_SLICE;
         loop {
             self.host.end_round();
             self.report_half_close();
@@ -279,6 +297,9 @@ impl Connection<'_> {
                 return self.park(cx);
             }
             if self.partial.filled > 0 && (self.take_buffered() || self.blocked.is_some()) {
+                if self.is_slice_over() {
+                    return self.yield_now(cx);
+                }
                 continue;
             }
             self.count_held();
@@ -293,6 +314,7 @@ impl Connection<'_> {
             };
             match read? {
                 Poll::Ready(0) => self.ending = Some(io::Error::other("closed by the client")),
+                Poll::Ready(_) if self.is_slice_over() => return self.yield_now(cx),
                 Poll::Ready(_) => {
                     // First the others that have something to read. Then what all wrote shares a sync, and a client of many
                     // connections is woken once.
@@ -324,6 +346,7 @@ impl Connection<'_> {
             && self.ending.is_none()
             && self.output.sink.splices.is_empty()
             && self.may_take()
+            && !self.is_slice_over()
         {
             match self.poll_fill(cx)? {
                 Poll::Ready(more) if more > 0 => read += more,
@@ -365,6 +388,24 @@ impl Connection<'_> {
         let awaited =
             if would_read || !self.output.sink.is_empty() { Awaited::Client } else { Awaited::Broker };
         self.mailbox.claim.borrow_mut().set(bytes as u64, awaited);
+        let unsent = self.output.sink.bytes.len();
+        if unsent != self.mailbox.unsent_bytes.get() {
+            self.unsent.borrow_mut().resize(unsent);
+            if unsent > self.mailbox.unsent_bytes.replace(unsent) {
+                self.host.limit_unsent_responses(self.state.id());
+            }
+        }
+    }
+
+    fn is_slice_over(&self) -> bool {
+        self.host.monotonic() >= self.slice_end
+    }
+
+    /// Continues after the runtime has polled the sockets. A task that only wakes itself runs dozens of times first.
+    fn yield_now(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.count_held();
+        let _ = pin!(tokio::task::yield_now()).poll(cx);
+        Poll::Pending
     }
 
     /// So many bytes have come in or left.
@@ -474,6 +515,9 @@ impl Connection<'_> {
             };
             let end = consumed + 4 + size;
             if end > bytes.len() || !self.may_take() || self.output.sink.size() > self.limits.response_bytes {
+                break;
+            }
+            if consumed > 0 && self.is_slice_over() {
                 break;
             }
             let class = RequestClass::of(&bytes[end - size..end]);

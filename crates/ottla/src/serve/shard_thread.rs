@@ -38,6 +38,8 @@ const IDLE_SWEEP: Duration = Duration::from_secs(10);
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often connections are looked for that sit on memory.
 const MEMORY_SWEEP: Duration = Duration::from_secs(1);
+/// Bytes of unsent responses below which a connection is never closed for them.
+const UNSENT_MIN: usize = 64 * 1024;
 /// How long connections may take to finish when the broker stops.
 const FINISH_TIME: Duration = Duration::from_secs(1);
 /// Threads per shard for name lookups, started on demand.
@@ -70,6 +72,10 @@ pub(super) struct HostSetup {
     pub limits: Limits,
     /// Bytes that all connections of the shard may hold together.
     pub memory_max: u64,
+    /// Bytes of unsent responses of all shards.
+    pub response_bytes: ottla_broker::budget::Budget,
+    /// Limit of `response_bytes`.
+    pub response_bytes_max: usize,
     /// `connections.max.idle.ms`, or `None` if it is off.
     pub idle_max: Option<Duration>,
     pub pools: Arc<JobPools>,
@@ -112,6 +118,8 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         clock: setup.clock,
         limits: setup.limits,
         budget: Budget::new(setup.memory_max),
+        response_bytes: setup.response_bytes,
+        response_bytes_max: setup.response_bytes_max,
         buffers: Buffers::default(),
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
@@ -253,6 +261,8 @@ pub(super) struct ShardHost {
     clock: Clock,
     limits: Limits,
     budget: Rc<Budget>,
+    response_bytes: ottla_broker::budget::Budget,
+    response_bytes_max: usize,
     buffers: Buffers,
     read_buffer: RefCell<Vec<u8>>,
     mailboxes: RefCell<HashMap<ConnectionId, Rc<Mailbox>>>,
@@ -279,6 +289,32 @@ impl ShardHost {
 
     pub(super) fn budget(&self) -> &Budget {
         &self.budget
+    }
+
+    pub(super) fn response_budget(&self) -> &ottla_broker::budget::Budget {
+        &self.response_bytes
+    }
+
+    /// Closes connections with large unsent responses, the longest stalled first, until the broker is within its limit.
+    /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound them. The `latest`
+    /// connection is spared: its client has not had time to read yet.
+    pub(super) fn limit_unsent_responses(&self, latest: ConnectionId) {
+        let Some(mut excess) = self.response_bytes.used().checked_sub(self.response_bytes_max) else {
+            return;
+        };
+        let mailboxes = self.mailboxes.borrow();
+        let others =
+            mailboxes.iter().filter(|(id, mailbox)| **id != latest && mailbox.unsent().0 >= UNSENT_MIN);
+        let mut others: Vec<_> = others.map(|(_, mailbox)| mailbox).collect();
+        others.sort_by_key(|mailbox| (!mailbox.unsent().1, mailbox.active_at()));
+        for mailbox in others {
+            let (bytes, is_closing) = mailbox.unsent();
+            if excess > 0 && !is_closing {
+                tracing::warn!(bytes, "too many unsent responses; closing the connection of a slow reader");
+                mailbox.close();
+            }
+            excess = excess.saturating_sub(bytes);
+        }
     }
 
     pub(super) fn buffers(&self) -> &Buffers {

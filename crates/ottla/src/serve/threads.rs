@@ -178,6 +178,8 @@ impl Threads {
             peers: self.peers.clone(),
             limits: limits(config),
             memory_max: self.budgets.process_memory.for_connections(config) as u64 / u64::from(share),
+            response_bytes: self.budgets.response_bytes.clone(),
+            response_bytes_max: self.budgets.process_memory.for_responses(),
             idle_max: idle_max.map(Duration::from_millis),
             pools: Arc::clone(&self.pools),
             progress: self.watchdog.watch(self.to_shards[usize::from(id)].clone()),

@@ -7,5 +7,6 @@ mod connections;
 mod cost;
 mod dynamic_listeners;
 mod formation;
+mod request_limits;
 mod restart;
 mod shards;
