@@ -35,6 +35,7 @@ const SUITES: &[Suite] = &[
         &[
             "cargo xtask sim --plant all --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --seeds 0..200",
+            "cargo xtask sim --plant AbandonElr --nodes 5 --leisure 50 --seeds 0..200",
         ],
     ),
     long("crashes", "a million crashes of a log on a simulated disk", &["cargo xtask crashes"]),

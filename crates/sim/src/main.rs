@@ -86,7 +86,10 @@ fn plant(name: &str, setting: Setting, seeds: (u64, u64)) -> bool {
     std::panic::set_hook(Box::new(|_| {}));
     let (mut planted, mut found_count) = (0, 0);
     let bugs = if setting.nodes > 1 { &Bug::OF_CLUSTERS[..] } else { &Bug::ALL };
-    for bug in bugs.iter().copied().filter(|bug| name == "all" || name == format!("{bug:?}")) {
+    // A partition stays offline long enough for this one only if the quorum can do without its replicas.
+    let is_in_reach = |bug: &Bug| *bug != Bug::AbandonElr || setting.nodes > 3;
+    let is_in_all = |bug: &Bug| name == "all" && is_in_reach(bug);
+    for bug in bugs.iter().copied().filter(|bug| is_in_all(bug) || name == format!("{bug:?}")) {
         plant(Some(bug));
         let found = (seeds.0..seeds.1).find_map(|seed| Some((seed, run(setting, seed, false).violation?)));
         planted += 1;
