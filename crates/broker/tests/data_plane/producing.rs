@@ -216,7 +216,7 @@ fn acks_all_needs_the_replicas_that_the_topic_asks_for_and_its_time_is_bounded()
 #[test]
 fn first_batch_of_a_new_partition_must_have_sequence_zero() {
     let mut client = Harness::new();
-    assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (OUT_OF_ORDER, -1));
+    assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (ErrorCode::UNKNOWN_PRODUCER_ID.0, -1));
     assert_eq!(send(&mut client, 7, 0, 0, &["a"]), (0, 0));
     assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (0, 1));
 }

@@ -50,6 +50,10 @@ pub(super) enum Refusal {
     Unverified(ErrorCode, Operation),
     Batch(BatchRejection),
     Append(AppendError),
+    /// The first batch of an empty log does not have sequence 0, as when the topic was recreated under a running
+    /// producer. Clients restart their sequences on `UNKNOWN_PRODUCER_ID`; `OUT_OF_ORDER_SEQUENCE_NUMBER` would
+    /// be fatal for librdkafka.
+    UnknownProducer,
 }
 
 fn append_to(
@@ -116,7 +120,11 @@ fn append_to(
     };
     let log_start_offset = log.log_start_offset();
     let is_stamped = settings.rules.timestamp_type == TimestampType::LogAppendTime;
-    let appended = batch.into_outcome().map_err(Refusal::Append)?;
+    let is_empty = log.log_end_offset().0 == 0;
+    let appended = batch.into_outcome().map_err(|error| match error {
+        AppendError::OutOfOrderSequence { .. } if is_empty && !adds => Refusal::UnknownProducer,
+        error => Refusal::Append(error),
+    })?;
     partition.verifications.appended(&header);
     partition.advance_high_watermark(now.mono);
     let end = appended.last_offset.next();
@@ -190,12 +198,15 @@ impl Refusal {
             },
             Self::Batch(rejection) => rejection.into(),
             Self::Append(error) => error.into(),
+            Self::UnknownProducer => ErrorCode::UNKNOWN_PRODUCER_ID,
         }
     }
 
     pub(super) fn response(&self, shard: &Shard, id: PartitionId) -> PartitionProduceResponse {
         let mut response = refused(id.partition, self.error());
         match self {
+            // Without a log start offset the Java producer retries the same sequence until it times out.
+            Self::UnknownProducer => response.log_start_offset = 0,
             Self::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER) => {
                 if let Some(registration) = shard.image.topics.partition(id) {
                     response.current_leader = LeaderIdAndEpoch {
