@@ -491,6 +491,17 @@ impl Partition {
         matches!(&self.log, LogState::Open(log) if end.0 - log.recovery_point().0 >= limit)
     }
 
+    /// Makes a Produce wait for the records below `end`: first for their sync if `flush.messages` requires one,
+    /// otherwise for their acknowledgement.
+    pub fn await_durability(&mut self, end: Offset, waiter: ParkedId) {
+        if self.is_flush_due(end) {
+            self.flush_waiters.push_back((end, waiter));
+            self.sync_up_to(end);
+        } else {
+            self.await_ack(end, waiter);
+        }
+    }
+
     /// Requests a sync if `flush.messages` requires one, or if replication waits for one.
     pub fn limit_unsynced(&mut self) {
         let end = self.readable_end(ReaderKind::Follower);

@@ -314,7 +314,7 @@ fn update_outcome(
     debug_assert!(matches!(outcome.pending, Pending::Verification | Pending::Validation), "appended twice");
     (outcome.response, outcome.pending) = (response, pending);
     match (pending, shard.partitions.get_mut(&outcome.id)) {
-        (Pending::Durability(end), Some(partition)) => partition.await_ack(end, waiter),
+        (Pending::Durability(end), Some(partition)) => partition.await_durability(end, waiter),
         _ => parked.waiting -= 1,
     }
 }
@@ -418,11 +418,7 @@ fn park(shard: &mut Shard, mut parked: Parked, deadline: Monotonic) -> ParkedId 
     let waiter = shard.purgatory.park(Waiting::Produce(Box::new(parked)), deadline, connection);
     for (id, needed) in needs {
         match shard.partitions.get_mut(&id) {
-            Some(partition) if partition.is_online() && partition.is_flush_due(needed) => {
-                partition.flush_waiters.push_back((needed, waiter));
-                partition.sync_up_to(needed);
-            }
-            Some(partition) if partition.is_online() => partition.await_ack(needed, waiter),
+            Some(partition) if partition.is_online() => partition.await_durability(needed, waiter),
             // Another partition of the request has taken its directory along.
             _ => fail(shard, waiter, id, ErrorCode::KAFKA_STORAGE_ERROR),
         }

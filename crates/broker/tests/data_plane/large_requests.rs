@@ -148,6 +148,17 @@ fn highly_compressed_batch_is_validated_by_a_job_and_appended_in_order() {
 }
 
 #[test]
+fn batch_validated_by_a_job_waits_for_the_sync_of_flush_messages() {
+    let mut harness = Harness::with_configs(&[("flush.messages", "2"), ("ack.durability", "replicated")]);
+    harness.ask(&produce(1, batch(harness.now, &["a"])));
+    let id = harness.send(7, &produce(1, bomb(harness.now, 1 << 20))).later();
+    harness.run_jobs_once();
+    assert_eq!(harness.responses_left(), 0, "the sync has not run");
+    harness.run_jobs();
+    assert_eq!(produced(&harness.take_response::<ProduceRequest>(id, 7).unwrap()), (0, 1));
+}
+
+#[test]
 fn batch_that_decompresses_to_many_megabytes_waits_for_memory() {
     let (mut harness, budgets) = start(3 * GIB);
     let others = budgets.request_bytes.reserve(GIB);
