@@ -62,6 +62,15 @@ fn scenario() -> Scenario {
 }
 
 #[test]
+fn controller_rejects_an_unsupported_cluster_default() {
+    let mut scenario = scenario();
+    let (code, message) =
+        alter(&mut scenario, BROKER, "", &[("max.connection.creation.rate", SET, Some("10"))]);
+    assert_eq!(code, 40, "{message}");
+    assert!(!values(&scenario, ConfigResourceType::Broker, "").contains("max.connection"));
+}
+
+#[test]
 fn values_are_set_deleted_appended_and_subtracted() {
     let mut scenario = scenario();
     for (changes, after) in [

@@ -43,7 +43,7 @@ pub fn check(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
 /// Checks a value that a request sets on this broker or on all brokers.
 ///
 /// Errors: the reason why Ottla rejects it. The value is not part of the message, because it may be a secret.
-pub(super) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
+pub(crate) fn check_dynamic(key: &str, value: &str) -> Result<(), String> {
     check_value(key, value)?;
     if key.starts_with(CONFIG_PROVIDERS) || placeholders(value).next().is_some() {
         return Err(format!("{key} cannot be set: config providers work only in the configuration file"));

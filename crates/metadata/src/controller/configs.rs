@@ -259,6 +259,14 @@ impl Controller {
     ) -> Result<(), ApiError> {
         let refuse = |reason: String| Err(ApiError::invalid_config(reason));
         let is_broker = resource.kind == ConfigResourceType::Broker;
+        // The broker that forwards a change of its own configs has validated it, and may be Apache Kafka. Any other
+        // change can reach an Ottla broker, which would ignore it and then fail its next start.
+        if is_broker
+            && (resource.name.is_empty() || !is_forwarded)
+            && let Some(value) = value.filter(|value| existing.get(name).is_none_or(|old| **old != **value))
+        {
+            crate::config::support::check_dynamic(name, value).map_err(ApiError::invalid_config)?;
+        }
         if is_broker && name == MIN_INSYNC_REPLICAS && self.latest.features.is_elr_enabled() {
             if !resource.name.is_empty() {
                 return refuse(
