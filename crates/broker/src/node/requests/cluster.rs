@@ -45,11 +45,15 @@ impl Node {
         let now = self.now.mono;
         let mut registered = None;
         let (origin, mut cluster_id) = (request.context.clone(), None);
+        // The only controller's own broker sends no heartbeats, and is alive as long as this process.
+        let local_broker = self.member.is_none().then_some(self.identity.node_id);
         let suspicions = std::mem::take(&mut self.suspicions);
         let changed = self.change(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
             let id = BrokerId(body.broker_id);
             cluster_id = Some(body.cluster_id.clone());
-            if !suspicions.is_connected(id) && controller.succeeds_itself(body) {
+            if local_broker == Some(id) {
+                controller.broker_registered(id, now);
+            } else if !suspicions.is_connected(id) && controller.succeeds_itself(body) {
                 tracing::info!(broker = %id, "the broker's former life is over: it has its directories again");
                 controller.end_session(id);
             }

@@ -147,6 +147,17 @@ fn a_killed_broker_that_comes_back_at_once_does_not_wait_for_its_former_session(
 }
 
 #[test]
+fn registration_with_the_id_of_the_only_node_is_rejected_at_any_time() {
+    let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
+    let duplicate = BrokerRegistrationRequest { broker_id: 1, ..registration() };
+    for _ in 0..3 {
+        let error = ErrorCode::from(harness.call(&duplicate, 4).error_code);
+        assert_eq!(error, ErrorCode::DUPLICATE_BROKER_REGISTRATION);
+        harness.pass(Duration::from_secs(20));
+    }
+}
+
+#[test]
 fn another_brokers_configs_are_its_own_to_take_and_the_controllers_to_change() {
     let (mut harness, _) = cluster();
     let request = IncrementalAlterConfigsRequest {
