@@ -127,6 +127,7 @@ fn section_type(section: &str) -> &'static str {
     match section {
         "node" => "NodeConfig",
         "network" => "NetworkConfig",
+        "inter_node" => "InterNodeConfig",
         "topics" => "TopicDefaults",
         "log_manager" => "LogManagerConfig",
         "metadata_log" => "MetadataLogConfig",

@@ -410,7 +410,8 @@ mod tests {
         let zero = ("max.connections.per.ip", "0");
         for (pairs, code) in [
             (&[("listeners", "PLAINTEXT://:3")][..], 42),
-            (&[("listeners", "PLAINTEXT://:3,C://:2")], 0),
+            (&[("listeners", "PLAINTEXT://:3,C://:2")], 42),
+            (&[("listeners", "PLAINTEXT://:1,C://:2")], 0),
             (&[("log.retention.ms", "0")], 42),
             (&[("log.retention.ms", "-1")], 0),
             (&[zero], 42),

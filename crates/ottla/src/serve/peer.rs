@@ -70,12 +70,11 @@ impl PeerOptions {
     /// Options of a connection attempt that follows `failures` failed ones. The setup timeout doubles with
     /// each (KIP-601).
     fn connection(&self, channel: PeerChannel, failures: u32) -> ConnectionOptions {
-        let InterNodeConfig { connection_setup_timeout: first, connection_setup_timeout_max, .. } =
-            self.config;
+        let doubled = self.config.connection_setup_timeout.saturating_mul(1 << failures.min(16));
         let is_fetcher = matches!(channel, PeerChannel::Fetcher(_));
         ConnectionOptions {
             client_id: self.client_id.clone(),
-            connect_timeout: first.saturating_mul(1 << failures.min(16)).min(connection_setup_timeout_max),
+            connect_timeout: doubled.min(self.config.connection_setup_timeout_max),
             resolver: self.resolver.clone(),
             receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
             configure_socket: Some(notice_silence),

@@ -55,9 +55,14 @@ async fn operations_on_one_topic_cost_the_same_among_thousands() {
         (std::fs::read_dir(server.path("data")).unwrap().count() > TOPIC_COUNT + ROUNDS * RUNS).then_some(())
     })
     .await;
-    let among_many = cost(&server, &client, "crowded").await;
-    assert!(
-        among_many < alone * 2 + Duration::from_millis(100),
-        "{alone:?} alone, {among_many:?} among many"
-    );
+    // The first syncs of the new logs go on for a while, so the runs are repeated until the server is idle. If an
+    // operation visits every topic, no run is cheap.
+    let mut run = 0;
+    eventually("a run among many topics costs about as much as one alone", async || {
+        run += 1;
+        let among_many = operations(&server, &client, &format!("crowded-{run}")).await;
+        println!("{alone:?} alone, {among_many:?} among many");
+        (among_many < alone * 2 + Duration::from_millis(100)).then_some(())
+    })
+    .await;
 }

@@ -132,8 +132,8 @@ impl Prober {
         let (sender, results) = mpsc::channel(states.len());
         let probe = Probe { local_token, timeout, is_only_seed: states.len() == 1 };
         let mut tasks = JoinSet::new();
-        for seed in states.keys().cloned() {
-            let sender = sender.clone();
+        for seed in states.keys() {
+            let (seed, sender) = (seed.clone(), sender.clone());
             tasks.spawn(async move {
                 while sender.send((seed.clone(), probe.seed(&seed).await)).await.is_ok() {
                     sleep(RETRY_INTERVAL).await;
