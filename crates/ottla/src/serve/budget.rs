@@ -1,4 +1,4 @@
-//! The memory that the connections of a shard may hold together: frames that have not arrived whole, requests that wait, and
+//! The memory that the connections of all shards may hold together: frames that have not arrived whole, requests that wait, and
 //! responses that have not left (docs/decisions/0025).
 //!
 //! Half of the budget is anybody's. When that is taken memory is short, and three rules keep the others going:
@@ -7,9 +7,10 @@
 //! * Larger requests stand in [`Line`], and are read one at a time, beyond the budget if need be.
 //! * Whoever holds more than a share, or the turn, has to move: [`Claim::is_overdue`].
 
-use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -20,15 +21,18 @@ const CLIENT_PATIENCE: Duration = Duration::from_secs(3);
 /// The same whoever is to blame. Clients have given up by then (`request.timeout.ms`).
 const PATIENCE: Duration = Duration::from_secs(30);
 
-/// The budget of one shard. All sizes are in bytes.
+/// The connection memory of a broker. All sizes are in bytes.
+///
+/// The shards share it, because one request of each [`Line`] may exceed it. The queues are locked only while memory
+/// is short.
 pub(super) struct Budget {
     max: u64,
-    held: Cell<u64>,
-    /// The part of `held` that was granted as shares. Invariant: at most half of `max`.
-    shared: Cell<u64>,
-    connections: Cell<u64>,
+    held: AtomicU64,
+    /// The part of `held` that was granted as shares. At most half of `max`, except for concurrent grants.
+    shared: AtomicU64,
+    connections: AtomicU64,
     /// By [`Line`].
-    queues: [RefCell<Queue>; 2],
+    queues: [Mutex<Queue>; 2],
 }
 
 /// Where a request waits for memory. A Produce keeps its turn until followers have fetched, so they must not stand behind it.
@@ -37,6 +41,8 @@ pub(super) enum Line {
     Produce,
     Others,
 }
+
+const LINES: [Line; 2] = [Line::Produce, Line::Others];
 
 /// Whom a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -67,33 +73,33 @@ struct Ticket {
 }
 
 impl Budget {
-    pub(super) fn new(max: u64) -> Rc<Self> {
+    pub(super) fn new(max: u64) -> Arc<Self> {
         let [held, shared, connections] = Default::default();
-        Rc::new(Self { max, held, shared, connections, queues: Default::default() })
+        Arc::new(Self { max, held, shared, connections, queues: Default::default() })
     }
 
     /// Whether connections have to ask before they take more.
     pub(super) fn is_short(&self) -> bool {
-        self.held.get() > self.max / 2
+        self.held.load(Relaxed) > self.max / 2
     }
 
     /// Has all who stand in line ask again: shares grow when others leave.
     pub(super) fn wake_all(&self) {
-        for queue in &self.queues {
-            queue.borrow().waiting.values().for_each(Waker::wake_by_ref);
+        for line in LINES {
+            self.queue(line).waiting.values().for_each(Waker::wake_by_ref);
         }
     }
 
     fn share(&self) -> u64 {
-        (self.max / 2 / self.connections.get().max(1)).max(SHARE_MIN)
+        (self.max / 2 / self.connections.load(Relaxed).max(1)).max(SHARE_MIN)
     }
 
     fn is_waited_for(&self) -> bool {
-        self.queues.iter().any(|queue| !queue.borrow().waiting.is_empty())
+        LINES.into_iter().any(|line| !self.queue(line).waiting.is_empty())
     }
 
-    fn queue(&self, line: Line) -> &RefCell<Queue> {
-        &self.queues[line as usize]
+    fn queue(&self, line: Line) -> MutexGuard<'_, Queue> {
+        self.queues[line as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -121,7 +127,7 @@ impl Queue {
 
 /// One connection's part of the budget.
 pub(super) struct Claim {
-    budget: Rc<Budget>,
+    budget: Arc<Budget>,
     held: u64,
     /// Its part of [`Budget::shared`].
     shared: u64,
@@ -139,17 +145,22 @@ struct Stall {
 }
 
 impl Claim {
-    pub(super) fn new(budget: &Rc<Budget>) -> Self {
-        budget.connections.update(|count| count + 1);
-        let budget = Rc::clone(budget);
+    pub(super) fn new(budget: &Arc<Budget>) -> Self {
+        budget.connections.fetch_add(1, Relaxed);
+        let budget = Arc::clone(budget);
         Self { budget, held: 0, shared: 0, place: None, awaited: Awaited::Broker, stall: Stall::default() }
     }
 
     /// Says how many bytes the connection holds now, and who keeps it from letting them go.
     pub(super) fn set(&mut self, bytes: u64, awaited: Awaited) {
-        let was_short = self.budget.is_short();
-        self.budget.held.update(|held| held - self.held + bytes);
-        (self.held, self.awaited) = (bytes, awaited);
+        self.awaited = awaited;
+        if bytes == self.held {
+            return;
+        }
+        // Atomic addition wraps, so one operation serves both directions.
+        let was_short =
+            self.budget.held.fetch_add(bytes.wrapping_sub(self.held), Relaxed) > self.budget.max / 2;
+        self.held = bytes;
         self.set_shared(self.shared.min(bytes));
         if was_short && !self.budget.is_short() {
             self.budget.wake_all();
@@ -166,7 +177,7 @@ impl Claim {
         let wanted = self.held + more;
         if wanted > SHARE_MIN {
             // Others may still have the larger shares of a time with fewer connections.
-            let left = self.budget.max / 2 - (self.budget.shared.get() - self.shared);
+            let left = (self.budget.max / 2).saturating_sub(self.budget.shared.load(Relaxed) - self.shared);
             if wanted > self.budget.share().min(left) {
                 return false;
             }
@@ -178,14 +189,14 @@ impl Claim {
 
     /// Whether it is the turn of a request of this size. If not it stands in line, and is woken when it is.
     pub(super) fn take_turn(&mut self, line: Line, size: u64, waker: &Waker) -> bool {
-        self.place.get_or_insert_with(|| (line, self.budget.queue(line).borrow_mut().enter(size, waker)));
+        self.place.get_or_insert_with(|| (line, self.budget.queue(line).enter(size, waker)));
         self.has_turn()
     }
 
     /// Leaves the turn, or the place in line, to the next.
     pub(super) fn leave(&mut self) {
         if let Some((line, ticket)) = self.place.take() {
-            self.budget.queue(line).borrow_mut().leave(ticket);
+            self.budget.queue(line).leave(ticket);
         }
     }
 
@@ -203,17 +214,19 @@ impl Claim {
         if self.budget.is_waited_for() {
             self.stall.time_of_client >= CLIENT_PATIENCE || self.stall.time >= PATIENCE
         } else {
-            self.budget.held.get() > self.budget.max && self.stall.time_of_client >= PATIENCE
+            self.budget.held.load(Relaxed) > self.budget.max && self.stall.time_of_client >= PATIENCE
         }
     }
 
     fn has_turn(&self) -> bool {
-        self.place.is_some_and(|(line, ticket)| self.budget.queue(line).borrow().turn == Some(ticket))
+        self.place.is_some_and(|(line, ticket)| self.budget.queue(line).turn == Some(ticket))
     }
 
     fn set_shared(&mut self, bytes: u64) {
-        self.budget.shared.update(|shared| shared - self.shared + bytes);
-        self.shared = bytes;
+        if bytes != self.shared {
+            self.budget.shared.fetch_add(bytes.wrapping_sub(self.shared), Relaxed);
+            self.shared = bytes;
+        }
     }
 }
 
@@ -221,7 +234,7 @@ impl Drop for Claim {
     fn drop(&mut self) {
         self.set(0, Awaited::Broker);
         self.leave();
-        self.budget.connections.update(|count| count - 1);
+        self.budget.connections.fetch_sub(1, Relaxed);
     }
 }
 

@@ -2,12 +2,13 @@
 
 use std::cell::RefCell;
 
-/// Most bytes that lie here unused, per shard.
-const KEPT_BYTES: usize = 8 << 20;
+/// Maximum size of the cached buffers of one shard, and of all shards together, in bytes.
+const SHARD_BYTES_MAX: usize = 8 << 20;
+const BROKER_BYTES_MAX: usize = 24 << 20;
 
 /// Initialised buffers by size. Every buffer's length is its capacity in use: no part of it is uninitialised.
-#[derive(Default)]
 pub(super) struct Buffers {
+    bytes_max: usize,
     kept: RefCell<Kept>,
 }
 
@@ -18,6 +19,12 @@ struct Kept {
 }
 
 impl Buffers {
+    /// The cache of one of `shard_count` shards. Each has an equal part, because connections are spread evenly.
+    pub(super) fn new(shard_count: u16) -> Self {
+        let bytes_max = (BROKER_BYTES_MAX / usize::from(shard_count.max(1))).min(SHARD_BYTES_MAX);
+        Self { bytes_max, kept: RefCell::default() }
+    }
+
     /// A buffer of at least `size` bytes and less than four times that.
     pub(super) fn take(&self, size: usize) -> Vec<u8> {
         let mut kept = self.kept.borrow_mut();
@@ -35,7 +42,7 @@ impl Buffers {
     /// Takes a buffer back.
     pub(super) fn give(&self, buffer: Vec<u8>) {
         let mut kept = self.kept.borrow_mut();
-        if !buffer.is_empty() && kept.bytes + buffer.len() <= KEPT_BYTES {
+        if !buffer.is_empty() && kept.bytes + buffer.len() <= self.bytes_max {
             kept.bytes += buffer.len();
             kept.buffers.push(buffer);
         }

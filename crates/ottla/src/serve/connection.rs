@@ -380,7 +380,7 @@ impl Connection<'_> {
         self.poll_fill_own(missing, cx)
     }
 
-    /// Tells the shard's budget what the connection holds.
+    /// Reports the connection's memory to the budget.
     fn count_held(&self) {
         let waiting = self.mailbox.slots.borrow().bytes;
         let bytes = self.partial.buffer.len() + self.output.sink.memory_size() + waiting;

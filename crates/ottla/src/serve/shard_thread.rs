@@ -70,8 +70,9 @@ pub(super) struct HostSetup {
     pub clock: Clock,
     pub peers: PeerOptions,
     pub limits: Limits,
-    /// Bytes that all connections of the shard may hold together.
-    pub memory_max: u64,
+    pub buffers: Buffers,
+    /// Memory budget of the connections, shared with the other shards.
+    pub connection_memory: Arc<Budget>,
     /// Bytes of unsent responses of all shards.
     pub response_bytes: ottla_broker::budget::Budget,
     /// Limit of `response_bytes`.
@@ -117,10 +118,10 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         synced: RefCell::new(synced),
         clock: setup.clock,
         limits: setup.limits,
-        budget: Budget::new(setup.memory_max),
+        budget: setup.connection_memory,
         response_bytes: setup.response_bytes,
         response_bytes_max: setup.response_bytes_max,
-        buffers: Buffers::default(),
+        buffers: setup.buffers,
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
         peers: RefCell::new(Peers::new(setup.peers, answers_to(Weak::clone(host)))),
@@ -260,7 +261,7 @@ pub(super) struct ShardHost {
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
     clock: Clock,
     limits: Limits,
-    budget: Rc<Budget>,
+    budget: Arc<Budget>,
     response_bytes: ottla_broker::budget::Budget,
     response_bytes_max: usize,
     buffers: Buffers,

@@ -19,6 +19,8 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::mpsc;
 
 use super::admission::Admission;
+use super::budget::Budget;
+use super::buffers::Buffers;
 use super::clock::Clock;
 use super::connection::Limits;
 use super::descriptors::Descriptors;
@@ -58,6 +60,8 @@ pub(super) struct Threads {
     pub(super) config: BrokerConfig,
     log_levels: Arc<LogLevels>,
     budgets: BrokerBudgets,
+    /// Memory of the connections of all shards that serve clients.
+    connection_memory: Arc<Budget>,
     clock: Clock,
 }
 
@@ -105,7 +109,9 @@ impl Threads {
             to_peers: node_to_peers,
         };
         let for_nodes = if booted.is_member { waiting.pop() } else { None };
+        let budgets = BrokerBudgets::new(process_memory());
         let mut threads = Self {
+            connection_memory: connection_memory(&budgets, &config),
             watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone()),
             pools,
             to_node,
@@ -125,7 +131,7 @@ impl Threads {
             static_config,
             config,
             log_levels: booted.log_levels,
-            budgets: BrokerBudgets::new(process_memory()),
+            budgets,
             clock,
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
@@ -159,7 +165,6 @@ impl Threads {
         start: &BrokerStart,
     ) -> anyhow::Result<()> {
         let config = &self.config;
-        let share = self.shard_count.max(1);
         let shard = ShardSetup {
             id: ShardId(id),
             shard_count: self.shard_count,
@@ -177,7 +182,13 @@ impl Threads {
             clock: self.clock,
             peers: self.peers.clone(),
             limits: limits(config),
-            memory_max: self.budgets.process_memory.for_connections(config) as u64 / u64::from(share),
+            buffers: Buffers::new(self.shard_count),
+            // The shard for other nodes has its own, so that clients cannot delay the quorum.
+            connection_memory: if id < self.shard_count {
+                Arc::clone(&self.connection_memory)
+            } else {
+                connection_memory(&self.budgets, config)
+            },
             response_bytes: self.budgets.response_bytes.clone(),
             response_bytes_max: self.budgets.process_memory.for_responses(),
             idle_max: idle_max.map(Duration::from_millis),
@@ -261,6 +272,10 @@ fn process_memory() -> ProcessMemory {
     let limits = [of_container, getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
     let bytes = limits.into_iter().flatten().fold(of_machine, u64::min);
     ProcessMemory(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+fn connection_memory(budgets: &BrokerBudgets, config: &BrokerConfig) -> Arc<Budget> {
+    Budget::new(budgets.process_memory.for_connections(config) as u64)
 }
 
 fn limits(config: &BrokerConfig) -> Limits {

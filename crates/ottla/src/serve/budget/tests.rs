@@ -21,7 +21,7 @@ struct Connection {
 }
 
 impl Connection {
-    fn of(budget: &Rc<Budget>) -> Self {
+    fn of(budget: &Arc<Budget>) -> Self {
         Self { claim: Claim::new(budget), woken: Arc::default() }
     }
 
@@ -43,7 +43,7 @@ impl Connection {
 }
 
 /// Four connections with shares of 10 MB. The first holds so much that memory is short.
-fn short() -> (Rc<Budget>, [Connection; 4]) {
+fn short() -> (Arc<Budget>, [Connection; 4]) {
     let budget = Budget::new(80 * MB);
     let mut connections = [(); 4].map(|()| Connection::of(&budget));
     connections[0].claim.set(40 * MB, Awaited::Client);
@@ -73,10 +73,10 @@ fn shares_stay_within_the_budget_while_connections_are_added() {
         }
         later.push(connection);
     }
-    assert!((80 * MB..=81 * MB).contains(&budget.held.get()), "{}", budget.held.get());
+    assert!((80 * MB..=81 * MB).contains(&budget.held.load(Relaxed)), "{}", budget.held.load(Relaxed));
     assert!(Connection::of(&budget).claim.take_from_share(SHARE_MIN), "small requests always go on");
     drop(later);
-    assert_eq!(budget.shared.get(), 0);
+    assert_eq!(budget.shared.load(Relaxed), 0);
 }
 
 #[test]
