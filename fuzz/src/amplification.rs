@@ -243,14 +243,14 @@ fn text(message: &Message, name: &str, random: &mut Random) -> &'static str {
                 group
             }
         }
-        _ if has(&["Member", "Transactional"]) => random.choose(&[MEMBER, MEMBER, ""]),
+        _ if has(&["Member", "Transactional"]) => random.choose::<&str>(&[MEMBER, MEMBER, ""]),
         "ClusterId" => CLUSTER_ID,
         "Path" => "/data",
         "Principal" | "PrincipalFilter" => "User:a",
         "EntityType" => "user",
         "Key" => "producer_byte_rate",
         "Value" => "60000",
-        "Name" if message.name.contains("Configs") => random.choose(&["retention.ms", "metrics"]),
+        "Name" if message.name.contains("Configs") => random.choose::<&str>(&["retention.ms", "metrics"]),
         _ => TOPIC,
     }
 }
