@@ -143,7 +143,10 @@ pub(crate) fn dispatch(
     match try_dispatch(shard, connection, request, frame, sink, now) {
         Ok(answer) => answer,
         Err(error) => {
-            tracing::warn!(peer = %connection.peer(), %error, "request rejected; closing the connection");
+            if let Some(suppressed) = shard.rejection_log.allow(now.mono) {
+                let peer = connection.peer();
+                tracing::warn!(%peer, %error, suppressed, "request rejected; closing the connection");
+            }
             Answer::Close
         }
     }

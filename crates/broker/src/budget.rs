@@ -69,6 +69,11 @@ impl ProcessMemory {
         configured.unwrap_or(self.0 / 4)
     }
 
+    /// Largest estimate of a request that is served, in bytes: 768 MiB, or 40 % of a smaller memory.
+    pub(crate) fn for_one_request(self) -> usize {
+        (self.0 / 5 * 2).min(768 << 20)
+    }
+
     /// Limit of [`BrokerBudgets::response_bytes`].
     #[must_use]
     pub fn for_responses(self) -> usize {

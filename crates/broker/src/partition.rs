@@ -199,8 +199,12 @@ impl Partition {
                         tracing::info!(partition = self.name(), ?report, "log recovered");
                     }
                     if let Some(check) = self.log_check.take() {
-                        self.log_check = check.opened(&open, log.log_end_offset(), self.high_watermark);
+                        self.log_check =
+                            check.opened(&open, &report, log.log_end_offset(), self.high_watermark);
                         if self.is_quarantined() {
+                            if report.lacks_synced_records {
+                                self.disk_failure = log.close_incomplete().err();
+                            }
                             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
                         }
                     }
@@ -283,6 +287,16 @@ impl Partition {
         match original {
             LogState::Open(original) => Some(original),
             LogState::Closed { .. } | LogState::Offline => None,
+        }
+    }
+
+    /// Raises the start of an open log to `offset`, because another copy of it was truncated there before a crash.
+    pub fn restore_log_start(&mut self, offset: Offset, now: Monotonic) {
+        let Some(log) = self.open_log() else { return };
+        if log.log_start_offset() < offset && offset <= log.log_end_offset() {
+            log.delete_records_before(offset);
+            self.high_watermark = self.high_watermark.max(offset);
+            self.restore_leadership(now);
         }
     }
 

@@ -41,6 +41,7 @@ use crate::internal_topics;
 use crate::job::{Job, JobDone, Removals};
 use crate::kraft_level::KRaftLevel;
 use crate::log_dirs::LogDirs;
+use crate::log_throttle::LogThrottle;
 use crate::node::{NodeInput, ProducerIdBlock};
 use crate::partition::Partition;
 use crate::peer::{PeerRequest, PeerResponse};
@@ -247,6 +248,7 @@ pub struct Shard {
     rooms: Vec<room::Room>,
     pub(crate) purgatory: Purgatory<Waiting>,
     pub(crate) request_memory: RequestMemory,
+    pub(crate) rejection_log: LogThrottle,
     pub(crate) validation_queue: ValidationQueue,
     producer_entries: producer_limit::ProducerEntries,
     pub(crate) sessions: FetchSessions,
@@ -340,6 +342,7 @@ impl Shard {
             rooms: Vec::new(),
             purgatory: Purgatory::default(),
             request_memory: RequestMemory::default(),
+            rejection_log: LogThrottle::default(),
             validation_queue: ValidationQueue::default(),
             producer_entries: producer_limit::ProducerEntries::new(&setup.budgets),
             sessions: FetchSessions::new(slots, session_bytes_max, &setup.budgets, setup.seed),

@@ -76,6 +76,8 @@ pub struct RecoveryReport {
     pub started_over: bool,
     /// Log start offset of the checkpoint that nothing else bears out: what lies below it stays.
     pub doubted_log_start: Option<Offset>,
+    /// The log ends below its checkpointed recovery point, and no truncation explains that.
+    pub lacks_synced_records: bool,
 }
 
 impl RecoveryReport {
@@ -108,6 +110,9 @@ impl fmt::Display for RecoveryReport {
         }
         if self.epochs_rebuilt {
             f.write_str(", leader epochs rebuilt")?;
+        }
+        if self.lacks_synced_records {
+            f.write_str(", ends below the recovery point")?;
         }
         if self.started_over {
             f.write_str(", begun anew at the log start offset")?;

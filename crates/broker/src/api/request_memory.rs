@@ -24,8 +24,6 @@ use crate::shard::{RequestOrigin, Shard};
 /// Bytes for one array element of a request: the decoded element, the handler's state for it, and its part of the
 /// response. The `amplification` fuzz target checks the estimate against real allocations.
 pub(crate) const BYTES_PER_ELEMENT: usize = 512;
-/// Largest estimate of a request that is served.
-const ESTIMATE_MAX: usize = 768 << 20;
 /// Largest estimate that needs no reservation. Heartbeats and ordinary requests therefore never wait.
 const UNRESERVED_MAX: usize = 128 << 10;
 /// Largest estimate that may use the part of the budget that is closed to large requests.
@@ -114,8 +112,9 @@ pub(super) fn admit(
 ) -> Result<Answer, Refused> {
     let (api, connection) = (origin.context.api_key, origin.request.connection);
     let estimate = estimate(api, origin.context.api_version, body)?;
-    if estimate > ESTIMATE_MAX {
-        return Err(Refused::TooLarge { api, estimate, limit: ESTIMATE_MAX });
+    let limit = shard.budgets.process_memory.for_one_request();
+    if estimate > limit {
+        return Err(Refused::TooLarge { api, estimate, limit });
     }
     if !shard.request_memory.waiting.contains_key(&connection) && reserve(shard, &origin, estimate, now) {
         return run(shard, origin, body, sink, now);
@@ -168,7 +167,8 @@ pub(crate) fn reserve(shard: &mut Shard, origin: &RequestOrigin, bytes: usize, n
 
 /// Usage of the budget up to which large requests are admitted, in bytes.
 pub(crate) fn large_limit(shard: &Shard) -> usize {
-    (shard.budgets.process_memory.0 / 4).max(ESTIMATE_MAX)
+    let memory = shard.budgets.process_memory;
+    (memory.0 / 4).max(memory.for_one_request())
 }
 
 /// Handles the waiting requests of one connection, the oldest for which there is memory. Other connections are served

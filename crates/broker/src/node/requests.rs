@@ -212,7 +212,7 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
-        if limits::is_too_large(&request) {
+        if limits::is_too_large(&request, &mut self.rejection_log, self.now.mono) {
             let frame = refusal::frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());

@@ -8,6 +8,7 @@
 use ottla_metadata::image::PartitionRegistration;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
 use ottla_storage::log::OpenContext;
+use ottla_storage::recovery::RecoveryReport;
 
 /// The strength of the evidence that a log lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,10 +46,16 @@ impl LogCheck {
     }
 
     /// Compares the log with its checkpoints. Returns `None` if the log may be used.
-    pub fn opened(self, open: &OpenContext, log_end: Offset, high_watermark: Offset) -> Option<Self> {
+    pub fn opened(
+        self,
+        open: &OpenContext,
+        report: &RecoveryReport,
+        log_end: Offset,
+        high_watermark: Offset,
+    ) -> Option<Self> {
         // After a kill the checkpoints are seconds old, and may know nothing of a young partition.
         let may_be_emptied = !open.had_clean_shutdown && log_end == Offset::ZERO;
-        if log_end < open.recovery_point {
+        if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
         } else if log_end < high_watermark || may_be_emptied {
             self.with_loss(Loss::Possible)

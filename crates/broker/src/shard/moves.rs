@@ -228,7 +228,7 @@ impl Shard {
             let config = Arc::clone(&partition.settings.log);
             let open = self.copy_context(id, Some(&found.replica), now);
             let disk = Arc::clone(&self.disk);
-            let copy = match replica_copy::open(&disk, &folder, config, &open) {
+            let mut copy = match replica_copy::open(&disk, &folder, config, &open) {
                 Ok(copy) => copy,
                 Err(error) => {
                     self.fail_log_dir(at, &error, now);
@@ -239,6 +239,12 @@ impl Shard {
             // A replica that is offline may come back; so may its copy.
             let Ok(original) = partition.log(&disk, now) else { continue };
             let is_newer = copy.is_newer_than(original);
+            // Either log may have served the last DeleteRecords.
+            if is_newer {
+                copy.delete_records_before(original.log_start_offset().min(copy.log_end_offset()));
+            } else {
+                partition.restore_log_start(copy.log_start_offset(), now.mono);
+            }
             self.begin_move(id, at, folder, CopyLog::Open(Box::new(copy)));
             if is_newer {
                 self.serve_from_copy(id, now);

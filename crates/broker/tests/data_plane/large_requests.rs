@@ -196,3 +196,13 @@ fn oldest_producers_expire_early_when_the_broker_has_too_many() {
         response.topics[0].partitions[0].active_producers.iter().map(|it| it.producer_id).collect();
     assert_eq!(ids, (0..90).collect::<Vec<_>>());
 }
+
+#[test]
+fn limits_of_one_request_shrink_with_the_memory() {
+    let (mut harness, _) = start(64 << 20);
+    let id = harness.send(7, &produce(-1, bomb(harness.now, 20 << 20))).later();
+    harness.run_jobs();
+    let (error, offset) = produced(&harness.take_response::<ProduceRequest>(id, 7).unwrap());
+    assert!(error != 0 && offset == -1, "{error}");
+    assert_eq!(harness.send(4, &find_coordinators(60_000)), Got::Closed);
+}

@@ -11,6 +11,7 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
+use ottla_protocol::messages::delete_records_request::DeleteRecordsRequest;
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
@@ -19,7 +20,9 @@ use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 use ottla_storage::io::{Disk, Operation};
 
 use crate::harness::cluster::{self, ORDERS};
-use crate::harness::requests::{batch, fetch, fetched, idempotent, produce, produce_to, produced};
+use crate::harness::requests::{
+    batch, fetch, fetched, idempotent, list_offsets, produce, produce_to, produced,
+};
 use crate::harness::{Got, Harness, Options, newest};
 
 const SURVIVALS: [Survival; 4] =
@@ -458,4 +461,36 @@ fn a_move_may_use_the_brokers_whole_rate() {
     // Four pauses of 0.9 s, in steps of 100 ms: the first batch and the last one do not wait.
     let elapsed = client.now.mono.since(start);
     assert!((3600..4500).contains(&elapsed.as_millis()), "{elapsed:?}");
+}
+
+#[test]
+fn records_deleted_at_any_step_of_a_move_stay_deleted_after_a_crash() {
+    for (steps, later_steps) in (0..10).flat_map(|steps| (0..4).map(move |later| (steps, later))) {
+        for survival in [Survival::Everything, Survival::Nothing] {
+            let mut client = with_two_dirs();
+            write(&mut client, "deleted");
+            write(&mut client, "kept");
+            client.run_jobs();
+            alter(&mut client, "orders", "/more");
+            let step = |client: &mut Harness| {
+                client.run_jobs_once();
+                assign(client);
+                client.pass(Duration::from_millis(20));
+            };
+            (0..steps).for_each(|_| step(&mut client));
+            let id = client.send(2, &super::offsets::delete("orders", &[(0, 1)])).later();
+            let response = loop {
+                step(&mut client);
+                if let Some(response) = client.take_response::<DeleteRecordsRequest>(id, 2) {
+                    break response;
+                }
+            };
+            assert_eq!(response.topics[0].partitions[0].low_watermark, 1);
+            (0..later_steps).for_each(|_| step(&mut client));
+            client.crash(survival);
+            client.run_jobs();
+            let earliest = client.ask(&list_offsets(0, -2)).topics[0].partitions[0].offset;
+            assert_eq!(earliest, 1, "{steps} and {later_steps} steps, {survival:?} survived");
+        }
+    }
 }

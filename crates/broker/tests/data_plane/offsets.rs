@@ -117,7 +117,7 @@ fn special_times_are_known_from_their_versions_on() {
     assert_eq!(answer.topics[0].partitions[0].leader_epoch, 0);
 }
 
-fn delete(topic: &str, partitions: &[(i32, i64)]) -> DeleteRecordsRequest {
+pub fn delete(topic: &str, partitions: &[(i32, i64)]) -> DeleteRecordsRequest {
     let partitions = partitions.iter().map(|(partition_index, offset)| DeleteRecordsPartition {
         partition_index: *partition_index,
         offset: *offset,

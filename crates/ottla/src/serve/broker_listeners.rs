@@ -24,6 +24,8 @@ const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 /// One task for each broker listener, which binds it if necessary and accepts its connections.
 pub(super) struct BrokerListeners {
     running: Vec<(Listener, AbortHandle)>,
+    /// The listeners that the broker registered with. Clients and other brokers depend on them.
+    advertised: Vec<Listener>,
     tasks: JoinSet<()>,
     is_ready: watch::Sender<bool>,
     is_stopped: bool,
@@ -41,8 +43,16 @@ impl BrokerListeners {
         to_shards: &[mpsc::UnboundedSender<ShardMessage>],
         admission: &Arc<Admission>,
     ) -> Self {
+        let is_advertised = |name| config.node.advertised_listeners.iter().any(|it| it.name == name);
         let mut listeners = Self {
             running: Vec::new(),
+            advertised: config
+                .node
+                .listeners
+                .iter()
+                .filter(|it| is_advertised(it.name.as_str()))
+                .cloned()
+                .collect(),
             tasks: JoinSet::new(),
             is_ready: watch::Sender::new(false),
             is_stopped: false,
@@ -78,6 +88,19 @@ impl BrokerListeners {
         let mut wanted = config.node.listeners.clone();
         wanted.retain(|listener| !config.node.controller_listener_names.contains(&listener.name));
         // A change that was sent directly to a controller has not been validated by this broker.
+        for listener in &self.advertised {
+            let is_secured = |it: &Listener| {
+                it.name == listener.name && it.security_protocol != SecurityProtocol::PLAINTEXT
+            };
+            if !wanted.contains(listener) && !wanted.iter().any(is_secured) {
+                tracing::error!(
+                    listener = listener.name,
+                    "an advertised listener cannot be changed; it stays open"
+                );
+                wanted.retain(|it| it.name != listener.name);
+                wanted.push(listener.clone());
+            }
+        }
         for listener in wanted.extract_if(.., |it| it.security_protocol != SecurityProtocol::PLAINTEXT) {
             let protocol = listener.security_protocol.name();
             tracing::error!(

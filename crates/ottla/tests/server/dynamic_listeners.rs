@@ -67,3 +67,18 @@ async fn added_listeners_open_and_removed_ones_close_also_after_a_restart() {
         assert!(connect(old).await.is_none());
     }
 }
+
+#[tokio::test]
+async fn advertised_listener_stays_open_when_a_controller_accepts_its_removal() {
+    let mut server = Server::new(1).set("listener.security.protocol.map", PROTOCOLS);
+    let other = free_ports();
+    let initial = listeners(&server, "OLD", other);
+    server = server.set("listeners", &initial);
+    server.start().await;
+    let controller = connect(server.port + 1).await.unwrap();
+    let without = format!("PLAINTEXT://{},CONTROLLER://127.0.0.1:{}", server.address(), server.port + 1);
+    if set_listeners(&controller, without).await == ErrorCode::NONE {
+        eventually("the change is reported", async || server.output().find("it stays open")).await;
+    }
+    assert!(connect(other).await.is_some());
+}

@@ -66,17 +66,20 @@ async fn connections_that_do_not_read_their_responses_are_closed_before_memory_r
 }
 
 #[tokio::test]
-async fn rejected_request_is_logged() {
+async fn rejected_requests_are_logged_at_a_limited_rate() {
     let mut server = Server::new(1);
     server.start().await;
     let mut request = describe_broker(1, None);
     request.truncate(request.len() - 4);
     request[3] -= 4;
-    let mut stream = TcpStream::connect(server.address()).await.unwrap();
-    stream.write_all(&request).await.unwrap();
-    assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+    for _ in 0..50 {
+        let mut stream = TcpStream::connect(server.address()).await.unwrap();
+        stream.write_all(&request).await.unwrap();
+        assert_eq!(stream.read(&mut [0]).await.unwrap(), 0);
+    }
     eventually("the rejection is logged", async || {
         server.output().contains("request rejected").then_some(())
     })
     .await;
+    assert!(server.output().matches("request rejected").count() < 10, "{}", server.output());
 }

@@ -66,6 +66,20 @@ impl TruncationMarks {
         Ok(())
     }
 
+    /// Removes the marks at or below `offset`. Waits for the disk.
+    pub(super) fn remove_up_to(
+        &self,
+        disk: &dyn Disk,
+        dir: &Path,
+        offset: Offset,
+    ) -> Result<(), StorageError> {
+        let Some(marks) = &self.0 else { return Ok(()) };
+        for marked in lock(marks).offsets.extract_if(..=offset, |_| true) {
+            disk.remove_file(&dir.join(mark_of_truncation(marked)))?;
+        }
+        disk.sync_dir(dir)
+    }
+
     /// For a flush of everything that is written.
     pub(super) fn removal(&self) -> MarksRemoval {
         let generation = self.0.as_ref().map_or(0, |marks| lock(marks).generation);

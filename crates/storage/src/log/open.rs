@@ -168,7 +168,8 @@ impl Log {
             log.sync.note_deletion(marked_start);
         }
         if log.log_end_offset < context.recovery_point {
-            // Synced records were removed. Until the checkpoint is rewritten, it must not cover their replacements.
+            report.lacks_synced_records = true;
+            // Until the checkpoint is rewritten, it must not cover the records that replace the missing ones.
             log.truncation_marks.add(&*log.disk, dir, log.log_end_offset, context.recovery_point)?;
         }
         if !context.had_clean_shutdown {
@@ -198,6 +199,12 @@ impl Log {
         log.maybe_unmark_gapless();
         log.release_files();
         Ok((log, report))
+    }
+
+    /// Closes a log whose report has [`RecoveryReport::lacks_synced_records`], without having written to it, so that
+    /// the next [`Self::open`] reports the same. Errors: the disk failed.
+    pub fn close_incomplete(self) -> Result<(), StorageError> {
+        self.truncation_marks.remove_up_to(&*self.disk, &self.dir, self.log_end_offset)
     }
 
     fn empty(disk: Arc<dyn Disk>, dir: &Path, config: Arc<LogConfig>, sync: SyncState, seed: u64) -> Self {

@@ -70,8 +70,8 @@ struct QueuedBatch {
 pub struct ValidationJob {
     connection: ConnectionId,
     batches: Vec<(Bytes, Arc<TopicSettings>)>,
-    /// Memory for one large batch.
-    reservation: Option<Reservation>,
+    /// Memory for one large batch, and the size in bytes that the batch may decompress to within it.
+    reservation: Option<(Reservation, usize)>,
     now: Timestamp,
 }
 
@@ -181,6 +181,7 @@ pub(crate) fn start_validation(shard: &mut Shard, now: Now) {
         shard.validation_queue = ValidationQueue::default();
     }
     let memory_limit = request_memory::large_limit(shard);
+    let request_bytes_max = shard.budgets.process_memory.for_one_request();
     let queue = &mut shard.validation_queue;
     if queue.is_running {
         return;
@@ -192,11 +193,13 @@ pub(crate) fn start_validation(shard: &mut Shard, now: Now) {
         let (count, reservation) = if batches[0].is_large {
             // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt records.
             let rules = &batches[0].settings.rules;
-            let bytes = rules.decompressed_bytes_max * if rules.compression.is_some() { 5 } else { 2 };
-            let Some(reservation) = shard.budgets.request_bytes.try_reserve(bytes, memory_limit) else {
+            let copies = if rules.compression.is_some() { 5 } else { 2 };
+            let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
+            let Some(reservation) = shard.budgets.request_bytes.try_reserve(bytes_max * copies, memory_limit)
+            else {
                 continue;
             };
-            (1, Some(reservation))
+            (1, Some((reservation, bytes_max)))
         } else {
             (JOB_BATCHES_MAX, None)
         };
@@ -211,9 +214,14 @@ pub(crate) fn start_validation(shard: &mut Shard, now: Now) {
 
 impl ValidationJob {
     pub(crate) fn run(self) -> Validated {
-        let bytes_max = if self.reservation.is_some() { usize::MAX } else { UNRESERVED_BYTES_MAX };
         let results = self.batches.iter().map_while(|(records, settings)| {
-            let result = validate_within(records, &settings.rules, bytes_max, self.now)?;
+            let result = match self.reservation {
+                Some((_, decompressed_bytes_max)) => {
+                    let rules = BatchRules { decompressed_bytes_max, ..settings.rules.clone() };
+                    validation::validate(records, &rules, self.now)
+                }
+                None => validate_within(records, &settings.rules, UNRESERVED_BYTES_MAX, self.now)?,
+            };
             Some(result.map(LeaderBatch::into_owned))
         });
         let results: Vec<_> = results.collect();

@@ -4,12 +4,14 @@
 //! for one batch of the metadata log is therefore rejected before it is decided.
 
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::time::Monotonic;
 
 use crate::api::request_memory::footprint;
 use crate::effect::NodeRequest;
+use crate::log_throttle::LogThrottle;
 
 /// Returns `true` if the request exceeds the limits of its API.
-pub(super) fn is_too_large(request: &NodeRequest) -> bool {
+pub(super) fn is_too_large(request: &NodeRequest, log: &mut LogThrottle, now: Monotonic) -> bool {
     let (api, version) = (request.context.api_key, request.context.api_version);
     let (elements_max, bytes_max) = match api {
         // Ten times the records and twice the bytes of a batch.
@@ -34,9 +36,9 @@ pub(super) fn is_too_large(request: &NodeRequest) -> bool {
     let bytes = request.body.len();
     let elements = footprint(api, version, &request.body).map_or(0, |footprint| footprint.elements);
     let is_too_large = elements > elements_max || bytes > bytes_max;
-    if is_too_large {
+    if is_too_large && let Some(suppressed) = log.allow(now) {
         let client = request.context.client_address;
-        tracing::warn!(%api, %client, elements, elements_max, bytes, bytes_max, "request rejected as too large");
+        tracing::warn!(%api, %client, elements, elements_max, bytes, bytes_max, suppressed, "request rejected as too large");
     }
     is_too_large
 }

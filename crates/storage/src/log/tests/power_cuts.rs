@@ -241,3 +241,21 @@ fn what_a_killed_process_has_created_is_on_the_disk_with_the_next_flush() {
         assert_eq!(log.log().log_end_offset(), end, "has rolled: {has_rolled}");
     }
 }
+
+#[test]
+fn log_below_its_recovery_point_is_incomplete_unless_it_was_truncated() {
+    let mut log = Fixture::new(small_segments(1 << 20));
+    for _ in 0..3 {
+        log.append(&batch(0, &["a"]));
+    }
+    log.flush();
+    log.open.recovery_point = Offset(3);
+    log.log().truncate_to(Offset(2), at(0).wall).unwrap().run(&log.disk).unwrap();
+    assert!(!log.reopen().unwrap().lacks_synced_records);
+
+    log.disk.corrupt(&Path::new(DIR).join(LOG_0), Vec::clear);
+    for _ in 0..2 {
+        assert!(log.reopen().unwrap().lacks_synced_records);
+        log.log.take().unwrap().close_incomplete().unwrap();
+    }
+}
