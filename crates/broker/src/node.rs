@@ -48,6 +48,7 @@ mod member;
 mod messages;
 mod registration;
 mod requests;
+mod size_limit;
 mod snapshots;
 mod stop;
 pub mod suspicion;
@@ -142,6 +143,7 @@ pub struct Node {
     /// See [`NodeInput::Stalled`].
     is_stalled: bool,
     snapshots: SnapshotSchedule,
+    size_limit: size_limit::MetadataSizeLimit,
     suspicions: Suspicions,
     rejection_log: crate::log_throttle::LogThrottle,
     acquaintances: Acquaintances,
@@ -186,6 +188,7 @@ impl Node {
                 last: now.mono,
                 clean_at: Monotonic::NEVER,
             },
+            size_limit: size_limit::MetadataSizeLimit::new(parts.process_memory),
             suspicions: Suspicions::default(),
             rejection_log: Default::default(),
             acquaintances: Acquaintances::default(),
@@ -573,6 +576,7 @@ impl Node {
 
     fn publish(&mut self, committed: Committed) {
         self.snapshots.bytes_since += committed.bytes;
+        self.size_limit.add_committed(committed.bytes);
         let image = Arc::new(committed.image);
         if !committed.changes.is_empty() {
             warnings::warn_of_ignored(&self.published, &image, &committed.changes, self.identity.node_id);

@@ -249,6 +249,8 @@ pub struct Shard {
     pub(crate) purgatory: Purgatory<Waiting>,
     pub(crate) request_memory: RequestMemory,
     pub(crate) rejection_log: LogThrottle,
+    /// Names of the most recently deleted topics, oldest first.
+    pub(crate) deleted_topic_names: VecDeque<Arc<str>>,
     pub(crate) validation_queue: ValidationQueue,
     producer_entries: producer_limit::ProducerEntries,
     pub(crate) sessions: FetchSessions,
@@ -343,6 +345,7 @@ impl Shard {
             purgatory: Purgatory::default(),
             request_memory: RequestMemory::default(),
             rejection_log: LogThrottle::default(),
+            deleted_topic_names: VecDeque::new(),
             validation_queue: ValidationQueue::default(),
             producer_entries: producer_limit::ProducerEntries::new(&setup.budgets),
             sessions: FetchSessions::new(slots, session_bytes_max, &setup.budgets, setup.seed),

@@ -100,7 +100,7 @@ pub struct InvalidState {
 }
 
 /// No log gets so far: whoever can write to the share coordinator may say anything.
-const OFFSET_MAX: Offset = Offset(i64::MAX >> 2);
+pub(crate) const OFFSET_MAX: Offset = Offset(i64::MAX >> 2);
 
 impl SharePartition {
     /// Takes what the share coordinator knows. `start_offset` is where the group is, or begins if the state does not say.

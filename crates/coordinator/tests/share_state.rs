@@ -283,3 +283,10 @@ fn full_memory_budget_rejects_only_writes_that_enlarge_the_state() {
     assert!(is_rejected(world.write((1, 0), -1, (7, 7, 2, 1))));
     assert_eq!(world.write((1, 0), -1, (6, 6, 2, 1)), ShareStateResponse::Done);
 }
+
+#[test]
+fn offset_that_no_share_partition_could_load_is_rejected() {
+    let response =
+        World::new(10).ask(0, Operation::Initialize { state_epoch: 1, start_offset: Offset(i64::MAX) });
+    assert!(matches!(response, ShareStateResponse::Refused(ErrorCode::INVALID_REQUEST, _)), "{response:?}");
+}

@@ -8,7 +8,7 @@
 mod file;
 mod records;
 
-pub use file::{Snapshot, SnapshotError, decode, decode_timestamp, encode};
+pub use file::{Snapshot, SnapshotError, decode, decode_timestamp, encode, encoded_size};
 pub(crate) use records::partition_record;
 pub use records::snapshot_records;
 

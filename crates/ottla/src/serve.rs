@@ -91,6 +91,7 @@ pub fn run(options: Options) -> anyhow::Result<()> {
         advertised_listeners: listeners.advertised(&config),
         controller_listeners: listeners.controller.clone(),
         shard_count,
+        process_memory: threads::process_memory(),
         auto_format: if is_auto { AutoFormat::Always { cluster_id: None } } else { AutoFormat::Never },
     };
     let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;

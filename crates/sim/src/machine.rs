@@ -191,6 +191,7 @@ impl Machine {
             advertised_listeners: resolved.node.advertised_listeners.clone(),
             controller_listeners: resolved.node.listeners.iter().filter(is_controller).cloned().collect(),
             shard_count: self.shard_count,
+            process_memory: Default::default(),
             auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.to_owned()) },
         };
         let seed = || sim.random(crate::random::Random::next_u64);

@@ -435,10 +435,7 @@ fn check_sequence(
     let is_known = entry.epoch != ProducerEpoch::NONE;
     let in_order = if header.producer_epoch != entry.epoch {
         // A producer that the log has forgotten may go on anywhere, but not one that tells the coordinator first (KIP-890).
-        // A log that has never had a record has forgotten no producer (KAFKA-15591).
-        let must_begin = is_known
-            || header.base_offset == Offset::ZERO
-            || (transaction_version >= 2 && header.attributes.is_transactional());
+        let must_begin = is_known || (transaction_version >= 2 && header.attributes.is_transactional());
         got == 0 || !must_begin
     } else {
         (last == i32::MAX && got == 0) || last.checked_add(1) == Some(got)

@@ -123,6 +123,7 @@ impl Fixture {
     pub(crate) fn restart_cleanly(&mut self) -> RecoveryReport {
         let log = self.log.take().expect("the log is open");
         self.open.log_start_offset = log.log_start_offset();
+        self.open.recovery_point = self.open.recovery_point.min(log.log_end_offset());
         log.close().unwrap().run().unwrap();
         self.open.had_clean_shutdown = true;
         self.reopen().unwrap()

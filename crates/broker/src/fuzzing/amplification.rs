@@ -138,6 +138,7 @@ impl Controller {
             advertised_listeners: vec![listener("PLAINTEXT", 9092)],
             controller_listeners: vec![listener("CONTROLLER", 9093)],
             shard_count: 1,
+            process_memory: Default::default(),
             auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.into()) },
         };
         let disk = SimulatedDisk::new(1);

@@ -40,6 +40,7 @@ use super::control_plane::ControlPlane;
 use super::lifecycle::LifecycleConfig;
 use super::member::{IdleDirectories, Introduction, Member};
 use super::{Node, registration};
+use crate::budget::ProcessMemory;
 use crate::kraft_level::KRaftLevel;
 use crate::log_levels::LogLevels;
 
@@ -54,6 +55,8 @@ pub struct NodeSetup {
     pub controller_listeners: Vec<Listener>,
     /// How many shards will report `ShardReady` and `ShardStopped`.
     pub shard_count: u16,
+    /// The memory of the process, which limits the size of the metadata.
+    pub process_memory: ProcessMemory,
     /// What to do about log directories that are not formatted.
     pub auto_format: AutoFormat,
 }
@@ -227,6 +230,7 @@ impl Node {
             disk,
             identity,
             shard_count: setup.shard_count,
+            process_memory: setup.process_memory,
             control,
             introduction,
             member,
@@ -285,6 +289,7 @@ pub(super) struct NodeParts {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) identity: Identity,
     pub(super) shard_count: u16,
+    pub(super) process_memory: ProcessMemory,
     pub(super) config: BrokerConfig,
     pub(super) control: ControlPlane,
     pub(super) introduction: Option<Introduction>,

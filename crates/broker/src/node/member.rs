@@ -49,6 +49,8 @@ const BROKER_MESSAGE: u64 = 0;
 const CONTROLLER_REGISTRATION: u64 = 1;
 /// Under this shard's name the control plane itself asks the active controller.
 pub(super) const OWN: ShardId = ShardId(u16::MAX);
+/// Maximum time that a broker stays fenced only because its node is not a voter yet.
+const VOTER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// What a node needs beside the metadata log while it is not alone.
 #[derive(Debug)]
@@ -73,6 +75,8 @@ pub(super) struct Member {
     pub(super) idle: Option<IdleDirectories>,
     /// The controller has said that the broker is unfenced, and the metadata log has not yet.
     is_about_to_serve: bool,
+    /// Set while the logs are open and the broker stays fenced until this node is a voter, or until this time.
+    voter_deadline: Option<Monotonic>,
 }
 
 /// What this life of the node says of itself.
@@ -101,6 +105,7 @@ impl Introduction {
             forwarder: Forwarder::new(),
             active: None,
             is_about_to_serve: false,
+            voter_deadline: None,
             active_epoch: LeaderEpoch(0),
             active_since: now,
             idle,
@@ -157,6 +162,7 @@ impl Node {
         {
             return self.fail(failure);
         }
+        self.maybe_unfence();
         if self.is_mute() {
             return;
         }
@@ -367,8 +373,20 @@ impl Node {
         }
         // The controller hears of those that are cordoned or have failed before it gives this broker anything.
         self.tell_of_directories();
+        let deadline = self.now.mono + VOTER_WAIT_MAX;
+        self.member.iter_mut().for_each(|member| member.voter_deadline = Some(deadline));
+        self.maybe_unfence();
+    }
+
+    /// Requests unfencing once a joining node is a voter. Before that, topics with a replica here would appear to
+    /// survive the loss of any node, while the metadata does not.
+    fn maybe_unfence(&mut self) {
+        let (Some(member), Some(control)) = (&mut self.member, &self.control) else { return };
         let now = self.now.mono;
-        if let Some(broker) = self.member.as_mut().and_then(|member| member.broker.as_mut()) {
+        let is_due = |deadline: &mut Monotonic| *deadline <= now || !control.quorum.quorum().is_joining();
+        if member.voter_deadline.take_if(is_due).is_some()
+            && let Some(broker) = &mut member.broker
+        {
             broker.ready_to_unfence(now);
         }
     }

@@ -423,7 +423,8 @@ impl Node {
         let (now, seed) = (self.now, self.random.next_u64());
         let controller = &self.control().controller;
         let outcome = with_context(now, seed, version, |context| decide(controller, &body, context));
-        let Some((response, end_offset)) = self.append(outcome) else {
+        let is_allowed = self.size_limit.allows(&outcome.records, &self.published);
+        let Some((response, end_offset)) = is_allowed.then(|| self.append(outcome)).flatten() else {
             let frame = refusal::frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());

@@ -75,6 +75,7 @@ fn setup(extra: &str) -> NodeSetup {
         advertised_listeners: vec![listener("PLAINTEXT", 9092)],
         controller_listeners: vec![listener("CONTROLLER", 9093)],
         shard_count: 2,
+        process_memory: Default::default(),
         auto_format: AutoFormat::Always { cluster_id: Some("MkU3OEVBNTcwNTJENDM2Qg".into()) },
     }
 }

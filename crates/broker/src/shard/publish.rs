@@ -31,6 +31,8 @@ use crate::settings::TopicSettings;
 
 /// How long checkpoints of recovered logs wait for each other.
 const CHECKPOINT_AFTER_RECOVERY: Duration = Duration::from_millis(500);
+/// Maximum number of deleted topics whose names are remembered.
+const DELETED_TOPIC_NAMES_MAX: usize = 4096;
 /// Delay before a flush that found no file descriptor is retried.
 const SYNC_RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
@@ -279,6 +281,10 @@ impl Shard {
             self.drop_partition(PartitionId { topic_id: topic.id, partition: *index }, now);
         }
         self.log_dirs.forget_topic(&topic.name);
+        if self.deleted_topic_names.len() == DELETED_TOPIC_NAMES_MAX {
+            self.deleted_topic_names.pop_front();
+        }
+        self.deleted_topic_names.push_back(Arc::clone(&topic.name));
         self.groups.host.topic_deleted(&topic.name, topic.id);
         self.share_states.host.topic_deleted(&topic.name, topic.id);
     }

@@ -216,7 +216,7 @@ fn acks_all_needs_the_replicas_that_the_topic_asks_for_and_its_time_is_bounded()
 #[test]
 fn first_batch_of_a_new_partition_must_have_sequence_zero() {
     let mut client = Harness::new();
-    assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (ErrorCode::UNKNOWN_PRODUCER_ID.0, -1));
+    assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (OUT_OF_ORDER, -1));
     assert_eq!(send(&mut client, 7, 0, 0, &["a"]), (0, 0));
     assert_eq!(send(&mut client, 7, 0, 1, &["b"]), (0, 1));
 }
@@ -233,4 +233,13 @@ fn short_timeout_does_not_fail_a_produce_that_waits_only_for_a_sync() {
             assert_eq!(produced(&client.take_response::<ProduceRequest>(id, 9).unwrap()), (0, offset));
         }
     }
+}
+
+#[test]
+fn producer_continues_its_sequence_in_a_recreated_topic() {
+    let mut client = Harness::new();
+    assert_eq!(send(&mut client, 7, 0, 0, &["a"]), (0, 0));
+    client.publish(&[vec![cluster::delete(ORDERS)], cluster::create(cluster::ORDERS_AGAIN)].concat());
+    let request = produce_to(cluster::ORDERS_AGAIN, 0, 1, idempotent(client.now, 7, 0, 1, &["b"]));
+    assert_eq!(produced(&client.ask(&request)), (0, 0));
 }

@@ -260,6 +260,7 @@ impl ShareStateCoordinator {
                 if state.is_none() && self.budget.is_full(Growth::Existing) {
                     return Err((memory::EXHAUSTED, Some(memory::EXHAUSTED_MESSAGE)));
                 }
+                check_offset(*start_offset)?;
                 let snapshot = self.initial(state, *state_epoch, *start_offset);
                 Ok((Some(Change::Snapshot(snapshot)), ShareStateResponse::Done))
             }
@@ -288,6 +289,8 @@ impl ShareStateCoordinator {
                 check_leader_epoch(known, write.leader_epoch)?;
                 check_state_epoch(state, write.state_epoch)?;
                 self.check_exists(key)?;
+                let ends = write.batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]);
+                ends.chain([write.start_offset]).try_for_each(check_offset)?;
                 self.check_growth(key, known, write)?;
                 let change = self.note(known, write, LeaderEpoch::UNKNOWN);
                 Ok((Some(change), ShareStateResponse::Done))
@@ -583,4 +586,10 @@ fn summary(state: Option<&Arc<ShareState>>) -> StateSummary {
 
 fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
+}
+
+/// Rejects an offset with which the share partition could not be loaded.
+fn check_offset(offset: Offset) -> Result<(), Refusal> {
+    let is_valid = offset <= crate::share_partition::OFFSET_MAX;
+    is_valid.then_some(()).ok_or((ErrorCode::INVALID_REQUEST, Some("The offset is too large.")))
 }

@@ -88,6 +88,17 @@ pub fn encode(snapshot: &Snapshot, epoch: LeaderEpoch, now: Timestamp) -> Vec<u8
     file.bytes
 }
 
+/// Returns the size in bytes that `records` have in a snapshot, without the batch and record headers.
+#[must_use]
+pub fn encoded_size(records: &[MetadataRecord]) -> u64 {
+    let mut version = MetadataVersion::MINIMUM;
+    let sizes = records.iter().map(|record| {
+        version = version_after(record, version);
+        encode_record(record, version).len() as u64
+    });
+    sizes.sum()
+}
+
 struct FileWriter {
     bytes: Vec<u8>,
     next_offset: Offset,

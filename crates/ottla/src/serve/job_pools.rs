@@ -148,7 +148,10 @@ impl Pool {
             let started = state.ticks;
             *state.running.entry(started).or_default() += 1;
             drop(state);
-            work();
+            // A job that never completes would block its waiters for good. Release builds abort on a panic anyway.
+            if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
+                std::process::abort();
+            }
             state = self.lock();
             state.idle += 1;
             *state.running.entry(started).or_default() -= 1;

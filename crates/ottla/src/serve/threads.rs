@@ -264,7 +264,7 @@ fn spawn(
 }
 
 /// The smallest of the machine's memory, the container's limit and the resource limits of the process.
-fn process_memory() -> ProcessMemory {
+pub(super) fn process_memory() -> ProcessMemory {
     let info = rustix::system::sysinfo();
     let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
     let of_container = std::fs::read_to_string("/sys/fs/cgroup/memory.max");

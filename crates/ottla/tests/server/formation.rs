@@ -213,3 +213,14 @@ async fn wildcard_listener_recognizes_itself_as_a_seed_and_advertises_the_host_n
         assert!(is_name && advertised.parse::<std::net::IpAddr>().is_err(), "{wildcard}: {advertised}");
     }
 }
+
+#[tokio::test]
+async fn joining_nodes_are_voters_when_they_are_ready() {
+    let [mut first, mut second, mut third] = nodes();
+    first.start().await;
+    for node in [&mut second, &mut third] {
+        join(node, &first.address());
+        node.start().await;
+    }
+    assert_eq!(first.client().await.admin().describe_quorum().await.unwrap().voters.len(), 3);
+}

@@ -98,7 +98,11 @@ impl Quorum {
 
     fn poll_membership_request(&mut self, to: &Destination, now: Now) -> Monotonic {
         let period = self.config.limits.fetch_timeout;
-        let State::Follower(follower) = &self.state else { return Monotonic::NEVER };
+        let is_joining = self.is_joining();
+        let State::Follower(follower) = &mut self.state else { return Monotonic::NEVER };
+        if is_joining {
+            follower.update_voter_at = follower.update_voter_at.min(now.mono + period / 20);
+        }
         if now.mono < follower.update_voter_at {
             return follower.update_voter_at;
         }

@@ -5,7 +5,8 @@
 //! * An observer that may vote and is to join by itself first has the entry of its former directory removed, then itself
 //!   added. It must have caught up; until then the leader refuses, and it asks again.
 //!
-//! Each asks once in a fetch timeout. Source: KIP-853, KIP-1186; Kafka `pollFollowerAsVoter`, `pollFollowerAsObserver`.
+//! A voter repeats its request once per fetch timeout, a joining observer twenty times as often: until it has joined,
+//! the quorum survives fewer failures. Source: KIP-853, KIP-1186; Kafka `pollFollowerAsVoter`, `pollFollowerAsObserver`.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
@@ -20,6 +21,15 @@ use super::rpc::{LeaderHint, Request};
 use super::voters::{KRaftVersion, Voter, VoterEndpoint};
 
 impl Quorum {
+    /// Returns `true` if this replica is an observer that adds itself to the voters (KIP-1186).
+    #[must_use]
+    pub fn is_joining(&self) -> bool {
+        self.config.auto_join
+            && self.config.can_become_voter
+            && self.membership.kraft_version() == KRaftVersion::Reconfigurable
+            && !self.membership.voters().is_voter(self.config.local.key)
+    }
+
     /// What this follower wants of the leader beside the log, if anything.
     pub(super) fn membership_request(&self) -> Option<Request> {
         let State::Follower(follower) = &self.state else { return None };
@@ -33,9 +43,7 @@ impl Quorum {
             };
             return is_outdated.then(|| self.update_voter_request().into());
         }
-        let may_join =
-            version == KRaftVersion::Reconfigurable && self.config.can_become_voter && self.config.auto_join;
-        if !may_join {
+        if !self.is_joining() {
             return None;
         }
         match voters.voter(local.key.id) {

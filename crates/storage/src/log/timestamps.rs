@@ -1,16 +1,18 @@
 //! From a timestamp to an offset. The search reads and may decompress batches, so it is handed out as a job.
 
 use std::cell::Cell;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use ottla_protocol::record::legacy::{AnyHeader, LegacyView};
+use ottla_protocol::record::records::RecordError;
 use ottla_protocol::record::scan::scan_records;
-use ottla_protocol::record::{BatchHeader, BatchView};
+use ottla_protocol::record::{BatchView, CompressionError};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
-use crate::error::StorageError;
+use crate::error::{Operation, StorageError};
 use crate::index::IndexEntry;
 use crate::index::offset::OffsetEntry;
 use crate::index::time::TimeEntry;
@@ -23,6 +25,11 @@ use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch};
 const DECOMPRESSED_SIZE_MAX: usize = 1 << 30;
 /// Most that an old compressed set may decompress to: it is held in memory.
 const LEGACY_DECOMPRESSED_SIZE_MAX: usize = 64 << 20;
+
+/// Largest decompressed size of a batch, in bytes, that any number of searches may scan at the same time.
+const SMALL_BATCH_SIZE_MAX: usize = 8 << 20;
+/// Held while a larger batch is scanned. Its decoder may take 128 MiB, and every disk thread may run a search.
+static LARGE_BATCH: Mutex<()> = Mutex::new(());
 
 /// From so many segments on whose largest timestamp is unknown, a search takes noticeably longer.
 const MANY_UNREAD: usize = 64;
@@ -213,6 +220,7 @@ impl TimestampLookup {
                     // Only the first batch can be deleted in part.
                     timestamp.set(Timestamp::NONE);
                     first_record(
+                        &self.dir,
                         &read_batch(&file, position, header.size_bytes())?,
                         &header,
                         |time, offset| {
@@ -221,7 +229,7 @@ impl TimestampLookup {
                             }
                             false
                         },
-                    );
+                    )?;
                 } else if let Some(max) = of_segment.filter(|max| max.offset >= offset) {
                     // No record of the batch that has the segment's largest timestamp is deleted.
                     return Ok(Some(max));
@@ -250,9 +258,9 @@ impl TimestampLookup {
             // If any of its records is wanted, its largest timestamp is one that is.
             if header.last_offset() >= self.log_start_offset && is_wanted(header.max_timestamp()) {
                 let bytes = read_batch(file, position, header.size_bytes())?;
-                let found = first_record(&bytes, &header, |timestamp, offset| {
+                let found = first_record(&self.dir, &bytes, &header, |timestamp, offset| {
                     offset >= self.log_start_offset && is_wanted(timestamp)
-                });
+                })?;
                 if let Some((timestamp, offset)) = found {
                     return Ok(Some(TimestampedOffset {
                         timestamp,
@@ -377,35 +385,43 @@ fn epoch_of(header: &AnyHeader) -> Option<LeaderEpoch> {
     }
 }
 
+/// Returns the first record of a batch that `is_wanted`, which may be called twice for a record.
+///
+/// Errors: there is no memory to decompress the batch. Corrupt records only end the scan of this batch.
 fn first_record(
+    dir: &Path,
     bytes: &[u8],
     header: &AnyHeader,
     is_wanted: impl Fn(Timestamp, Offset) -> bool,
-) -> Option<(Timestamp, Offset)> {
-    match header {
-        AnyHeader::Current(header) => first_current_record(bytes, header, is_wanted),
-        AnyHeader::Legacy(_) => {
-            let records = LegacyView::first_of(bytes).ok()?.records(LEGACY_DECOMPRESSED_SIZE_MAX).ok()?;
-            let mut records = records.iter().map(|record| (record.timestamp, record.offset));
-            records.find(|(timestamp, offset)| is_wanted(*timestamp, *offset))
-        }
-    }
-}
-
-fn first_current_record(
-    bytes: &[u8],
-    header: &BatchHeader,
-    is_wanted: impl Fn(Timestamp, Offset) -> bool,
-) -> Option<(Timestamp, Offset)> {
-    let batch = BatchView::first_of(bytes).ok()?;
+) -> Result<Option<(Timestamp, Offset)>, StorageError> {
     let mut found = None;
-    // Records that cannot be read end the look, but not the search: the next batch may have what is wanted.
-    let _ = scan_records(header, batch.records_bytes(), DECOMPRESSED_SIZE_MAX, |_, record| {
-        let timestamp = record.timestamp(header);
-        let offset = header.base_offset.plus(i64::from(record.offset_delta));
+    let mut visit = |timestamp, offset| {
         if found.is_none() && is_wanted(timestamp, offset) {
             found = Some((timestamp, offset));
         }
-    });
-    found
+    };
+    let mut scan = |size_max: usize| match header {
+        AnyHeader::Current(header) => {
+            let batch = BatchView::first_of(bytes).map_err(|_| None)?;
+            let scanned = scan_records(header, batch.records_bytes(), size_max, |_, record| {
+                visit(record.timestamp(header), header.base_offset.plus(i64::from(record.offset_delta)));
+            });
+            scanned.map_err(Some)
+        }
+        AnyHeader::Legacy(_) => {
+            let message = LegacyView::first_of(bytes).map_err(|_| None)?;
+            let records = message.records(size_max.min(LEGACY_DECOMPRESSED_SIZE_MAX)).map_err(|_| None)?;
+            records.iter().for_each(|record| visit(record.timestamp, record.offset));
+            Ok(())
+        }
+    };
+    if scan(SMALL_BATCH_SIZE_MAX).is_err() {
+        let _exclusive = LARGE_BATCH.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Err(Some(RecordError::Compression(error @ CompressionError::Unsupported { .. }))) =
+            scan(DECOMPRESSED_SIZE_MAX)
+        {
+            return Err(StorageError::new(Operation::Read, dir, std::io::Error::other(error)));
+        }
+    }
+    Ok(found)
 }

@@ -50,10 +50,6 @@ pub(super) enum Refusal {
     Unverified(ErrorCode, Operation),
     Batch(BatchRejection),
     Append(AppendError),
-    /// The first batch of an empty log does not have sequence 0, as when the topic was recreated under a running
-    /// producer. Clients restart their sequences on `UNKNOWN_PRODUCER_ID`; `OUT_OF_ORDER_SEQUENCE_NUMBER` would
-    /// be fatal for librdkafka.
-    UnknownProducer,
 }
 
 fn append_to(
@@ -110,6 +106,16 @@ fn append_to(
     if header.attributes.is_transactional() {
         check_verified(partition, &header, verifies, verdict)?;
     }
+    let is_empty = partition.log(&disk, now).map_err(Refusal::Code)?.log_end_offset().0 == 0;
+    // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the producers
+    // of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
+    if is_empty
+        && header.has_producer_id()
+        && header.base_sequence != 0
+        && !shard.deleted_topic_names.contains(&partition.topic)
+    {
+        return Err(Refusal::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+    }
     let log = partition.log(&disk, now).map_err(Refusal::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
@@ -120,11 +126,7 @@ fn append_to(
     };
     let log_start_offset = log.log_start_offset();
     let is_stamped = settings.rules.timestamp_type == TimestampType::LogAppendTime;
-    let is_empty = log.log_end_offset().0 == 0;
-    let appended = batch.into_outcome().map_err(|error| match error {
-        AppendError::OutOfOrderSequence { .. } if is_empty && !adds => Refusal::UnknownProducer,
-        error => Refusal::Append(error),
-    })?;
+    let appended = batch.into_outcome().map_err(Refusal::Append)?;
     partition.verifications.appended(&header);
     partition.advance_high_watermark(now.mono);
     let end = appended.last_offset.next();
@@ -198,15 +200,12 @@ impl Refusal {
             },
             Self::Batch(rejection) => rejection.into(),
             Self::Append(error) => error.into(),
-            Self::UnknownProducer => ErrorCode::UNKNOWN_PRODUCER_ID,
         }
     }
 
     pub(super) fn response(&self, shard: &Shard, id: PartitionId) -> PartitionProduceResponse {
         let mut response = refused(id.partition, self.error());
         match self {
-            // Without a log start offset the Java producer retries the same sequence until it times out.
-            Self::UnknownProducer => response.log_start_offset = 0,
             Self::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER) => {
                 if let Some(registration) = shard.image.topics.partition(id) {
                     response.current_leader = LeaderIdAndEpoch {

@@ -144,3 +144,20 @@ fn unsupported_and_invalid_dynamic_broker_configs_are_rejected() {
         assert_eq!(response.error_code, code, "{key}={value}: {:?}", response.error_message);
     }
 }
+
+#[test]
+fn additions_are_rejected_while_the_metadata_is_too_large_for_the_memory() {
+    let setup = NodeSetup { process_memory: crate::budget::ProcessMemory(16 * 100_000), ..setup("") };
+    let mut harness = Harness::start(&SimulatedDisk::new(1), &setup, 1);
+    let mut alter = |group: usize, config_operation| {
+        let mut request =
+            incremental(&group.to_string().repeat(30_000), "consumer.session.timeout.ms", "50000");
+        request.resources[0].resource_type = ConfigResourceType::Group.id();
+        request.resources[0].configs[0].config_operation = config_operation;
+        ErrorCode(harness.call(&request, 1).responses[0].error_code)
+    };
+    let (set, delete) = (0, 1);
+    assert_eq!([0, 1, 2, 3].map(|group| alter(group, set)), [ErrorCode::NONE; 4]);
+    assert_eq!(alter(4, set), ErrorCode::POLICY_VIOLATION);
+    assert_eq!([alter(0, delete), alter(4, set)], [ErrorCode::NONE; 2]);
+}

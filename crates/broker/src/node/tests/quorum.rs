@@ -88,6 +88,7 @@ fn member_setup(id: i32, roles: &str, quorum: &str) -> NodeSetup {
         advertised_listeners: listeners,
         controller_listeners,
         shard_count: 1,
+        process_memory: Default::default(),
         auto_format: AutoFormat::Always { cluster_id: Some(CLUSTER_ID.into()) },
     }
 }

@@ -19,10 +19,15 @@ const WINDOW_SIZE_MAX: u64 = (1 << 27) + 1;
 const WINDOW_LOG_MIN: u32 = 10;
 /// Window of level 3, the default of Kafka's producers. A decoder that has had a larger one is not kept.
 const WINDOW_SIZE_KEPT: u64 = 2 << 20;
+/// Above this size in bytes, an input is compressed at [`LARGE_INPUT_LEVEL_MAX`] at most. The compressor's tables
+/// grow with the input, to 700 MB at the highest level.
+const LARGE_INPUT_SIZE: usize = 4 << 20;
+const LARGE_INPUT_LEVEL_MAX: i32 = 9;
 
 pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
     let levels = Compression::Zstd.levels().expect("zstd has levels");
-    out.extend_from_slice(&context::compress(level.clamp(*levels.start(), *levels.end()), bytes));
+    let level_max = if bytes.len() > LARGE_INPUT_SIZE { LARGE_INPUT_LEVEL_MAX } else { *levels.end() };
+    out.extend_from_slice(&context::compress(level.clamp(*levels.start(), level_max), bytes));
 }
 
 pub(super) struct ZstdReader<'a> {
@@ -115,7 +120,15 @@ impl<'a> ZstdReader<'a> {
         let mut input = InBuffer::around(if from_head { &self.head } else { self.input });
         let mut output = OutBuffer::around_pos(out, start);
         let decoder = self.decoder.as_mut().ok_or(unsupported("there is no memory for a decoder"))?;
-        let hint = decoder.run(&mut input, &mut output).map_err(|_| corrupt("a frame is broken"))?;
+        let hint = decoder.run(&mut input, &mut output).map_err(|error| {
+            // The library reports errors by name only.
+            let is_out_of_memory = error.to_string().starts_with("Allocation error");
+            if is_out_of_memory {
+                unsupported("there is no memory for its window")
+            } else {
+                corrupt("a frame is broken")
+            }
+        })?;
         let consumed = input.pos();
         if from_head {
             self.head.drain(..consumed);
@@ -190,6 +203,17 @@ mod tests {
             };
             assert_eq!(read(&window(log), 1 << 20), Err(error), "{log}");
         }
+    }
+
+    #[test]
+    fn large_input_is_compressed_with_bounded_tables() {
+        let input = vec![7; LARGE_INPUT_SIZE + 1];
+        let [highest, capped] = [22, LARGE_INPUT_LEVEL_MAX].map(|level| {
+            let mut frame = Vec::new();
+            compress(level, &input, &mut frame);
+            frame
+        });
+        assert_eq!(highest, capped);
     }
 
     #[test]

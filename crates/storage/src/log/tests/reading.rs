@@ -330,3 +330,10 @@ fn a_reader_in_a_gap_of_compaction_gets_the_batch_behind_it() {
     assert_eq!(log.read_up_to(5, 12, u32::MAX), behind);
     assert_eq!(log.records_from(2), [(10, "c".into()), (11, "d".into())]);
 }
+
+#[test]
+fn search_finds_a_record_in_a_batch_that_decompresses_to_many_megabytes() {
+    let mut log = Fixture::new(small_segments(1 << 20));
+    log.append(&compressed(ottla_protocol::record::Compression::Zstd, 5, &[&"v".repeat(9 << 20)]));
+    assert_eq!(search(&mut log, 5).map(|found| found.offset), Some(Offset(0)));
+}
