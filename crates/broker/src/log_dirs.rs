@@ -73,7 +73,7 @@ pub struct LogDirs {
     dirs: Vec<LogDirState>,
     found: BTreeMap<(String, i32), FoundReplica>,
     copies: BTreeMap<(String, i32), FoundCopy>,
-    /// Recovery points of the replicas that the checkpoint files listed and whose directories were gone at start.
+    /// Checkpointed recovery points that the start has discarded.
     missing: BTreeMap<(String, i32), Offset>,
     /// Where replicas shall go that are not here yet.
     wishes: BTreeMap<(String, i32), usize>,
@@ -138,7 +138,7 @@ impl LogDirs {
         self.found.remove(&(topic.to_owned(), partition))
     }
 
-    /// The checkpointed recovery point of a replica whose directory was gone at start; 0 if there was none.
+    /// The checkpointed recovery point of a replica, if the start has discarded it; otherwise 0.
     #[must_use]
     pub fn former_recovery_point(&self, topic: &str, partition: i32) -> Offset {
         self.missing.get(&(topic.to_owned(), partition)).copied().unwrap_or(Offset::ZERO)

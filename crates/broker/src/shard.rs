@@ -513,7 +513,12 @@ impl Shard {
     /// After the broker's session has expired, a new leader may have committed that offset. The usual result
     /// would make a consumer reset its position, so the client gets a retriable error. Kafka lacks this check.
     pub(crate) fn beyond_log_end_error(&self, now: Now) -> Option<ErrorCode> {
-        (self.session_expires_at <= now.mono).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+        self.is_session_expired(now).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    }
+
+    /// Returns `true` if the controller may have fenced this broker.
+    pub(crate) fn is_session_expired(&self, now: Now) -> bool {
+        self.session_expires_at <= now.mono
     }
 
     /// Whether the broker stops: nobody is asked again.

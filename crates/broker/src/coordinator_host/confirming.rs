@@ -60,6 +60,8 @@ struct Round {
     is_replaced: bool,
     /// A replica has not responded.
     is_silent: bool,
+    /// Some replica has responded.
+    has_response: bool,
     /// An in-sync replica has responded.
     has_in_sync_response: bool,
     /// OffsetFetch requests that wait for this round.
@@ -77,6 +79,8 @@ struct Reign {
     confirmed: Option<Monotonic>,
     /// Start of the first round after `confirmed`.
     doubted: Option<Monotonic>,
+    /// No replica responded in the last round.
+    is_unreachable: bool,
     /// End and replicas of the last round, if it failed slowly.
     timed_out: Option<(Monotonic, Rivals)>,
 }
@@ -97,7 +101,14 @@ impl Confirmations {
     }
 
     fn reign(&mut self, id: PartitionId, epoch: LeaderEpoch) -> &mut Reign {
-        let new = || Reign { epoch, is_replaced: false, confirmed: None, doubted: None, timed_out: None };
+        let new = || Reign {
+            epoch,
+            is_replaced: false,
+            confirmed: None,
+            doubted: None,
+            is_unreachable: false,
+            timed_out: None,
+        };
         let reign = self.reigns.entry(id).or_insert_with(new);
         if reign.epoch != epoch {
             *reign = new();
@@ -123,7 +134,7 @@ impl Shard {
         if rivals.is_empty() {
             return Some(question);
         }
-        let epoch = self.epoch_led(id);
+        let (epoch, has_session) = (self.epoch_led(id), !self.is_session_expired(now));
         let confirmations = &mut self.groups.confirmations;
         let has_round = confirmations.rounds.contains_key(&id);
         let reign = confirmations.reign(id, epoch);
@@ -131,7 +142,8 @@ impl Shard {
             self.release((from, question), Some(ErrorCode::NOT_COORDINATOR), now);
             return None;
         }
-        if is_heartbeat && reign.confirmed.is_some_and(|at| now.mono.since(at) <= BELIEVED) {
+        let is_confirmed = reign.confirmed.is_some_and(|at| now.mono.since(at) <= BELIEVED);
+        if is_heartbeat && is_confirmed && (has_session || !reign.is_unreachable) {
             return Some(question);
         }
         let expects_timeout = reign.timed_out.as_ref().is_some_and(|(ended, earlier_rivals)| {
@@ -189,6 +201,7 @@ impl Shard {
             rivals,
             is_replaced: false,
             is_silent: false,
+            has_response: false,
             has_in_sync_response: false,
             asked: Vec::new(),
             next: Vec::new(),
@@ -210,7 +223,10 @@ impl Shard {
         match answer.and_then(code) {
             // Only a leader answers without an error, and not one of the same epoch.
             Some(ErrorCode::NONE | ErrorCode::FENCED_LEADER_EPOCH) => round.is_replaced = true,
-            Some(_) => round.has_in_sync_response |= is_in_sync,
+            Some(_) => {
+                round.has_response = true;
+                round.has_in_sync_response |= is_in_sync;
+            }
             None => round.is_silent = true,
         }
         let reign = self.groups.confirmations.reign(id, epoch);
@@ -220,6 +236,7 @@ impl Shard {
             return;
         }
         if round.epoch == epoch {
+            reign.is_unreachable = !round.has_response;
             if round.has_in_sync_response || !round.rivals.values().any(|is_in_sync| *is_in_sync) {
                 (reign.confirmed, reign.doubted) = (Some(round.began), None);
             } else {
@@ -277,6 +294,8 @@ impl Shard {
         let replica_count = self.image.topics.partition(id).map_or(0, |partition| partition.replicas.len());
         let may_be_isolated =
             replica_count >= ISOLATION_REPLICAS_MIN && self.rivals(id).values().any(|it| *it);
+        // Without an in-sync follower, silence is normal. But the controller may then elect a replica from the ELR.
+        let may_be_fenced = replica_count >= ISOLATION_REPLICAS_MIN && self.is_session_expired(now);
         let epoch = self.epoch_led(id);
         let reign = self.groups.confirmations.reign(id, epoch);
         let error = if reign.is_replaced {
@@ -286,7 +305,8 @@ impl Shard {
             // the coordinator again.
             let is_isolated =
                 may_be_isolated && reign.doubted.is_some_and(|since| now.mono.since(since) > session);
-            is_isolated.then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
+            (is_isolated || (may_be_fenced && reign.is_unreachable))
+                .then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
         };
         self.release(held, error, now);
     }

@@ -115,7 +115,8 @@ pub struct BootedLogDir {
     pub replicas: Vec<ReplicaFolder>,
     /// Copies of replicas that lie in another directory: they were on their way here.
     pub copies: Vec<ReplicaFolder>,
-    /// Replicas that the recovery point checkpoint listed and whose directories are gone, with their recovery points.
+    /// Checkpointed recovery points that the start has discarded: the directory is gone, or the value was lowered to
+    /// the high watermark.
     pub missing: Vec<(TopicPartition, Offset)>,
 }
 

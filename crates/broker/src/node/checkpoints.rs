@@ -114,16 +114,28 @@ impl CheckpointBook {
     pub(super) fn update(&mut self, shard: ShardId, entries: Vec<PartitionCheckpoint>) {
         let name = |entry: &PartitionCheckpoint| (entry.log_dir, Arc::clone(&entry.topic), entry.partition);
         let names: BTreeSet<_> = entries.iter().map(name).collect();
+        let was_complete = self.is_complete();
         let before = self.by_shard.insert(shard, entries).unwrap_or_default();
         // What a replica leaves that is deleted, or not copied on, must not be taken for that of another one of its name there: it is
         // written out at once.
-        let is_one_gone = before.iter().any(|entry| !names.contains(&name(entry)));
+        let is_one_gone = before.iter().any(|entry| !names.contains(&name(entry)))
+            || (!was_complete && self.is_complete() && self.has_stale_entries());
         for file in self.directories.iter_mut().flat_map(|directory| &mut directory.files) {
             file.is_dirty = true;
             if is_one_gone {
                 file.due = Monotonic(0);
             }
         }
+    }
+
+    /// Returns `true` if a file has an entry that no shard reports: its replica was deleted before the first report.
+    fn has_stale_entries(&self) -> bool {
+        let entries = self.by_shard.values().flatten();
+        let reported: BTreeSet<_> = entries.map(|it| (it.log_dir, &*it.topic, it.partition)).collect();
+        self.directories.iter().any(|directory| {
+            let mut stored = directory.files.iter().flat_map(|file| &file.written).flat_map(Entries::keys);
+            stored.any(|it| !reported.contains(&(directory.index, &*it.topic, it.partition)))
+        })
     }
 
     /// Writes nothing more to a directory.
@@ -357,6 +369,15 @@ mod tests {
         let key = TopicPartition::new("z", 0);
         assert_eq!(read(&book, 0).log_start_offsets, [(key.clone(), Offset(2))].into());
         assert_eq!(read(&book, 0).recovery_points, [(key, Offset(4))].into());
+    }
+
+    #[test]
+    fn entry_of_a_partition_deleted_before_the_first_report_is_removed_at_once() {
+        let disk = SimulatedDisk::new(0);
+        let mut book = book(&disk);
+        book.directories[0].files[0].written = Some([(TopicPartition::new("x", 0), Offset(7))].into());
+        book.update(ShardId(0), Vec::new());
+        assert_eq!(run(&mut book, Monotonic(0) + SECOND), 1);
     }
 
     #[test]

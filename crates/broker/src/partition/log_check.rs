@@ -27,6 +27,8 @@ pub(crate) struct LogCheck {
     loss: Option<Loss>,
     /// Whether another replica is in the ISR or the ELR.
     has_alternative: bool,
+    /// The checkpointed recovery point, if it was above the high watermark. After a clean stop it is the log end.
+    recovery_point: Offset,
 }
 
 impl LogCheck {
@@ -36,6 +38,7 @@ impl LogCheck {
         let is_new = registration.has_leader() && registration.isr.contains(&local);
         (is_trusted(registration, local) && !is_new).then(|| Self {
             loss: None,
+            recovery_point: Offset::ZERO,
             has_alternative: registration.other_electable_replica(local).is_some(),
         })
     }
@@ -43,6 +46,11 @@ impl LogCheck {
     /// Records that the partition directory does not exist, though the checkpoint had this recovery point for it.
     pub fn missing(self, recovery_point: Offset) -> Option<Self> {
         self.with_loss(if recovery_point > Offset::ZERO { Loss::Certain } else { Loss::Possible })
+    }
+
+    /// Records that the partition directory exists, and that the start has lowered this recovery point.
+    pub fn found(self, recovery_point: Offset) -> Self {
+        Self { recovery_point, ..self }
     }
 
     /// Compares the log with its checkpoints. Returns `None` if the log may be used.
@@ -55,9 +63,11 @@ impl LogCheck {
     ) -> Option<Self> {
         // After a kill the checkpoints are seconds old, and may know nothing of a young partition.
         let may_be_emptied = !open.had_clean_shutdown && log_end == Offset::ZERO;
+        // A follower learns the high watermark late, so it may have stopped with committed records above its own.
+        let is_shortened = open.had_clean_shutdown && log_end < self.recovery_point;
         if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
-        } else if log_end < high_watermark || may_be_emptied {
+        } else if log_end < high_watermark || may_be_emptied || is_shortened {
             self.with_loss(Loss::Possible)
         } else {
             None

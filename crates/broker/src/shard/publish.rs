@@ -74,11 +74,10 @@ impl Shard {
             let registration = self.image.topics.partition(partition.id);
             let check = registration.and_then(|it| LogCheck::at_start(it, self.identity.node_id));
             let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
-            partition.log_check = if is_new {
-                check.missing(self.log_dirs.former_recovery_point(&partition.topic, partition.id.partition))
-            } else {
-                Some(check)
-            };
+            let recovery_point =
+                self.log_dirs.former_recovery_point(&partition.topic, partition.id.partition);
+            partition.log_check =
+                if is_new { check.missing(recovery_point) } else { Some(check.found(recovery_point)) };
         }
     }
 

@@ -242,6 +242,8 @@ fn a_replica_that_is_only_eligible_may_have_taken_the_place_of_a_coordinator() {
         assert_eq!(heartbeat(world, 1), ErrorCode::UNKNOWN_MEMBER_ID, "members go on");
         assert_eq!(committed(world, 1, true), Err(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS));
         world.cut(0, 1);
+        world.expire_session(1);
+        assert_eq!(heartbeat(world, 1), ErrorCode::COORDINATOR_NOT_AVAILABLE, "seed 3000931");
         let taken = PartitionChangeRecord {
             partition_id: 0,
             topic_id: topic_id.0,

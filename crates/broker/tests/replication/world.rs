@@ -324,6 +324,13 @@ impl World {
         self.settle();
     }
 
+    /// Lets a broker's session with the controller expire.
+    pub fn expire_session(&mut self, id: i32) {
+        for at in 0..self.shard_count {
+            self.tell(id, ShardId(at), ShardInput::SessionExpiresAt(self.now.mono));
+        }
+    }
+
     /// Number of connections that one broker has opened to another.
     pub fn connections_between(&self, from: i32, to: i32) -> usize {
         self.channels.keys().filter(|key| (key.0, key.3) == (from, to)).count()

@@ -269,8 +269,8 @@ pub(in crate::node) fn take_inventory(
     }
     let mut missing: Vec<_> = checkpoints.recovery_points.clone().into_iter().collect();
     forget_absent(dir, &folders, &mut checkpoints)?;
-    missing.retain(|(partition, _)| !checkpoints.recovery_points.contains_key(partition));
     lower_recovery_points(dir, &mut checkpoints)?;
+    missing.retain(|(partition, offset)| checkpoints.recovery_points.get(partition) != Some(offset));
     for (path, reason) in &checkpoints.unreadable {
         tracing::warn!(path = %path.display(), reason, "checkpoint file is not readable: logs are recovered whole");
     }
@@ -313,6 +313,7 @@ pub(in crate::node) fn take_inventory(
     };
     if !strays.is_empty() {
         forget(dir, &mut checkpoints, is_stray)?;
+        missing.retain(|(partition, _)| !is_stray(partition));
     }
     for (_, from, to) in &strays {
         dir.disk().rename(from, to)?;
