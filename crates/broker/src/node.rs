@@ -17,12 +17,12 @@ use ottla_metadata::config::{BrokerConfig, check_startup};
 use ottla_metadata::controller::Outcome;
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::random::Random;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use ottla_protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::random::Random;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{DirectoryId, LeaderEpoch, Offset, ProducerId};
 use ottla_replication::quorum::Role;
@@ -35,6 +35,16 @@ use crate::kraft_level::KRaftLevel;
 use crate::log_levels::LogLevels;
 use crate::peer::{PeerChannel, PeerResponse};
 use crate::quorum_host::{QuorumEvent, QuorumJobDone};
+use boot::{
+    Directories, Identity, NodeParts, booted_log_dirs, check_each_once, inventory_or_offline, take_inventory,
+};
+use checkpoints::CheckpointBook;
+use control_plane::{Committed, ControlPlane, with_context};
+use job::{Work, WorkDone};
+use member::{Introduction, Member};
+use requests::Waiting;
+use snapshots::SnapshotSchedule;
+use suspicion::{Acquaintances, Suspicions};
 
 mod boot;
 mod brokers;
@@ -59,20 +69,10 @@ mod warnings;
 pub use boot::{
     AutoFormat, BootError, Booted, BootedLogDir, NodeSetup, ReplicaFolder, settle_interrupted_moves,
 };
-use boot::{
-    Directories, Identity, NodeParts, booted_log_dirs, check_each_once, inventory_or_offline, take_inventory,
-};
 pub(crate) use boot::{mend_topic_id, why_stray};
-use checkpoints::CheckpointBook;
-use control_plane::{Committed, ControlPlane, with_context};
 pub use job::{NodeJob, NodeJobDone};
-use job::{Work, WorkDone};
-use member::{Introduction, Member};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput, ProducerIdBlock};
 pub use registration::{Claimant, claim};
-use requests::Waiting;
-use snapshots::SnapshotSchedule;
-use suspicion::{Acquaintances, Suspicions};
 
 /// How far the node has come in its life.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,7 +9,6 @@ pub mod controller;
 pub mod delta;
 pub mod features;
 pub mod image;
-pub mod random;
 pub mod record;
 pub mod snapshot;
 pub mod topic_name;

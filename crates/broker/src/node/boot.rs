@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig, check_startup};
 use ottla_metadata::image::MetadataImage;
-use ottla_metadata::random::Random;
+use ottla_protocol::random::Random;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
@@ -29,13 +29,7 @@ use ottla_storage::io::Disk;
 use ottla_storage::layout::TopicPartition;
 
 use self::directories::open_directories;
-pub(crate) use self::directories::why_stray;
-pub(super) use self::directories::{Directories, Inventory};
-pub(super) use self::directories::{inventory_or_offline, take_inventory};
-pub use self::error::BootError;
 use self::former_life::{FormerLife, common_epoch};
-pub(crate) use self::identity::mend_topic_id;
-pub use self::interrupted_moves::settle_interrupted_moves;
 use super::control_plane::ControlPlane;
 use super::lifecycle::LifecycleConfig;
 use super::member::{IdleDirectories, Introduction, Member};
@@ -43,6 +37,13 @@ use super::{Node, registration};
 use crate::budget::ProcessMemory;
 use crate::kraft_level::KRaftLevel;
 use crate::log_levels::LogLevels;
+
+pub(crate) use self::directories::why_stray;
+pub(super) use self::directories::{Directories, Inventory};
+pub(super) use self::directories::{inventory_or_offline, take_inventory};
+pub use self::error::BootError;
+pub(crate) use self::identity::mend_topic_id;
+pub use self::interrupted_moves::settle_interrupted_moves;
 
 /// What a node is started with.
 #[derive(Clone, Debug)]

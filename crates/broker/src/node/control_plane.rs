@@ -20,11 +20,11 @@ use ottla_metadata::controller::{
 use ottla_metadata::delta::{DeltaError, MetadataChanges, MetadataDelta};
 use ottla_metadata::features::supported_features;
 use ottla_metadata::image::{MetadataImage, Provenance};
-use ottla_metadata::random::Random;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
 use ottla_replication::quorum::{QuorumConfig, QuorumLimits, ReplicaKey, Voter, VoterSet};

@@ -19,6 +19,7 @@ use ottla_metadata::features::{KRAFT_VERSION, KRAFT_VERSION_LATEST, METADATA_VER
 use ottla_metadata::record::MetadataRecord;
 use ottla_metadata::snapshot::{self, Snapshot};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
+use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch};
 use ottla_replication::quorum::{KRaftVersion, Voter, VoterSet};
@@ -27,11 +28,10 @@ use ottla_storage::io::{Disk, replace_file};
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR};
 use ottla_storage::log_dir::{LogDir, LogDirError, MetaProperties, MetaPropertiesError};
 
+use crate::quorum_host::BOOTSTRAP_SNAPSHOT;
+
 pub use info::{StorageInfo, StoredIdentity, info, stored_identity};
 pub use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
-
-use crate::quorum_host::BOOTSTRAP_SNAPSHOT;
-use ottla_metadata::random::Random;
 
 /// Lowest and highest kraft.version that this program supports, inclusive.
 pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, KRAFT_VERSION_LATEST);

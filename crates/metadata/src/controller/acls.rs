@@ -6,7 +6,6 @@ mod filter;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use filter::{ANY, Filter, LITERAL, MATCH, OPERATIONS, PERMISSIONS, PREFIXED, RESOURCE_TYPES};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use ottla_protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -19,13 +18,14 @@ use ottla_protocol::messages::describe_acls_response::{
     AclDescription, DescribeAclsResource, DescribeAclsResponse,
 };
 use ottla_protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
+use ottla_protocol::random::Random;
 use ottla_protocol::types::Uuid;
 
 use super::{Controller, Outcome, RECORDS_PER_REQUEST_MAX, RequestContext, check_record_count};
 use crate::api_error::ApiError;
 use crate::config::StaticConfig;
 use crate::image::{AclsImage, StandardAcl};
-use crate::random::Random;
+use filter::{ANY, Filter, LITERAL, MATCH, OPERATIONS, PERMISSIONS, PREFIXED, RESOURCE_TYPES};
 
 /// The type of the resource that is the cluster, and its only name.
 const CLUSTER: (i8, &str) = (4, "kafka-cluster");

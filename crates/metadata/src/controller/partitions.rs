@@ -8,14 +8,13 @@ use ottla_protocol::messages::create_partitions_response::{
     CreatePartitionsResponse, CreatePartitionsTopicResult,
 };
 use ottla_protocol::messages::metadata_record::MetadataRecord;
+use ottla_protocol::random::Random;
 use ottla_protocol::types::BrokerId;
 
-use super::placement;
 use super::topics::quota_exceeded;
-use super::{Controller, Outcome, RequestContext};
+use super::{Controller, Outcome, RequestContext, placement};
 use crate::api_error::ApiError;
 use crate::image::TopicImage;
-use crate::random::Random;
 use crate::snapshot::partition_record;
 use crate::topic_name;
 

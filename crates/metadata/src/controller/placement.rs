@@ -5,9 +5,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_protocol::random::Random;
 use ottla_protocol::types::BrokerId;
-
-use crate::random::Random;
 
 /// A broker that may get replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]

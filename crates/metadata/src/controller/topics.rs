@@ -16,16 +16,15 @@ use ottla_protocol::messages::delete_topics_response::{DeletableTopicResult, Del
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_protocol::messages::topic_record::TopicRecord;
+use ottla_protocol::random::Random;
 use ottla_protocol::types::{BrokerId, TopicId, Uuid};
 
 use super::access::QuotaExceeded;
 use super::configs::{AlterOperation, ConfigChange};
-use super::placement;
-use super::{Controller, Outcome, RequestContext, check_record_count};
+use super::{Controller, Outcome, RequestContext, check_record_count, placement};
 use crate::api_error::ApiError;
 use crate::config::{ConfigLayers, ConfigValue, broker_def, describe};
 use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
-use crate::random::Random;
 use crate::snapshot::partition_record;
 use crate::topic_name;
 

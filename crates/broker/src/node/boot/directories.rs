@@ -9,6 +9,7 @@ use std::sync::Arc;
 use ottla_metadata::config::BrokerConfig;
 use ottla_metadata::features::MetadataVersion;
 use ottla_metadata::image::MetadataImage;
+use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, TopicId};
 use ottla_storage::StorageError;
@@ -24,7 +25,6 @@ use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_poin
 use super::unknown::{refuse_unknown, reject_tiered_replicas};
 use super::{AutoFormat, BootError, BootedLogDir, NodeSetup, ReplicaFolder};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
-use ottla_metadata::random::Random;
 
 /// One log directory that is online.
 #[derive(Debug)]

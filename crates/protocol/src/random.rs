@@ -1,9 +1,12 @@
-//! Random numbers from a seed that the caller gives, so that every decision can be repeated.
+//! Seeded random number generators. The same seed gives the same numbers, so every decision can be reproduced.
 
-use ottla_protocol::types::Uuid;
+use rand_chacha::ChaCha20Rng;
+use rand_chacha::rand_core::{Rng, SeedableRng};
 
-/// A SplitMix64 generator. Not for secrets.
-#[derive(Clone, Debug)]
+use crate::types::Uuid;
+
+/// SplitMix64 generator for ids, jitter and placement. Its output is predictable: use [`SecretRandom`] for secrets.
+#[derive(Clone, Debug, Default)]
 pub struct Random(u64);
 
 impl Random {
@@ -43,6 +46,31 @@ impl Random {
         for last in (1..items.len()).rev() {
             items.swap(last, self.below(last + 1));
         }
+    }
+}
+
+/// ChaCha20 generator for salts and hash keys. In production the host seeds it from the operating system.
+#[derive(Clone)]
+pub struct SecretRandom(ChaCha20Rng);
+
+impl SecretRandom {
+    /// Creates the generator of a 256-bit seed.
+    #[must_use]
+    pub fn new(seed: [u8; 32]) -> Self {
+        Self(ChaCha20Rng::from_seed(seed))
+    }
+
+    /// Returns the next `N` bytes.
+    pub fn bytes<const N: usize>(&mut self) -> [u8; N] {
+        let mut bytes = [0; N];
+        self.0.fill_bytes(&mut bytes);
+        bytes
+    }
+}
+
+impl std::fmt::Debug for SecretRandom {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("SecretRandom")
     }
 }
 
