@@ -12,17 +12,16 @@ use ottla_protocol::messages::*;
 use ottla_protocol::time::Now;
 use ottla_protocol::wire::{DecodeError, Reader};
 
-use crate::connection::ConnectionState;
-use crate::effect::{RequestContext, RequestId};
 use crate::node::Node;
-use crate::response::{self, Answer, ResponseSink};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::connection::ConnectionState;
+use crate::request::response::{self, Answer, ResponseSink};
+use crate::request::{RequestContext, RequestId, RequestOrigin, describe_cluster};
+use crate::shard::Shard;
 
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
 mod cluster_action;
 pub(crate) mod delete_records;
-pub(crate) mod describe_cluster;
 pub(crate) mod describe_configs;
 mod describe_log_dirs;
 mod describe_producers;
@@ -265,7 +264,7 @@ fn dispatch_owned(
             }
         }),
         ApiKey::DescribeCluster => reply!(describe_cluster_request::DescribeClusterRequest, |request| {
-            describe_cluster::answer(shard, &context, &request)
+            describe_cluster::brokers(&shard.identity.cluster_id, &shard.image, &context, &request)
         }),
         ApiKey::DescribeUserScramCredentials => {
             reply!(describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest, |request| {

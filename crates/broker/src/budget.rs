@@ -5,10 +5,13 @@
 //! thread they are deterministic.
 
 use ottla_metadata::config::BrokerConfig;
+
+use crate::budget::cleaner_threads::CleanerThreads;
+use crate::quota::replication::{ReplicationQuota, ReplicationQuotas};
+
 pub use ottla_protocol::budget::{Budget, Reservation};
 
-use crate::cleaner_threads::CleanerThreads;
-use crate::replication_quota::{ReplicationQuota, ReplicationQuotas};
+pub(crate) mod cleaner_threads;
 
 /// The budgets of one broker. Clones share their counters: create one value and give a clone to every shard.
 #[derive(Clone, Debug, Default)]

@@ -3,9 +3,9 @@
 
 use ottla_protocol::time::Monotonic;
 
-use crate::effect::RequestContext;
 use crate::log_throttle::LogThrottle;
 use crate::peer::PeerAddress;
+use crate::request::RequestContext;
 
 /// Maximum number of characters that are logged of a cluster id from the wire. A generated one has 22.
 const LOGGED_ID_LENGTH_MAX: usize = 64;

@@ -26,11 +26,14 @@ use ottla_storage::append::{AppendContext, AppendOrigin, LeaderBatch};
 use ottla_storage::io::StorageError;
 
 use crate::api::init_producer_id;
-use crate::effect::ShardId;
-use crate::job::Job;
 use crate::partition::{LogState, Partition};
 use crate::producer_ids::ProducerIds;
-use crate::shard::{Peer, RequestOrigin, Shard, ShardEffect};
+use crate::request::{RequestOrigin, ShardId};
+use crate::shard::job::Job;
+use crate::shard::{Peer, Shard, ShardEffect};
+use batch::CoordinatorBatch;
+use gathering::Part;
+use loading::{Loading, ReplayError, Step};
 
 mod batch;
 mod confirming;
@@ -43,12 +46,9 @@ mod share_states;
 mod streams_groups;
 mod transactions;
 
-use batch::CoordinatorBatch;
-use gathering::Part;
 pub(crate) use gathering::{GatherId, Gathering};
 pub(crate) use groups::GroupHost;
 pub use loading::LoadRead;
-use loading::{Loading, ReplayError, Step};
 pub(crate) use share_states::ShareStateHost;
 pub(crate) use transactions::{MarkerPart, TransactionHost};
 

@@ -21,7 +21,8 @@ use ottla_protocol::messages::Message;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::wire::{Reader, Writer};
 
-use crate::effect::{NodeRequest, RequestContext};
+use crate::message::NodeRequest;
+use crate::request::RequestContext;
 
 /// Most requests on their way. Each holds its body, which counts in its connection's budget already.
 const REQUESTS_MAX: usize = 10_000;

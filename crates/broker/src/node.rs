@@ -5,8 +5,8 @@
 //! disk; requests that come while a sync runs share the next one.
 //!
 //! ```text
-//! host:  Node::boot ──► image ──► shards open their logs ──► NodeInput::ShardReady (each) ──► NodeEffect::Ready
-//!        NodeInput::Stop ──► NodeEffect::StopShards ──► NodeInput::ShardStopped (each) ──► NodeEffect::Stopped
+//! host:  Node::boot ──► image ──► shards open their logs ──► NodeMessage::ShardReady (each) ──► NodeEffect::Ready
+//!        NodeInput::Stop ──► NodeEffect::StopShards ──► NodeMessage::ShardStopped (each) ──► NodeEffect::Stopped
 //! ```
 
 use std::collections::{BTreeSet, VecDeque};
@@ -30,11 +30,12 @@ use ottla_storage::StorageError;
 use ottla_storage::clean_shutdown::CleanShutdown;
 use ottla_storage::io::Disk;
 
-use crate::effect::ShardId;
+use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
-use crate::log_levels::LogLevels;
+use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
 use crate::peer::{PeerChannel, PeerResponse};
 use crate::quorum_host::{QuorumEvent, QuorumJobDone};
+use crate::request::ShardId;
 use boot::{
     Directories, Identity, NodeParts, booted_log_dirs, check_each_once, inventory_or_offline, take_inventory,
 };
@@ -66,12 +67,10 @@ pub mod suspicion;
 mod tests;
 mod warnings;
 
-pub use boot::{
-    AutoFormat, BootError, Booted, BootedLogDir, NodeSetup, ReplicaFolder, settle_interrupted_moves,
-};
+pub use boot::{AutoFormat, BootError, Booted, NodeSetup, settle_interrupted_moves};
 pub(crate) use boot::{mend_topic_id, why_stray};
 pub use job::{NodeJob, NodeJobDone};
-pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput, ProducerIdBlock};
+pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
 pub use registration::{Claimant, claim};
 
 /// How far the node has come in its life.
@@ -281,33 +280,35 @@ impl Node {
         }
         self.now = now;
         let handled = match input {
-            NodeInput::Request(request) => self.request(request),
-            NodeInput::AllocateProducerIds { shard } => self.allocate_producer_ids(shard),
+            NodeInput::FromShard(NodeMessage::Request(request)) => self.request(request),
+            NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard }) => {
+                self.allocate_producer_ids(shard)
+            }
             NodeInput::JobDone(done) => self.job_done(done),
             NodeInput::PeerResponse(response) => self.peer_answered(&response),
-            NodeInput::HeartbeatsEnded { connection } => {
+            NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection }) => {
                 if self.control.as_ref().is_some_and(ControlPlane::is_active) {
                     self.heartbeats_ended(connection);
                 }
                 Ok(())
             }
-            NodeInput::Checkpoints { shard, entries } => {
+            NodeInput::FromShard(NodeMessage::Checkpoints { shard, entries }) => {
                 // One more shard may serve other nodes, and has no logs.
                 if usize::from(shard.0) < self.shard_count {
                     self.checkpoints.update(shard, entries);
                 }
                 Ok(())
             }
-            NodeInput::ShardReady { shard } => self.shard_ready(shard),
-            NodeInput::ReplicasPlaced { replicas } => {
+            NodeInput::FromShard(NodeMessage::ShardReady { shard }) => self.shard_ready(shard),
+            NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas }) => {
                 self.assign_replicas(&replicas);
                 Ok(())
             }
-            NodeInput::LeadersRecovered { partitions } => {
+            NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions }) => {
                 self.leaders_recovered(&partitions);
                 Ok(())
             }
-            NodeInput::LogDirFailed { log_dir } => self.log_dir_failed(log_dir),
+            NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir }) => self.log_dir_failed(log_dir),
             NodeInput::Stalled { is_stalled } => {
                 if is_stalled {
                     tracing::error!(
@@ -319,7 +320,7 @@ impl Node {
                 self.is_stalled = is_stalled;
                 Ok(())
             }
-            NodeInput::ShardStopped { shard, is_clean } => {
+            NodeInput::FromShard(NodeMessage::ShardStopped { shard, is_clean }) => {
                 self.shards_stopped.insert(shard);
                 self.is_stop_clean &= is_clean;
                 Ok(())

@@ -15,15 +15,15 @@ use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use ottla_storage::log::{FlushTicket, Flushed, Log, OpenContext};
 use ottla_storage::recovery::{OnDamage, OpenError, RecoveryReport, unsynced_size};
 
+use crate::config::source::TopicSettings;
 use crate::purgatory::ParkedId;
-use crate::settings::TopicSettings;
 use crate::verification::Verifications;
+use replicas::LeaderLog;
 
 mod log_check;
 mod replicas;
 
 pub(crate) use log_check::LogCheck;
-use replicas::LeaderLog;
 pub(crate) use replicas::Replicas;
 
 /// A partition's log, as far as it has been opened.

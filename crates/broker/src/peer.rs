@@ -9,7 +9,7 @@
 //! The host keeps a connection for every pair of address and [`PeerChannel`], opens it when it is needed, asks the peer
 //! which versions it speaks, and writes each request in the newest version that both know. Requests of one channel leave in
 //! the order of their effects, without waiting for each other's responses; a peer answers them in the same order. It
-//! also handles them one at a time, except as [`ordering`](crate::ordering) allows.
+//! also handles them one at a time, except as [`ordering`](crate::request::ordering) allows.
 //!
 //! ```text
 //! machine ──SendToPeer──► host ──► connection (address, channel) ──► peer

@@ -6,7 +6,7 @@ use ottla_coordinator::transaction;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::ProducerId;
 
-use crate::node::ProducerIdBlock;
+use crate::message::ProducerIdBlock;
 
 /// The ids that are left, and whether more are on their way.
 #[derive(Debug, Default)]

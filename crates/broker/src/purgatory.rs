@@ -8,7 +8,7 @@ use std::collections::BTreeSet;
 use ottla_protocol::time::Monotonic;
 use slab::Slab;
 
-use crate::effect::ConnectionId;
+use crate::request::ConnectionId;
 
 /// Names a waiting request. Never finds another one, even after its place is used again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

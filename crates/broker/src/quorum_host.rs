@@ -49,22 +49,23 @@ use ottla_storage::io::Disk;
 use ottla_storage::layout::{QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{FlushTicket, Log};
 
-use crate::effect::NodeResponse;
+use crate::message::NodeResponse;
 use crate::peer::{PeerAddress, PeerRequest};
-pub use batch::MetadataReadError;
 use batch::{BATCH_RECORDS_MAX, BATCH_SIZE_MAX};
-pub(crate) use batch::{BatchContent, content as batch_content};
 use follower::Receiving;
 use job::PersistTask;
-pub(crate) use job::{QuorumJob, QuorumJobDone};
 use messages::Asked;
+use snapshots::{SnapshotTask, Snapshots};
+
+pub use batch::MetadataReadError;
+pub(crate) use batch::{BatchContent, content as batch_content};
+pub(crate) use job::{QuorumJob, QuorumJobDone};
 pub use open::OpenQuorumError;
 pub(crate) use open::{LoadedBatch, QuorumOptions};
 pub(crate) use reading::read_image;
 pub(crate) use snapshots::BOOTSTRAP_SNAPSHOT;
 #[cfg(test)]
 pub(crate) use snapshots::SnapshotWritten;
-use snapshots::{SnapshotTask, Snapshots};
 
 /// How long to wait before something is written again for which there was no room.
 const ROOM_INTERVAL: Duration = Duration::from_secs(1);

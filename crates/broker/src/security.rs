@@ -1,3 +1,4 @@
 //! Who a client is.
 
+pub(crate) mod operations;
 pub mod scram;

@@ -30,36 +30,42 @@ use crate::api::produce::ValidationQueue;
 use crate::api::request_memory::{self, RequestMemory};
 use crate::api::verification::HeldWrites;
 use crate::budget::BrokerBudgets;
-use crate::connection::ConnectionState;
+use crate::config::internal_topics;
+use crate::config::source::SettingsSource;
 use crate::coordinator_host::{GroupHost, ShareStateHost, TransactionHost};
-use crate::effect::{
-    ConnectionId, NodeRequest, NodeResponse, PartitionCheckpoint, RequestContext, RequestId, ShardId,
-};
 use crate::fetch_session::FetchSessions;
 use crate::fetcher::Fetcher;
-use crate::internal_topics;
-use crate::job::{Job, JobDone, Removals};
 use crate::kraft_level::KRaftLevel;
-use crate::log_dirs::LogDirs;
 use crate::log_throttle::LogThrottle;
-use crate::node::{NodeInput, ProducerIdBlock};
+use crate::message::{NodeMessage, NodeRequest, NodeResponse, PartitionCheckpoint, ProducerIdBlock};
 use crate::partition::Partition;
 use crate::peer::{PeerRequest, PeerResponse};
 use crate::producer_ids::ProducerIds;
 use crate::purgatory::{ParkedId, Purgatory};
-use crate::response::{self, Answer, ResponseSink};
-use crate::settings::SettingsSource;
+use crate::request::connection::ConnectionState;
+use crate::request::response::{self, Answer, ResponseSink};
+use crate::request::{ConnectionId, RequestContext, RequestId, RequestOrigin, ShardId};
+use crate::shard::job::{Job, JobDone, Removals};
+use crate::shard::log_dirs::LogDirs;
 use crate::share::ShareHost;
 use crate::share::persister::{self, Call};
 use crate::share::reading::{self, Reading};
 use crate::share::sessions::ShareSessions;
+use cleaning::LogCleaner;
+use creations::{Creation, CreationFailures};
+use following::FetcherKey;
+use leading::IsrChanges;
+use moves::ReplicaMoves;
+use own::{Asked, OwnAnswer};
 
 mod cleaning;
 mod configs;
 mod creations;
 mod flush_policy;
 mod following;
+pub mod job;
 mod leading;
+pub mod log_dirs;
 mod moves;
 mod own;
 mod peers;
@@ -74,14 +80,8 @@ mod standing;
 mod tiered;
 mod turns;
 
-use cleaning::LogCleaner;
-use creations::{Creation, CreationFailures};
-use following::FetcherKey;
-use leading::IsrChanges;
 pub(crate) use moves::CopyState;
-use moves::ReplicaMoves;
 pub(crate) use own::OwnRequest;
-use own::{Asked, OwnAnswer};
 pub(crate) use peers::Peer;
 pub use peers::PeerMessage;
 pub(crate) use remote::PeerPurpose;
@@ -145,7 +145,7 @@ pub enum ShardEffect {
     /// Close a connection whose request cannot be answered.
     Close(ConnectionId),
     /// Tell the control plane.
-    ToNode(NodeInput),
+    ToNode(NodeMessage),
     /// Hand this to another shard as [`ShardInput::FromShard`], after everything that was handed to it before.
     ToShard {
         /// The receiver.
@@ -224,13 +224,6 @@ pub(crate) enum Waiting {
     ShareCall(Box<Call>),
     /// A DescribeShareGroupOffsets, for coordinators.
     ShareOffsets(Box<api::share::offsets::Parked>),
-}
-
-/// Whom to answer, and in which words.
-#[derive(Clone, Debug)]
-pub(crate) struct RequestOrigin {
-    pub request: RequestId,
-    pub context: RequestContext,
 }
 
 /// One data-plane shard.
@@ -393,14 +386,14 @@ impl Shard {
             image: Arc::new(MetadataImage::default()),
         };
         shard.adopt(setup.image, now);
-        shard.effects.push_back(ShardEffect::ToNode(NodeInput::ShardReady { shard: shard.id }));
+        shard.effects.push_back(ShardEffect::ToNode(NodeMessage::ShardReady { shard: shard.id }));
         if !shard.transactions.host.is_empty() {
             api::init_producer_id::ask(&mut shard);
         }
         Ok(shard)
     }
 
-    /// Takes one request frame, without its size field, once its [`RequestClass`](crate::ordering::RequestClass)
+    /// Takes one request frame, without its size field, once its [`RequestClass`](crate::request::ordering::RequestClass)
     /// allows it to start. Call [`end_round`](Self::end_round) after the last of a run.
     pub fn request(
         &mut self,
@@ -471,7 +464,7 @@ impl Shard {
     fn broker_disconnected(&mut self, connection: ConnectionId, now: Now) {
         self.follower_closed(connection, now);
         if self.heartbeat_connections.remove(&connection) {
-            self.effects.push_back(ShardEffect::ToNode(NodeInput::HeartbeatsEnded { connection }));
+            self.effects.push_back(ShardEffect::ToNode(NodeMessage::HeartbeatsEnded { connection }));
         }
     }
 
@@ -544,7 +537,7 @@ impl Shard {
         }
         let body = self.request_memory.copy_body(request, body);
         let request = NodeRequest { shard: self.id, request, context, body, envelope: None };
-        self.effects.push_back(ShardEffect::ToNode(NodeInput::Request(request)));
+        self.effects.push_back(ShardEffect::ToNode(NodeMessage::Request(request)));
     }
 
     /// Asks the control plane to create a topic that somebody missed, unless it has been asked.

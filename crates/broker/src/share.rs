@@ -21,9 +21,13 @@ use ottla_storage::log::Region;
 
 use crate::api;
 use crate::api::share::offsets::Listed;
-use crate::effect::ShardId;
 use crate::purgatory::ParkedId;
+use crate::request::ShardId;
 use crate::shard::{Peer, Shard};
+use partitions::SharePartitions;
+use persister::Calls;
+use reading::Reading;
+use sessions::ShareSessions;
 
 pub(crate) mod partitions;
 pub(crate) mod persister;
@@ -31,11 +35,6 @@ pub(crate) mod reading;
 mod remote;
 pub(crate) mod sessions;
 pub(crate) mod settings;
-
-use partitions::SharePartitions;
-use persister::Calls;
-use reading::Reading;
-use sessions::ShareSessions;
 
 /// What a shard has of share groups.
 pub(crate) struct ShareHost {

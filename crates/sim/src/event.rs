@@ -1,7 +1,7 @@
 //! What can happen in the simulated world.
 
-use ottla_broker::job::Job;
 use ottla_broker::node::NodeJob;
+use ottla_broker::shard::job::Job;
 
 use crate::kernel::TaskId;
 use crate::network::{Frame, LinkId};

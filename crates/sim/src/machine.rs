@@ -6,13 +6,13 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ottla_broker::budget::BrokerBudgets;
+use ottla_broker::config::log_levels::LogLevels;
+use ottla_broker::config::source::SettingsSource;
 use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
-use ottla_broker::effect::ShardId;
-use ottla_broker::log_dirs::LogDirs;
-use ottla_broker::log_levels::LogLevels;
 use ottla_broker::node::format::{self, FormatOptions, InitialQuorum, ReplicaKey, VoterEndpoint};
 use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
-use ottla_broker::settings::SettingsSource;
+use ottla_broker::request::ShardId;
+use ottla_broker::shard::log_dirs::LogDirs;
 use ottla_broker::shard::{Identity, Shard, ShardSetup};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, Uuid};

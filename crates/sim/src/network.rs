@@ -10,7 +10,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll};
 
-use ottla_broker::effect::ConnectionId;
+use ottla_broker::request::ConnectionId;
 use ottla_protocol::api::ApiKey;
 
 use crate::event::Event;

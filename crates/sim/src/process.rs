@@ -6,13 +6,13 @@ use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use ottla_broker::connection::ConnectionState;
-use ottla_broker::effect::{ConnectionId, RequestId, ShardId};
 use ottla_broker::image::MetadataImage;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
-use ottla_broker::ordering::RequestClass;
 use ottla_broker::peer::{PeerError, PeerRequest};
-use ottla_broker::response::{Answer, ResponseSink};
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::ordering::RequestClass;
+use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::{ReplicaStanding, Shard, ShardEffect, ShardInput};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::{Monotonic, Now};
@@ -430,7 +430,9 @@ impl Process {
             match effect {
                 ShardEffect::Respond { request, response } => self.respond(sim, request, Some(&response)),
                 ShardEffect::Close(connection) => self.close(sim, connection),
-                ShardEffect::ToNode(input) => self.tell(sim, 0, Message::Node(input)),
+                ShardEffect::ToNode(message) => {
+                    self.tell(sim, 0, Message::Node(NodeInput::FromShard(message)))
+                }
                 ShardEffect::ToShard { shard, message } => {
                     let input = ShardInput::FromShard(message);
                     self.tell(sim, usize::from(shard.0) + 1, Message::Shard(input));

@@ -14,8 +14,8 @@ use ottla_protocol::messages::api_versions_response::{
 use ottla_protocol::wire::Writer;
 
 use super::{is_served, kind_of};
-use crate::effect::RequestContext;
-use crate::response::{self, FrameWriter, ResponseSink};
+use crate::request::RequestContext;
+use crate::request::response::{self, FrameWriter, ResponseSink};
 use crate::shard::Shard;
 
 /// APIs that are answered but not advertised: clients would push metrics that nobody collects.

@@ -13,8 +13,8 @@ use ottla_protocol::messages::write_txn_markers_response::{
     WriteTxnMarkersResponse,
 };
 
-use crate::effect::RequestContext;
-use crate::internal_topics::OWN_LISTENER;
+use crate::config::internal_topics::OWN_LISTENER;
+use crate::request::RequestContext;
 use crate::shard::Shard;
 
 /// Errors: `CLUSTER_AUTHORIZATION_FAILED` unless the broker asks itself, or the request has come through the inter-broker listener.

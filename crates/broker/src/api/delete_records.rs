@@ -15,10 +15,11 @@ use ottla_protocol::messages::delete_records_response::{
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
 
-use crate::internal_topics;
+use crate::config::internal_topics;
 use crate::partition::{LogState, Partition};
 use crate::purgatory::ParkedId;
-use crate::shard::{RequestOrigin, Shard, Waiting};
+use crate::request::RequestOrigin;
+use crate::shard::{Shard, Waiting};
 
 /// "Everything below the high watermark".
 const HIGH_WATERMARK: i64 = -1;

@@ -16,10 +16,11 @@ use ottla_protocol::messages::describe_configs_response::{
 use ottla_protocol::types::BrokerId;
 
 use crate::budget::Reservation;
-use crate::job::{Job, JobDone};
-use crate::response::{Answer, FrameWriter, ResponseSink};
-use crate::settings::SettingsSource;
-use crate::shard::{RequestOrigin, Shard, ShardEffect};
+use crate::config::source::SettingsSource;
+use crate::request::RequestOrigin;
+use crate::request::response::{Answer, FrameWriter, ResponseSink};
+use crate::shard::job::{Job, JobDone};
+use crate::shard::{Shard, ShardEffect};
 
 /// `ConfigSource` of log levels.
 const DYNAMIC_BROKER_LOGGER_CONFIG: i8 = 6;
@@ -176,7 +177,7 @@ mod tests {
     use ottla_protocol::api::ApiKey;
 
     use super::*;
-    use crate::effect::{ConnectionId, RequestContext, RequestId};
+    use crate::request::{ConnectionId, RequestContext, RequestId};
 
     #[test]
     fn resources_after_the_size_limit_get_an_error() {

@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 
 use ottla_metadata::image::{MetadataImage, TopicImage};
+use ottla_metadata::topic_name;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use ottla_protocol::messages::describe_topic_partitions_response::{
@@ -14,10 +15,10 @@ use ottla_protocol::messages::describe_topic_partitions_response::{
 use ottla_protocol::types::BrokerId;
 
 use super::metadata::{ids, offline_replicas};
-use crate::effect::RequestContext;
+use crate::config::internal_topics;
+use crate::request::RequestContext;
+use crate::security::operations;
 use crate::shard::Shard;
-use crate::{authorized, internal_topics};
-use ottla_metadata::topic_name;
 
 /// Answers with one page; a request that makes no sense has its error on every topic.
 pub(crate) fn answer(
@@ -108,7 +109,7 @@ impl Page<'_> {
             name: Some(topic.name.to_string()),
             topic_id: topic.id.0,
             is_internal: internal_topics::is_internal(&topic.name),
-            topic_authorized_operations: authorized::TOPIC,
+            topic_authorized_operations: operations::TOPIC,
             ..DescribeTopicPartitionsResponseTopic::default()
         };
         let mut next = None;
@@ -148,7 +149,7 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
         Err(_) => ErrorCode::INVALID_TOPIC_EXCEPTION,
     };
     DescribeTopicPartitionsResponseTopic {
-        topic_authorized_operations: authorized::TOPIC,
+        topic_authorized_operations: operations::TOPIC,
         ..refused(name, error)
     }
 }

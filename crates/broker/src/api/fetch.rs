@@ -14,20 +14,20 @@ use ottla_storage::log::ColdRead;
 
 use super::fetch_request::{self, FetchParams};
 use super::{cluster_action, decode, fetch_response, request_memory};
-use crate::effect::ShardId;
 use crate::fetch_session::{FetchContext, FetchTarget, entry_bytes};
-use crate::job::Job;
 use crate::partition::ReaderKind;
 use crate::purgatory::ParkedId;
-use crate::response::{self, Answer, ResponseSink};
-use crate::shard::{Peer, RequestOrigin, Shard, ShardEffect, Waiting};
+use crate::request::response::{self, Answer, ResponseSink};
+use crate::request::{RequestOrigin, ShardId};
+use crate::shard::job::Job;
+use crate::shard::{Peer, Shard, ShardEffect, Waiting};
+use peers::{PeerPart, ask_again};
+use read::{Access, Read, Reader, failed, read_one};
 
 mod peers;
 mod read;
 
-use peers::{PeerPart, ask_again};
 pub(crate) use peers::{PeerRead, Watch, changed, read_by_peer, read_for_peer, tell_watcher, watch_for_peer};
-use read::{Access, Read, Reader, failed, read_one};
 pub(crate) use read::{Fetched, resolve};
 
 /// A Fetch that waits, or what another shard's Fetch wants of this one.

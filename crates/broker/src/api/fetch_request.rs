@@ -7,9 +7,9 @@ use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 use ottla_protocol::wire::DecodeError;
 
-use crate::effect::ConnectionId;
 use crate::fetch_session::{FetchTarget, SessionRequest, TopicKey};
 use crate::partition::ReaderKind;
+use crate::request::ConnectionId;
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;

@@ -10,8 +10,9 @@ use ottla_protocol::messages::fetch_response::NodeEndpoint;
 use super::fetch::Fetched;
 use super::metadata::{self, LeaderEndpoint};
 use crate::fetch_session::{FetchContext, FetchTarget};
-use crate::response::{FrameWriter, ResponseSink};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::request::response::{FrameWriter, ResponseSink};
+use crate::shard::Shard;
 
 /// Writes the answer to a request as a whole that failed: no partitions.
 pub(super) fn encode_error(origin: &RequestOrigin, error: ErrorCode, sink: &mut ResponseSink) {

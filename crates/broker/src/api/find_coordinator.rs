@@ -8,8 +8,8 @@ use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
 use super::cluster_action;
-use crate::effect::RequestContext;
-use crate::internal_topics;
+use crate::config::internal_topics;
+use crate::request::RequestContext;
 use crate::shard::Shard;
 
 /// `KeyType` of groups.

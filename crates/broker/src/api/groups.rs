@@ -25,19 +25,19 @@ use super::decode;
 use super::share::offsets as share_offsets;
 use super::transactions::markers;
 use super::transactions::offsets::{self as txn_offsets, RefusedTxnCommits};
-use crate::authorized;
-use crate::internal_topics::CONSUMER_OFFSETS;
+use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::purgatory::ParkedId;
-use crate::response::{Answer, ResponseSink};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::request::response::{Answer, ResponseSink};
+use crate::security::operations;
+use crate::shard::Shard;
+use offsets::{RefusedCommits, RefusedDeletes, UnknownTopics};
 
 mod consumer;
 mod describing;
 mod offsets;
 mod share;
 mod streams;
-
-use offsets::{RefusedCommits, RefusedDeletes, UnknownTopics};
 
 /// How the parts of an answer become the response.
 pub(crate) enum Gathered {
@@ -235,7 +235,7 @@ fn finish_describe(
     let groups = order.iter().filter_map(|id| described.remove(id)).map(|group| {
         let shows_operations = include_operations && group.error_code == 0;
         let authorized_operations =
-            if shows_operations { authorized::GROUP } else { authorized::NOT_REQUESTED };
+            if shows_operations { operations::GROUP } else { operations::NOT_REQUESTED };
         DescribedGroup { authorized_operations, ..group }
     });
     let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };

@@ -9,8 +9,9 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::transactions;
-use crate::node::NodeInput;
-use crate::shard::{RequestOrigin, Shard, ShardEffect, Waiting};
+use crate::message::NodeMessage;
+use crate::request::RequestOrigin;
+use crate::shard::{Shard, ShardEffect, Waiting};
 
 /// Answers now, or parks the request until the control plane has given a block of ids.
 pub(crate) fn answer(
@@ -52,7 +53,7 @@ pub(crate) fn answer_waiting(shard: &mut Shard, origin: &RequestOrigin) {
 /// Asks the control plane for ids, unless there are some, or it has been asked.
 pub(crate) fn ask(shard: &mut Shard) {
     if shard.producer_ids.should_ask() {
-        shard.push(ShardEffect::ToNode(NodeInput::AllocateProducerIds { shard: shard.id }));
+        shard.push(ShardEffect::ToNode(NodeMessage::AllocateProducerIds { shard: shard.id }));
     }
 }
 

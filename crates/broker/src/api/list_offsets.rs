@@ -17,9 +17,10 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, TopicId};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{Log, TimestampLookup, TimestampedOffset};
 
-use crate::job::Job;
 use crate::purgatory::ParkedId;
-use crate::shard::{RequestOrigin, Shard, ShardEffect, Waiting};
+use crate::request::RequestOrigin;
+use crate::shard::job::Job;
+use crate::shard::{Shard, ShardEffect, Waiting};
 
 /// First version whose clients know OFFSET_NOT_AVAILABLE.
 const NOT_AVAILABLE_FROM: i16 = 5;

@@ -6,6 +6,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ottla_metadata::image::{BrokerRegistration, MetadataImage, PartitionRegistration, TopicImage};
+use ottla_metadata::topic_name;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use ottla_protocol::messages::metadata_response::{
@@ -13,11 +14,10 @@ use ottla_protocol::messages::metadata_response::{
 };
 use ottla_protocol::types::{BrokerId, TopicId};
 
-use crate::authorized;
-use crate::effect::RequestContext;
-use crate::internal_topics;
+use crate::config::internal_topics;
+use crate::request::RequestContext;
+use crate::security::operations;
 use crate::shard::Shard;
-use ottla_metadata::topic_name;
 
 /// Answers a Metadata request. Topics that are missing and may be created are asked of the control plane; the answer
 /// says UNKNOWN_TOPIC_OR_PARTITION meanwhile, and the client asks again.
@@ -34,12 +34,12 @@ pub(crate) fn answer(
         ..MetadataResponse::default()
     };
     if request.include_cluster_authorized_operations {
-        response.cluster_authorized_operations = authorized::CLUSTER;
+        response.cluster_authorized_operations = operations::CLUSTER;
     }
     let topic_operations = if request.include_topic_authorized_operations {
-        authorized::TOPIC
+        operations::TOPIC
     } else {
-        authorized::NOT_REQUESTED
+        operations::NOT_REQUESTED
     };
     let view = View { image: &image, context, topic_operations };
     match asked_topics(context.api_version, request.topics) {

@@ -20,19 +20,19 @@ use ottla_protocol::wire::DecodeError;
 
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::Verdict;
-use crate::effect::{ConnectionId, ShardId};
+use crate::config::internal_topics;
 use crate::fetch_session::TopicKey;
-use crate::internal_topics;
 use crate::purgatory::ParkedId;
-use crate::response::{Answer, FrameWriter, ResponseSink};
-use crate::shard::{Peer, RequestOrigin, Shard, Waiting};
+use crate::request::response::{Answer, FrameWriter, ResponseSink};
+use crate::request::{ConnectionId, RequestOrigin, ShardId};
+use crate::shard::{Peer, Shard, Waiting};
+use append::{Refusal, append, refused};
+use held::Writer;
 
 mod append;
 mod held;
 mod validation;
 
-use append::{Refusal, append, refused};
-use held::Writer;
 pub(crate) use held::{HeldBatches, verified};
 pub(crate) use validation::{Validated, ValidationJob, ValidationQueue, start_validation, validated};
 

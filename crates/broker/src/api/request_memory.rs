@@ -11,15 +11,14 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
-use ottla_protocol::messages::request::RequestKind;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
 use super::{Refused, describe_configs, route};
 use crate::budget::Reservation;
-use crate::effect::{ConnectionId, RequestId};
-use crate::response::{Answer, ResponseSink};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::response::{Answer, ResponseSink};
+use crate::request::{ConnectionId, RequestId, RequestOrigin, footprint};
+use crate::shard::Shard;
 
 /// Bytes for one array element of a request: the decoded element, the handler's state for it, and its part of the
 /// response. The `amplification` fuzz target checks the estimate against real allocations.
@@ -239,11 +238,6 @@ pub(crate) fn close_waiting(shard: &mut Shard) {
 fn close(shard: &mut Shard, connection: ConnectionId) {
     shard.request_memory.disconnected(connection);
     shard.close(connection);
-}
-
-/// Measures the body of a request without allocating its contents.
-pub(crate) fn footprint(api: ApiKey, version: i16, body: &[u8]) -> Result<Footprint, DecodeError> {
-    Reader::measure(body, |reader| RequestKind::decode(api, reader, version))
 }
 
 /// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the connection

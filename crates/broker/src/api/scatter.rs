@@ -22,10 +22,10 @@ use ottla_protocol::types::PartitionId;
 use ottla_protocol::wire::{DecodeError, Reader, Writer};
 
 use super::{decode, dispatch_owned};
-use crate::effect::ShardId;
 use crate::purgatory::ParkedId;
-use crate::response::{Answer, ResponseSink};
-use crate::shard::{Peer, RequestOrigin, Shard, Waiting};
+use crate::request::response::{Answer, ResponseSink};
+use crate::request::{RequestOrigin, ShardId};
+use crate::shard::{Peer, Shard, Waiting};
 
 mod log_dirs;
 mod markers;

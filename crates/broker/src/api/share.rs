@@ -5,8 +5,9 @@ use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
 use super::decode;
-use crate::response::Answer;
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::request::response::Answer;
+use crate::shard::Shard;
 
 pub(crate) mod fetch;
 pub(crate) mod offsets;

@@ -15,23 +15,23 @@ use ottla_protocol::messages::describe_transactions_request::DescribeTransaction
 use ottla_protocol::messages::describe_transactions_response::DescribeTransactionsResponse;
 use ottla_protocol::messages::end_txn_request::EndTxnRequest;
 use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
-
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 use ottla_protocol::wire::DecodeError;
 
 use super::decode;
 use super::groups::distinct;
-use crate::internal_topics::CONSUMER_OFFSETS;
-use crate::response::Answer;
-use crate::shard::{RequestOrigin, Shard};
+use crate::config::internal_topics::CONSUMER_OFFSETS;
+use crate::request::RequestOrigin;
+use crate::request::response::Answer;
+use crate::shard::Shard;
+use adding::Adding;
 
 mod adding;
 mod listing;
 pub(crate) mod markers;
 pub(crate) mod offsets;
 
-use adding::Adding;
 pub use listing::TransactionListing;
 
 /// How the parts of an answer become the response.

@@ -28,9 +28,9 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use super::gathering::Part;
 use super::{Coordinator, Question};
-use crate::effect::ShardId;
-use crate::internal_topics::CONSUMER_OFFSETS;
+use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::peer::{PeerAnswer, PeerBody, PeerChannel};
+use crate::request::ShardId;
 use crate::shard::{PeerPurpose, Shard};
 
 /// Timeout of a round. A held OffsetFetch also delays the next heartbeat on its connection, so this and the default heartbeat

@@ -15,7 +15,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, TopicId};
 
 use super::streams_groups;
-use crate::job::Job;
+use crate::shard::job::Job;
 use crate::shard::{Shard, ShardEffect};
 
 /// The config of consumer groups.

@@ -6,8 +6,7 @@ use std::collections::BTreeMap;
 use ottla_coordinator::group::RequestToken;
 
 use crate::budget::Reservation;
-use crate::effect::ShardId;
-use crate::shard::RequestOrigin;
+use crate::request::{RequestOrigin, ShardId};
 
 /// One part of a request on its way through a coordinator.
 #[derive(Clone, Copy, Debug)]

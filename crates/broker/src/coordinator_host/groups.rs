@@ -17,14 +17,13 @@ use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
 
 use super::confirming::Confirmations;
 use super::loading::ReplayError;
-use super::{Coordinator, GatherId, Gathering, Host, Question, batch};
-use super::{consumer_groups, streams_groups};
+use super::{Coordinator, GatherId, Gathering, Host, Question, batch, consumer_groups, streams_groups};
 use crate::api::groups::{self, Gathered};
-use crate::effect::ShardId;
-use crate::internal_topics::CONSUMER_OFFSETS;
+use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::partition::Partition;
 use crate::producer_ids::ProducerIds;
-use crate::shard::{Peer, RequestOrigin, Shard};
+use crate::request::{RequestOrigin, ShardId};
+use crate::shard::{Peer, Shard};
 use crate::share::persister;
 
 /// The group coordinators of one shard, and the requests that they are answering.

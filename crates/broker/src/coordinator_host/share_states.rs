@@ -17,10 +17,11 @@ use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
 
 use super::loading::ReplayError;
 use super::{Coordinator, GatherId, Gathering, Host, Question, batch};
-use crate::internal_topics::SHARE_GROUP_STATE;
+use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::partition::Partition;
 use crate::producer_ids::ProducerIds;
-use crate::shard::{Peer, RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::{Peer, Shard};
 use crate::share::persister::{self, Gathered};
 
 /// The share coordinators of one shard, and the requests that they are answering.

@@ -20,11 +20,12 @@ use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
 use super::loading::ReplayError;
 use super::{Coordinator, GatherId, Gathering, Host, Question, batch};
 use crate::api::transactions::{self, Gathered};
-use crate::internal_topics::TRANSACTION_STATE;
+use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::partition::Partition;
 use crate::peer::{PeerBody, PeerChannel};
 use crate::producer_ids::ProducerIds;
-use crate::shard::{OwnRequest, Peer, PeerPurpose, RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::{OwnRequest, Peer, PeerPurpose, Shard};
 
 /// The transaction coordinators of one shard, and the requests that they are answering.
 pub(crate) struct TransactionHost {

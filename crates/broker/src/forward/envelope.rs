@@ -16,7 +16,8 @@ use ottla_protocol::messages::envelope_request::EnvelopeRequest;
 use ottla_protocol::messages::envelope_response::EnvelopeResponse;
 use ottla_protocol::wire::{Reader, Writer};
 
-use crate::effect::{NodeRequest, NodeResponse, RequestContext};
+use crate::message::{NodeRequest, NodeResponse};
+use crate::request::RequestContext;
 
 /// The one version of the principal's form.
 const PRINCIPAL_VERSION: i16 = 0;

@@ -6,7 +6,7 @@ use ottla_protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use ottla_protocol::messages::envelope_request::EnvelopeRequest;
 
 use super::*;
-use crate::effect::{ConnectionId, RequestId, ShardId};
+use crate::request::{ConnectionId, RequestId, ShardId};
 
 fn at(ms: u64) -> Monotonic {
     Monotonic(0) + Duration::from_millis(ms)

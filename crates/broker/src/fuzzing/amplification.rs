@@ -16,8 +16,9 @@ use ottla_storage::io::simulated::SimulatedDisk;
 
 use super::world::{NOW, TOPICS, World};
 use crate::api::request_memory;
-use crate::effect::{ConnectionId, NodeRequest, RequestContext, RequestId, ShardId};
+use crate::message::{NodeMessage, NodeRequest};
 use crate::node::{AutoFormat, Node, NodeEffect, NodeInput, NodeSetup};
+use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
 /// Name of an existing topic. Its id is 1.
 pub const TOPIC: &str = TOPICS[0].0;
@@ -99,7 +100,7 @@ impl Fixture {
                 let request = RequestId { connection: ConnectionId(0), sequence: 0 };
                 let body = Bytes::copy_from_slice(body);
                 let request = NodeRequest { shard: ShardId(0), request, context, body, envelope: None };
-                controller.handle(NodeInput::Request(request));
+                controller.handle(NodeInput::FromShard(NodeMessage::Request(request)));
             }
         }
         let after = self.totals();
@@ -144,7 +145,7 @@ impl Controller {
         let disk = SimulatedDisk::new(1);
         let node = Node::boot(disk.shared(), &setup, NOW, 1).expect("the configs are valid").node;
         let mut controller = Self { node, disk, response_bytes: 0 };
-        controller.handle(NodeInput::ShardReady { shard: ShardId(0) });
+        controller.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) }));
         controller
     }
 

@@ -18,14 +18,14 @@ use ottla_storage::io::simulated::{Fault, FaultKind, SimulatedDisk};
 use ottla_storage::io::{Disk, Operation};
 
 use crate::budget::BrokerBudgets;
-use crate::connection::ConnectionState;
-use crate::effect::{ConnectionId, NodeRequest, NodeResponse, RequestId, ShardId};
-use crate::job::Job;
+use crate::config::source::SettingsSource;
 use crate::kraft_level::KRaftLevel;
-use crate::log_dirs::LogDirs;
-use crate::node::{BootedLogDir, NodeInput, ProducerIdBlock};
-use crate::response::{Answer, ResponseSink};
-use crate::settings::SettingsSource;
+use crate::message::{BootedLogDir, NodeMessage, NodeRequest, NodeResponse, ProducerIdBlock};
+use crate::request::connection::ConnectionState;
+use crate::request::response::{Answer, ResponseSink};
+use crate::request::{ConnectionId, RequestId, ShardId};
+use crate::shard::job::Job;
+use crate::shard::log_dirs::LogDirs;
 use crate::shard::{Identity, Shard, ShardEffect, ShardInput, ShardSetup};
 
 /// How many shards a world has: requests are scattered, and answered by others.
@@ -228,8 +228,8 @@ impl World {
                     self.close(index);
                 }
             }
-            ShardEffect::ToNode(NodeInput::Request(request)) => self.at_node.push(request),
-            ShardEffect::ToNode(NodeInput::AllocateProducerIds { shard }) => self.without_ids.push(shard),
+            ShardEffect::ToNode(NodeMessage::Request(request)) => self.at_node.push(request),
+            ShardEffect::ToNode(NodeMessage::AllocateProducerIds { shard }) => self.without_ids.push(shard),
             ShardEffect::ToNode(_) => {}
             ShardEffect::ToShard { .. } => unreachable!("delivered by end_round"),
             ShardEffect::Run(job) => self.jobs.push((shard, job)),

@@ -23,10 +23,9 @@ use ottla_metadata::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig,
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::random::Random;
 use ottla_protocol::time::Now;
-use ottla_protocol::types::{BrokerId, DirectoryId, Offset, Uuid};
+use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
-use ottla_storage::layout::TopicPartition;
 
 use self::directories::open_directories;
 use self::former_life::{FormerLife, common_epoch};
@@ -35,8 +34,9 @@ use super::lifecycle::LifecycleConfig;
 use super::member::{IdleDirectories, Introduction, Member};
 use super::{Node, registration};
 use crate::budget::ProcessMemory;
+use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
-use crate::log_levels::LogLevels;
+use crate::message::BootedLogDir;
 
 pub(crate) use self::directories::why_stray;
 pub(super) use self::directories::{Directories, Inventory};
@@ -97,63 +97,6 @@ pub struct Booted {
     /// The node has other controllers, or none of its own: `broker_epoch` and `log_dirs` are not known yet. The shards open
     /// their logs after [`NodeEffect::StartShards`](super::NodeEffect::StartShards).
     pub is_member: bool,
-}
-
-/// One log directory at start.
-#[derive(Clone, Debug)]
-pub struct BootedLogDir {
-    /// Index in `log.dirs`: [`PartitionCheckpoint::log_dir`](crate::effect::PartitionCheckpoint) names it.
-    pub index: usize,
-    /// Where it is.
-    pub path: PathBuf,
-    /// Its `directory.id`.
-    pub directory_id: DirectoryId,
-    /// Whether the broker stopped cleanly: logs need no recovery.
-    pub clean_shutdown: bool,
-    /// Whether it cannot be used: replicas that lie in it are offline.
-    pub is_offline: bool,
-    /// The replicas of existing partitions found in it, by folder name.
-    pub replicas: Vec<ReplicaFolder>,
-    /// Copies of replicas that lie in another directory: they were on their way here.
-    pub copies: Vec<ReplicaFolder>,
-    /// Checkpointed recovery points that the start has discarded: the directory is gone, or the value was lowered to
-    /// the high watermark.
-    pub missing: Vec<(TopicPartition, Offset)>,
-}
-
-impl BootedLogDir {
-    /// A directory that cannot be used, and whose id is not known.
-    pub(super) fn offline(index: usize, path: PathBuf) -> Self {
-        Self {
-            index,
-            path,
-            directory_id: DirectoryId::LOST,
-            clean_shutdown: false,
-            is_offline: true,
-            replicas: Vec::new(),
-            copies: Vec::new(),
-            missing: Vec::new(),
-        }
-    }
-}
-
-/// The folder of one replica in a log directory, with what the checkpoint files say of it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaFolder {
-    /// The folder's name, such as `orders-0`.
-    pub name: String,
-    /// The topic's name, read from the folder's.
-    pub topic: String,
-    /// Index of the partition.
-    pub partition: i32,
-    /// Everything below is known to be on the disk: recovery starts here. 0 if not known.
-    pub recovery_point: Offset,
-    /// First offset that may be read. 0 if not known.
-    pub log_start_offset: Offset,
-    /// High watermark. 0 if not known: clamp it to [log start, log end].
-    pub high_watermark: Offset,
-    /// Up to where it is compacted; `None` if it never was.
-    pub cleaned_up_to: Option<Offset>,
 }
 
 impl Node {

@@ -10,8 +10,8 @@ use ottla_protocol::types::BrokerId;
 
 use super::suspicion::{ProbeResult, Suspicions};
 use super::{Node, NodeEffect, Phase};
-use crate::effect::ConnectionId;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
+use crate::request::ConnectionId;
 
 /// How long a broker's listener may take to say that somebody is there.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);

@@ -13,7 +13,8 @@ use ottla_storage::layout::TopicPartition;
 use ottla_storage::log_dir::{CheckpointKind, Checkpoints as StoredCheckpoints, LogDir};
 
 use super::job::{CheckpointFile, Work};
-use crate::effect::{PartitionCheckpoint, ShardId};
+use crate::message::PartitionCheckpoint;
+use crate::request::ShardId;
 
 type Entries = BTreeMap<TopicPartition, Offset>;
 

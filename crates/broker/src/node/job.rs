@@ -4,14 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_protocol::types::Offset;
-use ottla_storage::StorageError;
-use ottla_storage::broker_life;
 use ottla_storage::io::Disk;
 use ottla_storage::layout::TopicPartition;
 use ottla_storage::log::FlushTicket;
 use ottla_storage::log_dir::{CheckpointKind, LogDir};
+use ottla_storage::{StorageError, broker_life};
 
-use crate::job::JobQueue;
+use crate::message::JobQueue;
 use crate::quorum_host::{QuorumJob, QuorumJobDone};
 
 /// Work that waits for the disk: run it on another thread.

@@ -35,10 +35,11 @@ use super::lifecycle::{
 };
 use super::messages::BrokerStart;
 use super::requests::TIMEOUT_DEFAULT;
-use super::{Node, NodeEffect, NodeFailure, Phase, ProducerIdBlock};
-use crate::effect::{ConnectionId, NodeRequest, RequestContext, RequestId, ShardId};
+use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::forward::{Forwarded, Forwarder};
+use crate::message::{NodeRequest, ProducerIdBlock};
 use crate::peer::{PeerAddress, PeerAnswer, PeerBody, PeerChannel, PeerRequest, PeerResponse};
+use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
 /// How long to wait before a controller's registration is tried again.
 const REGISTRATION_BACKOFF: Duration = Duration::from_millis(100);

@@ -7,75 +7,31 @@ use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
-use ottla_protocol::types::{DirectoryId, PartitionId, ProducerId};
 use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 
-use super::boot::{BootError, BootedLogDir};
+use super::boot::BootError;
 use super::control_plane::{ReplayFailure, TakeOfficeError};
 use super::job::{NodeJob, NodeJobDone};
-use crate::effect::{ConnectionId, NodeRequest, NodeResponse, PartitionCheckpoint, ShardId};
+use crate::message::{BootedLogDir, NodeMessage, NodeResponse, ProducerIdBlock};
 use crate::peer::{PeerRequest, PeerResponse};
 use crate::quorum_host::{MetadataReadError, QuorumError};
+use crate::request::ShardId;
 
 /// A fact for the control plane.
 #[derive(Debug)]
 pub enum NodeInput {
-    /// A client's request that the control plane answers.
-    Request(NodeRequest),
-    /// A shard has (almost) run out of producer ids.
-    AllocateProducerIds {
-        /// The shard to give the block to.
-        shard: ShardId,
-    },
+    /// A message from a shard.
+    FromShard(NodeMessage),
     /// What a [`NodeEffect::Run`] came to.
     JobDone(NodeJobDone),
     /// What a [`NodeEffect::SendToPeer`] came to.
     PeerResponse(PeerResponse),
-    /// A connection is gone through which another broker sent its heartbeats to this controller.
-    HeartbeatsEnded {
-        /// The connection.
-        connection: ConnectionId,
-    },
-    /// Where the logs of a shard stand. A later message of a shard replaces its earlier one whole.
-    Checkpoints {
-        /// The shard that the partitions are on.
-        shard: ShardId,
-        /// All its partitions.
-        entries: Vec<PartitionCheckpoint>,
-    },
-    /// A shard has opened the logs of the first image: once all have, the broker is unfenced.
-    ShardReady {
-        /// The shard that is ready.
-        shard: ShardId,
-    },
-    /// Where replicas lie, which the cluster's state says otherwise of: they were placed, or found elsewhere.
-    ReplicasPlaced {
-        /// Each replica's partition, with the directory that it is in.
-        replicas: Vec<(PartitionId, DirectoryId)>,
-    },
-    /// Leaders that an unclean election chose have recovered their logs, and serve.
-    LeadersRecovered {
-        /// Their partitions.
-        partitions: Vec<PartitionId>,
-    },
-    /// A log directory failed: nothing more is written to it, and its replicas are offline.
-    LogDirFailed {
-        /// Index in `log.dirs`.
-        log_dir: usize,
-    },
     /// A shard's thread or a sync of the metadata log has been blocked for too long, or no longer is. Meanwhile
     /// the broker sends no heartbeats, so that the controller fences it and moves its leaderships.
     Stalled {
         /// `false` if the node has recovered.
         is_stalled: bool,
-    },
-    /// A shard has synced and closed its logs after [`NodeEffect::StopShards`]. Its last `Checkpoints` came before.
-    ShardStopped {
-        /// The shard that has stopped.
-        shard: ShardId,
-        /// Whether all its logs were closed and synced.
-        is_clean: bool,
     },
     /// The broker shall stop cleanly.
     Stop,
@@ -92,7 +48,7 @@ pub enum NodeEffect {
     /// Send a request to another node, and bring what it came to as [`NodeInput::PeerResponse`].
     SendToPeer(PeerRequest),
     /// The cluster's state is known, of which this node is one of several: open the shards, which report
-    /// [`NodeInput::ShardReady`]. Every image that is published later is for them, too.
+    /// [`NodeMessage::ShardReady`]. Every image that is published later is for them, too.
     StartShards(Box<BrokerStart>),
     /// Hand the image to every shard. Comes before the `Respond` of the request that caused it.
     Publish {
@@ -136,15 +92,6 @@ pub struct BrokerStart {
     pub image: Arc<MetadataImage>,
     /// Every log directory, in the order of `log.dirs`.
     pub log_dirs: Vec<BootedLogDir>,
-}
-
-/// Producer ids for one shard to hand out: `first` up to, not including, `first + count`.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ProducerIdBlock {
-    /// The first id.
-    pub first: ProducerId,
-    /// How many: 1000.
-    pub count: i32,
 }
 
 /// Why the control plane cannot go on.

@@ -32,10 +32,11 @@ use ottla_protocol::types::Offset;
 use ottla_protocol::wire::{Reader, Writer};
 
 use super::control_plane::with_context;
-use super::{Node, NodeEffect, NodeFailure, Phase, ProducerIdBlock};
-use crate::effect::{NodeRequest, NodeResponse, ShardId};
+use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::forward::envelope;
+use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::quorum_host::QuorumHost;
+use crate::request::ShardId;
 use crate::security::scram;
 
 /// How long a request without a timeout of its own waits for its records to be committed.
@@ -160,7 +161,7 @@ fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec
 
 impl Node {
     /// The APIs that the control plane answers on such a listener: hand their requests over as
-    /// [`NodeInput::Request`](super::NodeInput).
+    /// [`NodeMessage::Request`](super::NodeInput).
     #[must_use]
     pub fn serves(api: ApiKey, listener: Listener) -> bool {
         if listener == Listener::Controller && (QuorumHost::answers(api) || Self::serves_nodes(api)) {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
-use crate::effect::ConnectionId;
+use crate::request::ConnectionId;
 
 /// When to ask again, counted from the answer before: a process needs a moment to die.
 const PROBE_WAITS: [Duration; 4] =
@@ -151,7 +151,7 @@ impl Suspicions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::effect::ShardId;
+    use crate::request::ShardId;
 
     fn at(ms: u64) -> Monotonic {
         Monotonic(0) + Duration::from_millis(ms)

@@ -28,7 +28,8 @@ use ottla_protocol::wire::Reader;
 use ottla_storage::io::simulated::SimulatedDisk;
 
 use super::*;
-use crate::effect::{ConnectionId, NodeRequest, PartitionCheckpoint, RequestContext, RequestId};
+use crate::message::{NodeMessage, NodeRequest, PartitionCheckpoint};
+use crate::request::{ConnectionId, RequestContext, RequestId};
 
 /// A node on a simulated disk, with a host that does everything at once.
 struct Harness {
@@ -114,7 +115,7 @@ impl Harness {
 
     fn shards_ready(&mut self) {
         for shard in 0..2 {
-            self.tell(NodeInput::ShardReady { shard: ShardId(shard) });
+            self.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(shard) }));
         }
     }
 
@@ -172,13 +173,13 @@ impl Harness {
             listener: "PLAINTEXT".into(),
         };
         let body = Bytes::from(request.to_vec(version));
-        self.tell(NodeInput::Request(NodeRequest {
+        self.tell(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
             shard: ShardId(1),
             request: id,
             context,
             body,
             envelope: None,
-        }));
+        })));
         id
     }
 
@@ -217,7 +218,10 @@ impl Harness {
         self.poll();
         assert!(matches!(self.effects.pop(), Some(NodeEffect::StopShards)));
         for shard in 0..2 {
-            self.tell(NodeInput::ShardStopped { shard: ShardId(shard), is_clean: true });
+            self.tell(NodeInput::FromShard(NodeMessage::ShardStopped {
+                shard: ShardId(shard),
+                is_clean: true,
+            }));
         }
         self.run();
         assert!(matches!(self.effects.pop(), Some(NodeEffect::Stopped)), "{:?}", self.effects);

@@ -11,9 +11,9 @@ use ottla_protocol::types::{BrokerEpoch, BrokerId, Offset};
 use ottla_replication::partition::leader::{FollowerFetch, Leader, LeaderSetup};
 use ottla_replication::partition::{Assignment, IsrChange};
 
-use crate::effect::ConnectionId;
+use crate::config::source::TopicSettings;
 use crate::purgatory::ParkedId;
-use crate::settings::TopicSettings;
+use crate::request::ConnectionId;
 
 /// The offsets of the leader's own log.
 #[derive(Clone, Copy, Debug)]

@@ -19,8 +19,8 @@ use ottla_storage::log::ReadRequest;
 
 use super::batch::MetadataReadError;
 use super::{QuorumError, QuorumEvent, QuorumHost};
-use crate::effect::NodeRequest;
 use crate::forward::envelope;
+use crate::message::NodeRequest;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
 
 /// The first version of Vote that can ask whether a vote would be given (KIP-996).

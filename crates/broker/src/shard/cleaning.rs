@@ -6,7 +6,7 @@
 //! ```
 //! A round is done in slices on other threads, so that it holds up neither a shard nor the syncs of others for long, keeps to its
 //! rate, and ends soon when its log is deleted. The threads, the key map and the rate belong to the broker: a shard needs one
-//! of the [permits](crate::cleaner_threads) for a round, which then has a whole thread's part of the key map.
+//! of the [permits](crate::budget::cleaner_threads) for a round, which then has a whole thread's part of the key map.
 //!
 //! Source: Kafka `LogCleaner.CleanerThread`, `LogCleanerManager.grabFilthiestCompactedLog`.
 
@@ -23,8 +23,8 @@ use ottla_storage::io::{Operation, StorageError};
 use ottla_storage::log::SwapError;
 
 use super::{Peer, Shard, ShardEffect, millis};
-use crate::cleaner_threads::CleanerPermit;
-use crate::job::{CleanTask, Job};
+use crate::budget::cleaner_threads::CleanerPermit;
+use crate::shard::job::{CleanTask, Job};
 
 /// Bytes of a slice: some milliseconds of work.
 const SLICE_BYTES_MAX: u64 = 2 << 20;

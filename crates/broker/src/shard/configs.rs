@@ -9,7 +9,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::Shard;
-use crate::settings::TopicSettings;
+use crate::config::source::TopicSettings;
 
 impl Shard {
     /// Applies the config changes of the current image.

@@ -22,8 +22,8 @@ use ottla_replication::partition::leader::RECONNECT_PATIENCE;
 
 use super::Shard;
 use super::resigning::Resignations;
-use crate::effect::ConnectionId;
-use crate::internal_topics;
+use crate::config::internal_topics;
+use crate::request::ConnectionId;
 
 /// How long the controller may take. It may have taken the changes all the same: they are asked for again.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);

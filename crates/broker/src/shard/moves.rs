@@ -26,11 +26,11 @@ use ottla_storage::log::{CachedRead, FlushTicket, Log, OpenContext, ReadError, R
 use ottla_storage::recovery::OnDamage;
 
 use super::{Shard, ShardEffect};
-use crate::job::Job;
-use crate::log_dirs::{self, FoundReplica};
-use crate::node::NodeInput;
+use crate::message::NodeMessage;
 use crate::partition::Partition;
 use crate::replica_copy::{self, Copied, CopyError, CopyLog, CopyTask, REST_BYTES, Step};
+use crate::shard::job::Job;
+use crate::shard::log_dirs::{self, FoundReplica};
 
 /// Bytes that a step copies, if no single batch is larger: some milliseconds of work.
 const SLICE_BYTES: u32 = 1 << 20;
@@ -312,7 +312,7 @@ impl Shard {
         let Some(it) = self.moves.moves.get_mut(&id) else { return };
         it.phase = Phase::Assigning(now.mono + LONG_PAUSE);
         let replicas = vec![(id, self.log_dirs.get(it.log_dir).directory_id)];
-        self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }));
+        self.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
     }
 
     /// Whether the cluster's state has the replica where its copy is. A state from before directories had ids has nothing to say.
@@ -483,7 +483,7 @@ impl Shard {
         }
         if was_assigning || is_assigned {
             // The source gets ahead of the copy, so the metadata must name it again.
-            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas: vec![(id, source)] }));
+            self.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas: vec![(id, source)] }));
         }
     }
 

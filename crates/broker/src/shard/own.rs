@@ -13,14 +13,13 @@ use ottla_protocol::types::ProducerId;
 use ottla_protocol::wire::Reader;
 
 use super::{RequestOrigin, Shard};
-use crate::api;
+use crate::config::internal_topics;
 use crate::coordinator_host::MarkerPart;
-use crate::effect::RequestId;
-use crate::internal_topics;
 use crate::purgatory::ParkedId;
-use crate::response::ResponseSink;
-use crate::share;
+use crate::request::RequestId;
+use crate::request::response::ResponseSink;
 use crate::share::partitions::PlaceKey;
+use crate::{api, share};
 
 /// Something that the shard has asked, until the answer comes.
 #[derive(Debug)]

@@ -6,14 +6,13 @@
 
 use std::hash::BuildHasher;
 
+use bytes::Bytes;
 use ottla_coordinator::group::{GroupCoordinator, GroupResponse};
 use ottla_coordinator::share_state::{ShareStateCoordinator, ShareStateResponse};
 use ottla_coordinator::transaction::{TransactionCoordinator, TransactionResponse};
 use ottla_protocol::messages::produce_response::PartitionProduceResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
-
-use bytes::Bytes;
 use rustc_hash::FxBuildHasher;
 
 use super::{RequestOrigin, Shard, ShardEffect};
@@ -21,10 +20,10 @@ use crate::api;
 use crate::api::fetch::{Fetched, PeerRead};
 use crate::api::produce::PeerAppend;
 use crate::coordinator_host::{GatherId, Question};
-use crate::effect::{ConnectionId, RequestId, ShardId};
 use crate::partition::ReaderKind;
 use crate::purgatory::ParkedId;
-use crate::response::ResponseSink;
+use crate::request::response::ResponseSink;
+use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::share::ShareMessage;
 
 /// One shard's word to another of the same broker.

@@ -21,13 +21,12 @@ use ottla_storage::recovery::OnDamage;
 use super::turns::SyncOwner;
 use super::{Peer, Shard, ShardEffect, checkpoint_interval};
 use crate::api;
-use crate::effect::PartitionCheckpoint;
-use crate::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
-use crate::job::{Job, Removal};
-use crate::log_dirs::{self, Place};
-use crate::node::NodeInput;
+use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
+use crate::config::source::TopicSettings;
+use crate::message::{NodeMessage, PartitionCheckpoint};
 use crate::partition::{LogCheck, LogState, Partition, PartitionWaiters, ReaderKind, Replicas};
-use crate::settings::TopicSettings;
+use crate::shard::job::{Job, Removal};
+use crate::shard::log_dirs::{self, Place};
 
 /// How long checkpoints of recovered logs wait for each other.
 const CHECKPOINT_AFTER_RECOVERY: Duration = Duration::from_millis(500);
@@ -540,7 +539,7 @@ impl Shard {
         let path = self.log_dirs.get(at).path.display().to_string();
         tracing::error!(%error, path, "log directory failed: its replicas are offline until the broker starts again");
         let log_dir = self.log_dirs.get(at).index;
-        self.push(ShardEffect::ToNode(NodeInput::LogDirFailed { log_dir }));
+        self.push(ShardEffect::ToNode(NodeMessage::LogDirFailed { log_dir }));
         for shard in self.others() {
             self.tell(shard, Peer::DirectoryFailed { at });
         }
@@ -640,7 +639,7 @@ impl Shard {
             logs.chain(self.copy_checkpoints()).collect()
         };
         let shard = self.id;
-        self.push(ShardEffect::ToNode(NodeInput::Checkpoints { shard, entries }));
+        self.push(ShardEffect::ToNode(NodeMessage::Checkpoints { shard, entries }));
     }
 
     /// Where the copies stand that do not serve yet. Nothing of them has been read: their high watermark is their end.
@@ -746,7 +745,7 @@ impl Shard {
         }
         self.has_stopped = true;
         let shard = self.id;
-        self.push(ShardEffect::ToNode(NodeInput::ShardStopped { shard, is_clean: self.is_close_clean }));
+        self.push(ShardEffect::ToNode(NodeMessage::ShardStopped { shard, is_clean: self.is_close_clean }));
         self.push(ShardEffect::Stopped);
     }
 
@@ -765,7 +764,7 @@ impl Shard {
         entries.extend(self.copy_checkpoints());
         self.last_report.clone_from(&entries);
         let shard = self.id;
-        self.push(ShardEffect::ToNode(NodeInput::Checkpoints { shard, entries }));
+        self.push(ShardEffect::ToNode(NodeMessage::Checkpoints { shard, entries }));
     }
 
     /// The answer for a partition of which this broker has no replica, or that does not exist.

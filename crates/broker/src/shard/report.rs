@@ -10,7 +10,7 @@ use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration, TopicIma
 use ottla_protocol::types::{DirectoryId, PartitionId};
 
 use super::{Shard, ShardEffect};
-use crate::node::NodeInput;
+use crate::message::NodeMessage;
 use crate::partition::LogCheck;
 
 impl Shard {
@@ -48,10 +48,10 @@ impl Shard {
             }
         }
         if !replicas.is_empty() {
-            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }));
+            self.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
         if !partitions.is_empty() {
-            self.push(ShardEffect::ToNode(NodeInput::LeadersRecovered { partitions }));
+            self.push(ShardEffect::ToNode(NodeMessage::LeadersRecovered { partitions }));
         }
     }
 
@@ -66,7 +66,7 @@ impl Shard {
         });
         let replicas: Vec<_> = misplaced.collect();
         if !replicas.is_empty() {
-            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }));
+            self.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
     }
 
@@ -88,7 +88,7 @@ impl Shard {
         });
         let replicas: Vec<_> = eligible.map(|partition| (partition.id, DirectoryId::LOST)).collect();
         if !replicas.is_empty() {
-            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }));
+            self.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
     }
 
@@ -115,7 +115,7 @@ impl Shard {
             }
         }
         if !replicas.is_empty() {
-            self.push(ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }));
+            self.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
     }
 

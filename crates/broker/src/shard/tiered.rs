@@ -10,7 +10,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::Shard;
-use crate::internal_topics::SHARE_GROUP_STATE;
+use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::partition::Partition;
 
 impl Shard {

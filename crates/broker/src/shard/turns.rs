@@ -10,7 +10,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::{Shard, ShardEffect};
-use crate::job::Job;
+use crate::shard::job::Job;
 
 /// Concurrent syncs of coordinator logs in one log directory, over all shards: half of its sync threads.
 const BROKER_RUNNING_MAX: u16 = 8;

@@ -21,8 +21,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::settings::OffsetReset;
 use super::{Acknowledge, Member, Refused, ShareMessage, persister, refused};
-use crate::effect::ShardId;
 use crate::purgatory::ParkedId;
+use crate::request::ShardId;
 use crate::shard::{OwnRequest, Shard};
 
 /// One partition as one group works through it, in one life here.

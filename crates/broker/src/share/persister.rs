@@ -22,10 +22,11 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 use super::partitions::{self, PlaceKey};
 use super::remote;
 use crate::api::share::{offsets, state};
-use crate::internal_topics::{SHARE_GROUP_STATE, own_context};
+use crate::config::internal_topics::{SHARE_GROUP_STATE, own_context};
 use crate::peer::{PeerAnswer, PeerChannel};
 use crate::purgatory::ParkedId;
-use crate::shard::{PeerPurpose, RequestOrigin, Shard, Waiting};
+use crate::request::RequestOrigin;
+use crate::shard::{PeerPurpose, Shard, Waiting};
 
 /// How the answers of share coordinators are gathered.
 pub(crate) enum Gathered {

@@ -17,9 +17,9 @@ use ottla_storage::log::{AbortedTransaction, CachedRead, ColdRead, Log, ReadErro
 
 use super::partitions::{self, PlaceState};
 use super::{Given, Member, Refused, ShareMessage, refused};
-use crate::effect::ShardId;
-use crate::job::Job;
 use crate::purgatory::ParkedId;
+use crate::request::ShardId;
+use crate::shard::job::Job;
 use crate::shard::{Shard, ShardEffect, Waiting};
 
 /// What a fetch wants of this shard's partitions.

@@ -11,7 +11,7 @@ use ottla_protocol::types::PartitionId;
 
 use super::Member;
 use crate::budget::{BrokerBudgets, Budget, Reservation};
-use crate::effect::ConnectionId;
+use crate::request::ConnectionId;
 
 /// `ShareSessionEpoch` of a request that opens a session.
 pub(crate) const INITIAL_EPOCH: i32 = 0;

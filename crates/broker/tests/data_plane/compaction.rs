@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::job::{CleanTask, Job};
-use ottla_broker::node::NodeInput;
+use ottla_broker::message::NodeMessage;
 use ottla_broker::shard::ShardInput;
+use ottla_broker::shard::job::{CleanTask, Job};
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::record::{BatchBuilder, BatchOptions, batches, records};
@@ -76,7 +76,7 @@ fn segments(client: &Harness, folder: &str) -> usize {
 /// What the control plane was told last about how far `orders-0` is compacted.
 fn reported(client: &Harness) -> Option<i64> {
     let entries = client.to_node.iter().rev().find_map(|input| match input {
-        NodeInput::Checkpoints { entries, .. } => {
+        NodeMessage::Checkpoints { entries, .. } => {
             entries.iter().find(|entry| &*entry.topic == ORDERS.name && entry.partition == 0)
         }
         _ => None,
@@ -263,7 +263,7 @@ fn a_full_disk_postpones_a_round_and_a_failed_sync_takes_the_directory_offline()
     });
     client.pass(BACKOFF);
     client.settle();
-    assert!(client.to_node.iter().any(|input| matches!(input, NodeInput::LogDirFailed { log_dir: 0 })));
+    assert!(client.to_node.iter().any(|input| matches!(input, NodeMessage::LogDirFailed { log_dir: 0 })));
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::job::Job;
+use ottla_broker::shard::job::Job;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
@@ -151,7 +151,7 @@ fn init_transaction(client: &mut Harness, id: &str) -> i16 {
 
 fn grant_producer_ids(client: &mut Harness) {
     let block =
-        || ottla_broker::node::ProducerIdBlock { first: ottla_protocol::types::ProducerId(0), count: 100 };
+        || ottla_broker::message::ProducerIdBlock { first: ottla_protocol::types::ProducerId(0), count: 100 };
     client.handle_all(|| ottla_broker::shard::ShardInput::ProducerIds(Ok(block())));
 }
 

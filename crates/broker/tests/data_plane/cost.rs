@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_broker::node::NodeInput;
+use ottla_broker::message::NodeMessage;
 
 use crate::harness::cluster::{self, ORDERS, ORDERS_AGAIN, PAYMENTS};
 use crate::harness::{Harness, Options};
@@ -18,7 +18,7 @@ fn start(topic_configs: Vec<(&'static str, &'static str)>) -> Harness {
 /// Takes the checkpoint reports, and returns the topics in them; `None` if there was no report.
 fn reported_topics(client: &mut Harness) -> Option<Vec<String>> {
     let reports = client.to_node.drain(..).filter_map(|input| match input {
-        NodeInput::Checkpoints { entries, .. } => Some(entries),
+        NodeMessage::Checkpoints { entries, .. } => Some(entries),
         _ => None,
     });
     let topics =

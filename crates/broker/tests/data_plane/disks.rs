@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use ottla_broker::job::Job;
-use ottla_broker::node::NodeInput;
+use ottla_broker::message::NodeMessage;
 use ottla_broker::shard::ShardInput;
+use ottla_broker::shard::job::Job;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
 use ottla_protocol::messages::fetch_request::FetchRequest;
@@ -39,7 +39,7 @@ fn fail(client: &Harness, operation: Operation) {
 
 fn failed_dirs(client: &Harness) -> Vec<usize> {
     let told = client.to_node.iter().filter_map(|input| match input {
-        NodeInput::LogDirFailed { log_dir } => Some(*log_dir),
+        NodeMessage::LogDirFailed { log_dir } => Some(*log_dir),
         _ => None,
     });
     told.collect()
@@ -241,7 +241,7 @@ fn a_stop_that_takes_long_does_not_forget_where_logs_stand() {
     let mut client = Harness::new();
     client.ask(&produce(1, batch(client.now, &["a"])));
     let reports = |client: &Harness| {
-        client.to_node.iter().filter(|input| matches!(input, NodeInput::Checkpoints { .. })).count()
+        client.to_node.iter().filter(|input| matches!(input, NodeMessage::Checkpoints { .. })).count()
     };
     client.handle_all(|| ShardInput::Stop);
     let last = reports(&client);
@@ -259,7 +259,7 @@ fn a_topic_that_is_deleted_during_a_stop_does_not_make_the_others_forgotten() {
     client.publish(&cluster::create(brief));
     client.publish(&[cluster::delete(brief)]);
     let reports = client.to_node.iter().filter_map(|input| match input {
-        NodeInput::Checkpoints { shard, entries } => Some((*shard, entries)),
+        NodeMessage::Checkpoints { shard, entries } => Some((*shard, entries)),
         _ => None,
     });
     // The last one of each shard.
@@ -476,7 +476,7 @@ fn what_was_read_again_after_a_crash_is_soon_spared_the_next_one() {
     client.run_jobs();
     client.pass(std::time::Duration::from_secs(1));
     let synced = client.to_node.iter().filter_map(|input| match input {
-        NodeInput::Checkpoints { entries, .. } => entries.iter().map(|entry| entry.recovery_point.0).max(),
+        NodeMessage::Checkpoints { entries, .. } => entries.iter().map(|entry| entry.recovery_point.0).max(),
         _ => None,
     });
     assert_eq!(synced.max(), Some(4));

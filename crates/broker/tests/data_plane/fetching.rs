@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ottla_broker::job::Job;
 use ottla_broker::shard::ShardInput;
+use ottla_broker::shard::job::Job;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::fetch_request::{FetchRequest, ReplicaState};
 use ottla_protocol::messages::fetch_response::EpochEndOffset;

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_broker::job::Job;
 use ottla_broker::shard::ShardInput;
+use ottla_broker::shard::job::Job;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Request;
 use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;

@@ -8,16 +8,17 @@ use std::time::Duration;
 
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::StaticConfig;
-use ottla_broker::connection::ConnectionState;
-use ottla_broker::effect::{
-    ConnectionId, NodeRequest, NodeResponse, PartitionCheckpoint, RequestId, ShardId,
-};
-use ottla_broker::job::{Job, JobDone};
+use ottla_broker::config::source::SettingsSource;
 use ottla_broker::kraft_level::KRaftLevel;
-use ottla_broker::log_dirs::LogDirs;
-use ottla_broker::node::{BootedLogDir, NodeInput, ReplicaFolder, settle_interrupted_moves};
-use ottla_broker::response::{Answer, ResponseSink};
-use ottla_broker::settings::SettingsSource;
+use ottla_broker::message::{
+    BootedLogDir, NodeMessage, NodeRequest, NodeResponse, PartitionCheckpoint, ReplicaFolder,
+};
+use ottla_broker::node::settle_interrupted_moves;
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId, ShardId};
+use ottla_broker::shard::job::{Job, JobDone};
+use ottla_broker::shard::log_dirs::LogDirs;
 use ottla_broker::shard::{Identity, Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_metadata::delta::MetadataDelta;
 use ottla_metadata::image::{MetadataImage, Provenance};
@@ -117,7 +118,7 @@ pub struct Harness {
     pub now: Now,
     /// Jobs that wait to be run, each with its shard.
     pub jobs: Vec<(ShardId, Job)>,
-    pub to_node: Vec<NodeInput>,
+    pub to_node: Vec<NodeMessage>,
     stopped: usize,
     /// Connections that the shard wants closed.
     pub closed: Vec<ConnectionId>,
@@ -399,11 +400,11 @@ impl Harness {
     /// The requests that the shard has handed to the control plane since the last call.
     pub fn take_node_requests(&mut self) -> Vec<NodeRequest> {
         let (requests, others) =
-            std::mem::take(&mut self.to_node).into_iter().partition(|i| matches!(i, NodeInput::Request(_)));
+            std::mem::take(&mut self.to_node).into_iter().partition(|i| matches!(i, NodeMessage::Request(_)));
         self.to_node = others;
-        let requests: Vec<NodeInput> = requests;
+        let requests: Vec<NodeMessage> = requests;
         let only = requests.into_iter().map(|input| match input {
-            NodeInput::Request(request) => request,
+            NodeMessage::Request(request) => request,
             _ => unreachable!("only these were taken"),
         });
         only.collect()
@@ -426,7 +427,7 @@ impl Harness {
         self.run_jobs();
         assert!(self.has_stopped());
         let stopped = self.to_node.iter().filter_map(|input| match input {
-            NodeInput::ShardStopped { is_clean, .. } => Some(*is_clean),
+            NodeMessage::ShardStopped { is_clean, .. } => Some(*is_clean),
             _ => None,
         });
         let stopped: Vec<bool> = stopped.collect();
@@ -453,7 +454,7 @@ impl Harness {
 
     fn start_again(&mut self, is_clean: bool) {
         for input in &self.to_node {
-            if let NodeInput::Checkpoints { shard, entries } = input {
+            if let NodeMessage::Checkpoints { shard, entries } = input {
                 self.checkpoints.insert(*shard, entries.clone());
             }
         }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
-use ottla_broker::job::Job;
+use ottla_broker::shard::job::Job;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use ottla_protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use ottla_protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};

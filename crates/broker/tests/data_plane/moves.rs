@@ -3,9 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ottla_broker::job::Job;
-use ottla_broker::node::NodeInput;
+use ottla_broker::message::NodeMessage;
 use ottla_broker::shard::ShardInput;
+use ottla_broker::shard::job::Job;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::alter_replica_log_dirs_request::{
@@ -44,11 +44,11 @@ fn alter(client: &mut Harness, topic: &str, path: &str) -> ErrorCode {
 fn assign(client: &mut Harness) -> bool {
     let (placed, others): (Vec<_>, Vec<_>) = std::mem::take(&mut client.to_node)
         .into_iter()
-        .partition(|it| matches!(it, NodeInput::ReplicasPlaced { .. }));
+        .partition(|it| matches!(it, NodeMessage::ReplicasPlaced { .. }));
     client.to_node = others;
     let mut records = Vec::new();
     for input in placed {
-        let NodeInput::ReplicasPlaced { replicas } = input else { continue };
+        let NodeMessage::ReplicasPlaced { replicas } = input else { continue };
         records.extend(replicas.iter().map(|(id, directory)| {
             MetadataRecord::PartitionChange(PartitionChangeRecord {
                 partition_id: id.partition,
@@ -245,7 +245,7 @@ fn a_directory_that_fails_at_the_end_of_a_move_takes_the_replica_along() {
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     let told = |client: &Harness| {
         let placed = client.to_node.iter().filter_map(|input| match input {
-            NodeInput::ReplicasPlaced { replicas } => Some(replicas),
+            NodeMessage::ReplicasPlaced { replicas } => Some(replicas),
             _ => None,
         });
         placed.flatten().filter(|(id, _)| id.partition == 0).map(|(_, at)| at.0.as_u128()).last()
@@ -406,7 +406,9 @@ fn a_topic_recreated_at_any_step_of_a_move_keeps_its_new_log() {
 /// The directory that the shard last reported for `orders-0`.
 fn last_reported_directory(client: &Harness) -> Option<u128> {
     client.to_node.iter().rev().find_map(|input| match input {
-        NodeInput::ReplicasPlaced { replicas } => replicas.last().map(|(_, directory)| directory.0.as_u128()),
+        NodeMessage::ReplicasPlaced { replicas } => {
+            replicas.last().map(|(_, directory)| directory.0.as_u128())
+        }
         _ => None,
     })
 }

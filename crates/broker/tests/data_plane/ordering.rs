@@ -1,6 +1,6 @@
 //! The requests of one connection that may overlap, and the order in which those take effect.
 
-use ottla_broker::ordering::RequestClass;
+use ottla_broker::request::ordering::RequestClass;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
 use ottla_protocol::messages::add_partitions_to_txn_request::{

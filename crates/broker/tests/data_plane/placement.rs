@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ottla_broker::node::NodeInput;
+use ottla_broker::message::NodeMessage;
 use ottla_broker::shard::ShardInput;
 use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::error::ErrorCode;
@@ -40,7 +40,7 @@ fn create_anywhere(topic: cluster::Topic) -> Vec<MetadataRecord> {
 fn placed(client: &mut Harness) -> BTreeMap<PartitionId, DirectoryId> {
     let told = std::mem::take(&mut client.to_node);
     let replicas = told.into_iter().filter_map(|input| match input {
-        NodeInput::ReplicasPlaced { replicas } => Some(replicas),
+        NodeMessage::ReplicasPlaced { replicas } => Some(replicas),
         _ => None,
     });
     replicas.flatten().collect()
@@ -49,7 +49,7 @@ fn placed(client: &mut Harness) -> BTreeMap<PartitionId, DirectoryId> {
 fn recovered(client: &mut Harness) -> Vec<PartitionId> {
     let told = std::mem::take(&mut client.to_node);
     let partitions = told.into_iter().filter_map(|input| match input {
-        NodeInput::LeadersRecovered { partitions } => Some(partitions),
+        NodeMessage::LeadersRecovered { partitions } => Some(partitions),
         _ => None,
     });
     let mut partitions: Vec<_> = partitions.flatten().collect();

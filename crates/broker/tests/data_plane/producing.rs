@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ottla_broker::node::{NodeInput, ProducerIdBlock};
+use ottla_broker::message::{NodeMessage, ProducerIdBlock};
 use ottla_broker::shard::ShardInput;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::message::Message;
@@ -82,8 +82,11 @@ fn a_duplicate_of_a_write_that_is_not_on_the_disk_yet_waits_as_well() {
 
 /// Answers the shard's asking for producer ids.
 fn grant(client: &mut Harness, block: Result<ProducerIdBlock, ErrorCode>) {
-    let asked =
-        client.to_node.iter().filter(|input| matches!(input, NodeInput::AllocateProducerIds { .. })).count();
+    let asked = client
+        .to_node
+        .iter()
+        .filter(|input| matches!(input, NodeMessage::AllocateProducerIds { .. }))
+        .count();
     assert_eq!(asked, 1, "asked once");
     client.to_node.clear();
     client.handle_all(|| ShardInput::ProducerIds(block));

@@ -3,7 +3,7 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ottla_broker::node::NodeInput;
+use ottla_broker::message::NodeMessage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::messages::produce_request::ProduceRequest;
@@ -51,7 +51,7 @@ fn the_log_start_offset_of_a_tiered_replica_stays_below_its_first_local_segment(
     client.settle();
     client.pass(Duration::from_secs(600));
     let reported = client.to_node.iter().filter_map(|input| match input {
-        NodeInput::Checkpoints { entries, .. } => entries.iter().find(|entry| entry.partition == 0),
+        NodeMessage::Checkpoints { entries, .. } => entries.iter().find(|entry| entry.partition == 0),
         _ => None,
     });
     let offsets: Vec<_> = reported.map(|entry| (entry.log_start_offset.0, entry.high_watermark.0)).collect();
@@ -74,7 +74,9 @@ fn the_leader_of_a_tiered_partition_hands_over_unless_it_is_the_last_in_sync_rep
         client.publish(&[change.into()]);
         set_tiered(&mut client, "true");
         let reported = client.to_node.iter().filter_map(|input| match input {
-            NodeInput::ReplicasPlaced { replicas } => Some(replicas.iter().map(|(_, directory)| *directory)),
+            NodeMessage::ReplicasPlaced { replicas } => {
+                Some(replicas.iter().map(|(_, directory)| *directory))
+            }
             _ => None,
         });
         assert_eq!(reported.flatten().collect::<Vec<_>>(), expected);

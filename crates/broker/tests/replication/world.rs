@@ -9,16 +9,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::StaticConfig;
-use ottla_broker::connection::ConnectionState;
-use ottla_broker::effect::{
-    ConnectionId, NodeRequest, NodeResponse, PartitionCheckpoint, RequestId, ShardId,
-};
+use ottla_broker::config::source::SettingsSource;
 use ottla_broker::kraft_level::KRaftLevel;
-use ottla_broker::log_dirs::LogDirs;
-use ottla_broker::node::{BootedLogDir, NodeInput, ProducerIdBlock, ReplicaFolder};
+use ottla_broker::message::{
+    BootedLogDir, NodeMessage, NodeRequest, NodeResponse, PartitionCheckpoint, ProducerIdBlock, ReplicaFolder,
+};
 use ottla_broker::peer::{PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
-use ottla_broker::response::{Answer, ResponseSink};
-use ottla_broker::settings::SettingsSource;
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId, ShardId};
+use ottla_broker::shard::log_dirs::LogDirs;
 use ottla_broker::shard::{Identity, PeerMessage, Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
@@ -454,16 +454,16 @@ impl World {
         match effect {
             ShardEffect::Respond { request, response } => self.respond(id, request, &response),
             ShardEffect::Close(connection) => panic!("broker {id} closes {connection:?}"),
-            ShardEffect::ToNode(NodeInput::Request(request)) => self.ask_controller(id, &request),
-            ShardEffect::ToNode(NodeInput::Checkpoints { shard, entries }) => {
+            ShardEffect::ToNode(NodeMessage::Request(request)) => self.ask_controller(id, &request),
+            ShardEffect::ToNode(NodeMessage::Checkpoints { shard, entries }) => {
                 self.brokers.get_mut(&id).unwrap().checkpoints.insert(shard, entries);
             }
-            ShardEffect::ToNode(NodeInput::AllocateProducerIds { shard }) => {
+            ShardEffect::ToNode(NodeMessage::AllocateProducerIds { shard }) => {
                 self.blocks += 1;
                 let block = ProducerIdBlock { first: ProducerId(self.blocks * 1000), count: 1000 };
                 self.tell(id, shard, ShardInput::ProducerIds(Ok(block)));
             }
-            ShardEffect::ToNode(NodeInput::ReplicasPlaced { replicas }) => {
+            ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }) => {
                 self.assign_replicas(id, &replicas)
             }
             ShardEffect::ToNode(_) | ShardEffect::Stopped => {}

@@ -6,7 +6,7 @@ use std::net::{IpAddr, ToSocketAddrs};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use ottla_broker::config::{BrokerConfig, ConfigLayers};
-use ottla_broker::connection_quota::{ConnectionLimits, ConnectionQuota, ConnectionRefusal};
+use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRefusal};
 use tokio::sync::Notify;
 
 use super::descriptors::{Descriptor, Descriptors};

@@ -17,10 +17,10 @@ use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
 use ottla_broker::budget::Reservation;
-use ottla_broker::connection::ConnectionState;
-use ottla_broker::effect::RequestId;
-use ottla_broker::ordering::RequestClass;
-use ottla_broker::response::{Answer, ResponseSink};
+use ottla_broker::request::RequestId;
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::ordering::RequestClass;
+use ottla_broker::request::response::{Answer, ResponseSink};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;

@@ -4,13 +4,12 @@
 //! Threads start on demand and end when they have been idle for a minute.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
-use std::thread;
 use std::time::Duration;
+use std::{io, thread};
 
-use ottla_broker::job::JobQueue;
+use ottla_broker::message::JobQueue;
 
 /// Threads per log directory for flushes and checkpoints.
 const SYNC_THREADS: usize = 16;

@@ -4,10 +4,10 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
 
 use ottla_broker::config::BrokerConfig;
-use ottla_broker::effect::ShardId;
+use ottla_broker::config::source::SettingsSource;
 use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
 use ottla_broker::peer::PeerRequest;
-use ottla_broker::settings::SettingsSource;
+use ottla_broker::request::ShardId;
 use ottla_broker::shard::ShardInput;
 use tokio::sync::mpsc::UnboundedSender;
 

@@ -8,7 +8,7 @@ use std::cell::RefCell;
 use std::io;
 use std::task::{Context, Poll};
 
-use ottla_broker::response::{ResponseSink, Splice};
+use ottla_broker::request::response::{ResponseSink, Splice};
 use rustix::net::SendFlags;
 use tokio::io::Interest;
 use tokio::net::TcpStream;

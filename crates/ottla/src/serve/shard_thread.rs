@@ -9,11 +9,11 @@ use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ottla_broker::connection::ConnectionState;
-use ottla_broker::effect::{ConnectionId, RequestId, ShardId};
-use ottla_broker::job::{Job, JobDone};
 use ottla_broker::node::NodeInput;
-use ottla_broker::response::{Answer, ResponseSink};
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId, ShardId};
+use ottla_broker::shard::job::{Job, JobDone};
 use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_protocol::time::Monotonic;
 use tokio::net::TcpStream;
@@ -419,7 +419,7 @@ impl ShardHost {
                 }
             }
             // The node outlives the shards; were it gone, the process is ending and nobody waits.
-            ShardEffect::ToNode(input) => drop(self.to_node.send(input)),
+            ShardEffect::ToNode(message) => drop(self.to_node.send(NodeInput::FromShard(message))),
             // A shard that is gone has stopped, and so do we, or its thread has died, and so does the process.
             ShardEffect::ToShard { shard, message } => {
                 let _ = self.to_shard(shard).send(ShardMessage::Input(ShardInput::FromShard(message)));

@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use anyhow::bail;
 use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
+use ottla_broker::config::log_levels::LogLevels;
+use ottla_broker::config::source::SettingsSource;
 use ottla_broker::config::{BrokerConfig, StaticConfig};
-use ottla_broker::effect::ShardId;
-use ottla_broker::log_dirs::LogDirs;
-use ottla_broker::log_levels::LogLevels;
 use ottla_broker::node::{Booted, BrokerStart, NodeInput};
 use ottla_broker::peer::PeerRequest;
-use ottla_broker::settings::SettingsSource;
+use ottla_broker::request::ShardId;
+use ottla_broker::shard::log_dirs::LogDirs;
 use ottla_broker::shard::{Identity, ShardSetup};
 use ottla_storage::io::Disk;
 use rustix::process::{Resource, getrlimit};

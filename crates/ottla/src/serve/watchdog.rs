@@ -86,7 +86,7 @@ impl Watchdog {
 mod tests {
     use std::path::Path;
 
-    use ottla_broker::job::JobQueue;
+    use ottla_broker::message::JobQueue;
 
     use super::*;
 

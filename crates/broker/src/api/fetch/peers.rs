@@ -15,10 +15,10 @@ use ottla_protocol::types::{Offset, PartitionId};
 
 use super::{Access, Asker, Fetched, Parked, read_all, resolve, respond, retry, unanswered};
 use crate::api::fetch_request::FetchParams;
-use crate::effect::ShardId;
 use crate::fetch_session::FetchTarget;
 use crate::partition::ReaderKind;
 use crate::purgatory::ParkedId;
+use crate::request::ShardId;
 use crate::shard::{Peer, Shard, Waiting};
 
 /// What one other shard has of a request.

@@ -13,7 +13,8 @@ use ottla_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHe
 use ottla_protocol::time::Now;
 
 use super::{Gathered, ask_one, describing, distinct};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::Shard;
 
 /// Whether groups of the consumer protocol are served: by the broker's config and the cluster's feature level.
 fn is_enabled(shard: &Shard) -> bool {

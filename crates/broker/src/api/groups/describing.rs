@@ -11,8 +11,9 @@ use ottla_protocol::messages::{
 use ottla_protocol::time::Now;
 
 use super::{Gathered, by_partition};
-use crate::authorized;
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::security::operations;
+use crate::shard::Shard;
 
 /// A group of one kind, as a response describes it.
 pub(super) trait Described: Sized {
@@ -84,7 +85,7 @@ pub(super) fn groups<G: Described>(
         let group = described.remove(id);
         let group = group.unwrap_or_else(|| G::failed(id.clone(), ErrorCode::INVALID_GROUP_ID));
         let shows_operations = include_operations && group.is_found();
-        group.with_operations(if shows_operations { authorized::GROUP } else { authorized::NOT_REQUESTED })
+        group.with_operations(if shows_operations { operations::GROUP } else { operations::NOT_REQUESTED })
     });
     groups.collect()
 }

@@ -24,7 +24,8 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::TopicId;
 
 use super::Gathered;
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::Shard;
 
 /// Partitions of an OffsetCommit that do not exist, with their error.
 pub(crate) type RefusedCommits = Vec<OffsetCommitResponseTopic>;

@@ -16,7 +16,8 @@ use ottla_protocol::time::Now;
 
 use super::{Gathered, ask_one, describing, distinct};
 use crate::api::share::is_member_id;
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::Shard;
 
 pub(super) fn heartbeat(
     shard: &mut Shard,

@@ -17,7 +17,8 @@ use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHear
 use ottla_protocol::time::Now;
 
 use super::{Gathered, ask_one, describing, distinct};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::Shard;
 
 /// The status that says that internal topics are missing.
 const MISSING_INTERNAL_TOPICS: i8 = 3;

@@ -21,10 +21,10 @@ use super::{AppendParams, PeerBatch, Pending, respond_if_done, update_outcome};
 use crate::api::request_memory;
 use crate::api::verification::Verdict;
 use crate::budget::Reservation;
-use crate::effect::ConnectionId;
-use crate::job::Job;
+use crate::config::source::TopicSettings;
 use crate::purgatory::ParkedId;
-use crate::settings::TopicSettings;
+use crate::request::ConnectionId;
+use crate::shard::job::Job;
 use crate::shard::{Shard, ShardEffect};
 
 /// Work that a shard spends on the validation of one request, in compressed bytes.

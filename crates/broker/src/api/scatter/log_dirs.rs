@@ -14,8 +14,8 @@ use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsRespons
 use super::topics::{self, by_name};
 use super::{Scatter, Shards};
 use crate::api::alter_replica_log_dirs;
-use crate::effect::ShardId;
-use crate::log_dirs::WISHES_MAX;
+use crate::request::ShardId;
+use crate::shard::log_dirs::WISHES_MAX;
 
 impl Scatter for DescribeLogDirsRequest {
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {

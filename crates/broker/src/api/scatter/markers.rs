@@ -10,7 +10,7 @@ use ottla_protocol::messages::write_txn_markers_response::{
 };
 
 use super::{Scatter, Shards};
-use crate::effect::ShardId;
+use crate::request::ShardId;
 
 impl Scatter for WriteTxnMarkersRequest {
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {

@@ -10,7 +10,7 @@ use ottla_protocol::messages::{
 };
 
 use super::{PARTS_TIMEOUT, Scatter, Shards};
-use crate::effect::ShardId;
+use crate::request::ShardId;
 
 /// A topic with partitions in a message.
 pub(super) trait Topic: Default {

@@ -4,8 +4,7 @@
 //! asked for. If there was nothing, the request waits until one of them has news, or its time is up.
 //! Source: Kafka `KafkaApis.handleShareFetchRequest`, `handleShareAcknowledgeRequest`, `DelayedShareFetch`.
 
-use std::collections::VecDeque;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use ottla_coordinator::share_partition::Acquired;
@@ -18,9 +17,9 @@ use ottla_protocol::types::{PartitionId, TopicId};
 use super::request::{self, Batches};
 use super::response::{self, Outcomes};
 use crate::api::request_memory::{self, BYTES_PER_ELEMENT};
-use crate::effect::ShardId;
 use crate::purgatory::ParkedId;
-use crate::shard::{RequestOrigin, Shard, Waiting};
+use crate::request::{RequestOrigin, ShardId};
+use crate::shard::{Shard, Waiting};
 use crate::share::reading::Reading;
 use crate::share::sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionRequest};
 use crate::share::{Acknowledge, Given, Member, Refused, ShareMessage, refused};

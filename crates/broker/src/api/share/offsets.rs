@@ -28,7 +28,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId, Uuid};
 use crate::api::groups::Gathered;
 use crate::peer::{PeerBody, PeerChannel};
 use crate::purgatory::ParkedId;
-use crate::shard::{OwnRequest, PeerPurpose, RequestOrigin, Shard, Waiting};
+use crate::request::RequestOrigin;
+use crate::shard::{OwnRequest, PeerPurpose, Shard, Waiting};
 use crate::share::ShareMessage;
 use crate::share::persister::{self, Purpose};
 

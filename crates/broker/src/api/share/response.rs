@@ -17,8 +17,9 @@ use ottla_protocol::types::PartitionId;
 use ottla_storage::log::Region;
 
 use crate::api::metadata::{self, LeaderEndpoint};
-use crate::response::{FrameWriter, ResponseSink};
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::request::response::{FrameWriter, ResponseSink};
+use crate::shard::Shard;
 use crate::share::{Given, Refused};
 
 /// What became of a member's acknowledgements, by partition.

@@ -24,8 +24,9 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 use ottla_protocol::wire::DecodeError;
 
 use crate::api::{cluster_action, decode};
-use crate::internal_topics::SHARE_GROUP_STATE;
-use crate::shard::{RequestOrigin, Shard};
+use crate::config::internal_topics::SHARE_GROUP_STATE;
+use crate::request::RequestOrigin;
+use crate::shard::Shard;
 use crate::share::persister::Gathered;
 
 /// The partitions of a request by topic, in its order: the response has the same.

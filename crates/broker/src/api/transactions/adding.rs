@@ -18,7 +18,8 @@ use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::Gathered;
 use crate::api::cluster_action;
-use crate::shard::{RequestOrigin, Shard};
+use crate::request::RequestOrigin;
+use crate::shard::Shard;
 
 /// First version of brokers: it has many transactions, and adds for the clients of transaction version 2.
 const BATCHED_FROM: i16 = 4;

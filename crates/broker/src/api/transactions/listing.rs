@@ -12,9 +12,10 @@ use ottla_protocol::time::Now;
 
 use super::Gathered;
 use crate::budget::Reservation;
-use crate::internal_topics::TRANSACTION_STATE;
-use crate::job::Job;
-use crate::shard::{RequestOrigin, Shard, ShardEffect};
+use crate::config::internal_topics::TRANSACTION_STATE;
+use crate::request::RequestOrigin;
+use crate::shard::job::Job;
+use crate::shard::{Shard, ShardEffect};
 
 /// Estimated bytes of a pattern job without its transactions. It bounds the number of jobs in flight.
 const JOB_SIZE: usize = 1 << 20;

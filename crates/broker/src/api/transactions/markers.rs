@@ -20,9 +20,10 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, ProducerId};
 
 use crate::api::groups;
-use crate::internal_topics::CONSUMER_OFFSETS;
+use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::purgatory::ParkedId;
-use crate::shard::{RequestOrigin, Shard, Waiting};
+use crate::request::RequestOrigin;
+use crate::shard::{Shard, Waiting};
 
 /// Maximum number of markers that a shard appends for one request; each is a write of its own. The others get
 /// REQUEST_TIMED_OUT, on which transaction coordinators send them again.

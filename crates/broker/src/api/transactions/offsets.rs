@@ -20,8 +20,9 @@ use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId, TopicId};
 
 use crate::api::groups::Gathered;
 use crate::api::verification::{self, Held, Operation, Target, Verdict, Work};
-use crate::internal_topics::CONSUMER_OFFSETS;
-use crate::shard::{Peer, RequestOrigin, Shard};
+use crate::config::internal_topics::CONSUMER_OFFSETS;
+use crate::request::RequestOrigin;
+use crate::shard::{Peer, Shard};
 
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 6;

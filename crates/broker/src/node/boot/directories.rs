@@ -23,7 +23,8 @@ use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
 use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, mend_topic_id};
 use super::unknown::{refuse_unknown, reject_tiered_replicas};
-use super::{AutoFormat, BootError, BootedLogDir, NodeSetup, ReplicaFolder};
+use super::{AutoFormat, BootError, NodeSetup};
+use crate::message::{BootedLogDir, ReplicaFolder};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
 
 /// One log directory that is online.

@@ -17,7 +17,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId};
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
 
-use super::{BootedLogDir, ReplicaFolder};
+use crate::message::{BootedLogDir, ReplicaFolder};
 
 /// Gives copies without an original the replica's name, and leaves the others to the shards. Answers the folders that nobody needs.
 ///

@@ -9,7 +9,7 @@ use ottla_protocol::messages::delete_acls_request::DeleteAclsRequest;
 use ottla_protocol::messages::describe_acls_request::DescribeAclsRequest;
 use ottla_protocol::wire::Reader;
 
-use crate::effect::NodeRequest;
+use crate::message::NodeRequest;
 
 /// What a client sends for a type of resource or pattern, an operation or a permission that it does not know itself.
 const UNKNOWN: i8 = 0;

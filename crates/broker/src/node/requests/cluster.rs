@@ -15,7 +15,7 @@ use ottla_protocol::wire::Reader;
 use super::super::control_plane::with_context;
 use super::super::{Node, NodeFailure};
 use super::{Answer, TIMEOUT_DEFAULT, Waiting, refusal, respond, response_frame};
-use crate::effect::NodeRequest;
+use crate::message::NodeRequest;
 
 impl Node {
     /// Decides what another node asks.

@@ -23,7 +23,7 @@ use ottla_protocol::messages::incremental_alter_configs_response::{
 };
 use ottla_protocol::types::BrokerId;
 
-use crate::log_levels::{LevelChange, LogLevels};
+use crate::config::log_levels::{LevelChange, LogLevels};
 
 /// Operation codes of IncrementalAlterConfigs.
 const OPERATIONS: [&str; 4] = ["SET", "DELETE", "APPEND", "SUBTRACT"];

@@ -9,7 +9,7 @@ use ottla_protocol::wire::Reader;
 use super::super::control_plane::with_context;
 use super::super::{Node, NodeFailure};
 use super::respond;
-use crate::effect::NodeRequest;
+use crate::message::NodeRequest;
 
 impl Node {
     pub(super) fn update_features(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {

@@ -6,9 +6,9 @@
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;
 
-use crate::api::request_memory::footprint;
-use crate::effect::NodeRequest;
 use crate::log_throttle::LogThrottle;
+use crate::message::NodeRequest;
+use crate::request::footprint;
 
 /// Returns `true` if the request exceeds the limits of its API.
 pub(super) fn is_too_large(request: &NodeRequest, log: &mut LogThrottle, now: Monotonic) -> bool {

@@ -8,8 +8,8 @@ use ottla_protocol::wire::Reader;
 
 use super::super::Node;
 use super::{respond, response_frame};
-use crate::api::describe_cluster;
-use crate::effect::NodeRequest;
+use crate::message::NodeRequest;
+use crate::request::describe_cluster;
 
 impl Node {
     pub(super) fn describe_quorum(&mut self, request: &NodeRequest) {

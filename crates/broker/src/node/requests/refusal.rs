@@ -52,7 +52,7 @@ use ottla_protocol::messages::update_features_response::UpdateFeaturesResponse;
 use ottla_protocol::wire::Reader;
 
 use super::response_frame;
-use crate::effect::NodeRequest;
+use crate::message::NodeRequest;
 
 /// The response frame that refuses all of a request; `None` closes the connection.
 pub(super) fn frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {

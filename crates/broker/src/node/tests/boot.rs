@@ -45,11 +45,11 @@ fn the_first_image_has_the_broker_fenced_and_ready_comes_after_the_unfencing() {
     assert!(harness.booted.image.cluster.broker(BrokerId(1)).unwrap().fenced);
     harness.run();
     assert_eq!(harness.effects.len(), 0, "nothing happens before the shards are ready");
-    harness.tell(NodeInput::ShardReady { shard: ShardId(1) });
-    harness.tell(NodeInput::ShardReady { shard: ShardId(1) });
+    harness.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(1) }));
+    harness.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(1) }));
     harness.run();
     assert_eq!(harness.effects.len(), 0, "one of two is ready");
-    harness.tell(NodeInput::ShardReady { shard: ShardId(0) });
+    harness.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) }));
     harness.run();
     let [NodeEffect::Publish { image, changes }, NodeEffect::Ready] = harness.effects.as_slice() else {
         panic!("{:?}", harness.effects)

@@ -99,7 +99,7 @@ fn a_broker_that_falls_silent_is_fenced_when_its_session_ends() {
 #[test]
 fn a_killed_broker_is_fenced_as_soon_as_its_listener_proves_it_dead() {
     let (mut harness, _) = cluster();
-    harness.tell(NodeInput::HeartbeatsEnded { connection: ConnectionId(7) });
+    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     let probes = take_probes(&mut harness);
     assert_eq!((probes.len(), &*probes[0].to.host, probes[0].to.port), (1, "other", 9092));
     harness.tell(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
@@ -111,7 +111,7 @@ fn a_killed_broker_is_fenced_as_soon_as_its_listener_proves_it_dead() {
 #[test]
 fn a_broker_that_was_never_reached_is_not_taken_for_dead_when_it_is_not_reached_again() {
     let (mut harness, _) = cluster_in_which_greetings_end(PeerError::Refused);
-    harness.tell(NodeInput::HeartbeatsEnded { connection: ConnectionId(7) });
+    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     let probes = take_probes(&mut harness);
     harness.tell(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
     harness.run();
@@ -121,7 +121,7 @@ fn a_broker_that_was_never_reached_is_not_taken_for_dead_when_it_is_not_reached_
 #[test]
 fn a_broker_that_answers_is_not_fenced() {
     let (mut harness, broker_epoch) = cluster();
-    harness.tell(NodeInput::HeartbeatsEnded { connection: ConnectionId(7) });
+    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     let probes = take_probes(&mut harness);
     harness.tell(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::TimedOut))));
     // It speaks again before the next probe.
@@ -137,7 +137,7 @@ fn a_killed_broker_that_comes_back_at_once_does_not_wait_for_its_former_session(
     let next_life = BrokerRegistrationRequest { incarnation_id: Uuid::from_u128(4713), ..registration() };
     let refused = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
     assert_eq!(ErrorCode::from(harness.call(&next_life, 4).error_code), refused);
-    harness.tell(NodeInput::HeartbeatsEnded { connection: ConnectionId(7) });
+    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     // Somebody who has other directories may be anybody.
     let other = BrokerRegistrationRequest { log_dirs: vec![Uuid::from_u128(4714)], ..next_life.clone() };
     assert_eq!(ErrorCode::from(harness.call(&other, 4).error_code), refused);

@@ -33,7 +33,8 @@ fn live(disk: &SimulatedDisk, seed: u64) -> Told {
     }
     harness.tell(NodeInput::Stop);
     for shard in 0..2 {
-        harness.tell(NodeInput::ShardStopped { shard: ShardId(shard), is_clean: true });
+        harness
+            .tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(shard), is_clean: true }));
     }
     harness.run();
     told

@@ -29,12 +29,12 @@ impl Harness {
         let image = Arc::clone(self.node.image());
         let placed = partitions(&image, topic).into_iter().enumerate();
         let replicas = placed.map(|(at, (id, _))| (id, directories[at % directories.len()])).collect();
-        self.tell(NodeInput::ReplicasPlaced { replicas });
+        self.tell(NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas }));
         self.run();
     }
 
     fn fail(&mut self, log_dir: usize) {
-        self.tell(NodeInput::LogDirFailed { log_dir });
+        self.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir }));
         self.run();
     }
 
@@ -96,7 +96,7 @@ fn a_directory_that_fails_before_the_broker_serves_is_reported_when_it_does() {
     harness.place("orders");
     harness.stop();
     let mut harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
-    harness.tell(NodeInput::LogDirFailed { log_dir: 1 });
+    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     harness.shards_ready();
     harness.run();
     assert_eq!(harness.leaders("orders"), [1, -1, 1, -1]);
@@ -118,8 +118,8 @@ fn a_directory_whose_checkpoints_cannot_be_written_has_failed_for_the_shards_too
         high_watermark: Offset(7),
         cleaned_up_to: None,
     };
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(0), entries: vec![entry] });
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(1), entries: Vec::new() });
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(0), entries: vec![entry] }));
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(1), entries: Vec::new() }));
     harness.set_time(harness.now.mono + Duration::from_secs(60));
     harness.tell(NodeInput::Tick);
     harness.poll();
@@ -139,8 +139,8 @@ fn a_directory_whose_checkpoints_cannot_be_written_has_failed_for_the_shards_too
 fn a_shard_without_logs_does_not_vouch_for_the_others() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(0), entries: Vec::new() });
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(2), entries: Vec::new() });
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(0), entries: Vec::new() }));
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(2), entries: Vec::new() }));
     harness.set_time(harness.now.mono + Duration::from_secs(60));
     harness.tell(NodeInput::Tick);
     harness.poll();
@@ -183,7 +183,7 @@ fn a_killed_broker_is_trusted_unless_its_machine_or_a_directory_failed() {
         let mut harness = Harness::start(&disk, &setup(""), 1);
         harness.create_topic("orders", 1);
         if has_failed {
-            harness.tell(NodeInput::LogDirFailed { log_dir: 1 });
+            harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
             harness.run();
         }
         drop(harness);
@@ -209,14 +209,14 @@ fn leaders_that_have_recovered_after_an_unclean_stop_say_so() {
     };
     assert_eq!(states(&harness), [LeaderRecoveryState::Recovering; 2], "the election was unclean");
     let ids: Vec<_> = partitions(harness.node.image(), "orders").into_iter().map(|(id, _)| id).collect();
-    harness.tell(NodeInput::LeadersRecovered { partitions: ids[1..].to_vec() });
+    harness.tell(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids[1..].to_vec() }));
     harness.run();
     assert_eq!(states(&harness), [LeaderRecoveryState::Recovering, LeaderRecoveryState::Recovered]);
     let end = harness.node.image().provenance;
-    harness.tell(NodeInput::LeadersRecovered { partitions: ids[1..].to_vec() });
+    harness.tell(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids[1..].to_vec() }));
     harness.run();
     assert_eq!(harness.node.image().provenance, end, "it is said once");
-    harness.tell(NodeInput::LeadersRecovered { partitions: ids });
+    harness.tell(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids }));
     harness.run();
     assert_eq!(states(&harness), [LeaderRecoveryState::Recovered; 2]);
 }

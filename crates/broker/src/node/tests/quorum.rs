@@ -15,7 +15,7 @@ use ottla_storage::io::Operation;
 use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 
 use super::*;
-use crate::effect::NodeResponse;
+use crate::message::{NodeMessage, NodeResponse};
 use crate::peer::{PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
@@ -118,7 +118,10 @@ impl Cluster {
         let booted = Node::boot(self.disks[&id].shared(), &setup, self.now, seed).unwrap();
         if !booted.is_member {
             // It opens its logs at once.
-            self.at(self.opening, Event::Tell(id, NodeInput::ShardReady { shard: ShardId(0) }));
+            self.at(
+                self.opening,
+                Event::Tell(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
+            );
         }
         let member = Member { node: booted.node, is_ready: false, asked: BTreeMap::new() };
         self.members.insert(id, member);
@@ -165,7 +168,10 @@ impl Cluster {
                     self.answered(id, response);
                 }
                 NodeEffect::StartShards(_) => {
-                    self.at(self.opening, Event::Tell(id, NodeInput::ShardReady { shard: ShardId(0) }));
+                    self.at(
+                        self.opening,
+                        Event::Tell(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
+                    );
                 }
                 NodeEffect::Ready => {
                     let member = self.members.get_mut(&id).unwrap();
@@ -337,7 +343,13 @@ fn node_request(
         client_address: [127, 0, 0, 1].into(),
         listener: listener.into(),
     };
-    NodeInput::Request(NodeRequest { shard: ShardId(0), request: id, context, body, envelope: None })
+    NodeInput::FromShard(NodeMessage::Request(NodeRequest {
+        shard: ShardId(0),
+        request: id,
+        context,
+        body,
+        envelope: None,
+    }))
 }
 
 /// Until the fault is lifted.
@@ -489,7 +501,7 @@ fn a_new_active_controller_decides_what_it_has_asked_the_former_one_and_answers_
     let others: Vec<i32> = cluster.members.keys().copied().collect();
     for id in others {
         let replica = (PartitionId { topic_id, partition: 0 }, DirectoryId::LOST);
-        cluster.tell(id, NodeInput::ReplicasPlaced { replicas: vec![replica] });
+        cluster.tell(id, NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas: vec![replica] }));
     }
     cluster.run_until("another leader", |cluster| cluster.leader().is_some());
     cluster.create_topic(cluster.leader().unwrap(), "later");
@@ -503,7 +515,7 @@ fn an_active_controller_whose_shards_take_long_to_stop_is_not_woken_for_nothing(
     cluster.tell(leader, NodeInput::Stop);
     cluster.run_until("it stops", |cluster| cluster.members[&leader].node.phase == Phase::StoppingShards);
     // Another broker may be dead: that is looked into.
-    cluster.tell(leader, NodeInput::HeartbeatsEnded { connection: ConnectionId(9) });
+    cluster.tell(leader, NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(9) }));
     let (until, steps) = (cluster.now.mono + Duration::from_secs(15), std::cell::Cell::new(0));
     cluster.run_until("time passes", |cluster| {
         steps.set(steps.get() + 1);
@@ -654,7 +666,7 @@ fn an_active_controller_that_stops_decides_nothing_more() {
         node_request(id, (ApiKey::BrokerHeartbeat, 1), "CONTROLLER", Bytes::from(request.to_vec(1)));
     // It leaves office with the first, and the second comes in the same round.
     let node = &mut cluster.members.get_mut(&leader).unwrap().node;
-    node.handle(NodeInput::ShardStopped { shard: ShardId(0), is_clean: true }, now);
+    node.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: true }), now);
     assert!(matches!(node.phase, Phase::LeavingOffice(_)));
     node.handle(heartbeat, now);
     cluster.drain(leader);

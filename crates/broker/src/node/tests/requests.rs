@@ -174,13 +174,13 @@ fn a_body_that_cannot_be_read_closes_the_connection() {
     };
     let request = RequestId { connection: ConnectionId(1), sequence: 0 };
     let body = Bytes::from_static(&[0xff, 0xff]);
-    harness.tell(NodeInput::Request(NodeRequest {
+    harness.tell(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
         shard: ShardId(0),
         request,
         context,
         body,
         envelope: None,
-    }));
+    })));
     harness.run();
     let [NodeEffect::Respond(response)] = harness.effects.as_slice() else { panic!("{:?}", harness.effects) };
     assert_eq!((response.request, &response.frame), (request, &None));
@@ -191,8 +191,8 @@ fn producer_ids_come_in_blocks_that_are_never_given_twice() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.effects.clear();
-    harness.tell(NodeInput::AllocateProducerIds { shard: ShardId(0) });
-    harness.tell(NodeInput::AllocateProducerIds { shard: ShardId(1) });
+    harness.tell(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
+    harness.tell(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(1) }));
     harness.run();
     let blocks = |harness: &Harness| -> Vec<_> {
         let blocks = harness.effects.iter().filter_map(|effect| match effect {
@@ -207,7 +207,7 @@ fn producer_ids_come_in_blocks_that_are_never_given_twice() {
     drop(harness);
     disk.crash(ottla_storage::io::simulated::Survival::Nothing);
     let mut harness = Harness::start(&disk, &setup(""), 2);
-    harness.tell(NodeInput::AllocateProducerIds { shard: ShardId(0) });
+    harness.tell(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
     harness.run();
     assert_eq!(blocks(&harness), [(0, 2000, 1000)]);
 }

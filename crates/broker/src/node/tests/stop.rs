@@ -20,8 +20,11 @@ fn entry(topic: &str, offset: i64) -> PartitionCheckpoint {
 fn a_clean_stop_writes_checkpoints_and_markers_with_the_broker_epoch() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(0), entries: vec![entry("orders", 7)] });
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(1), entries: Vec::new() });
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints {
+        shard: ShardId(0),
+        entries: vec![entry("orders", 7)],
+    }));
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(1), entries: Vec::new() }));
     let epoch = harness.booted.broker_epoch;
     harness.stop();
     let text = |path: &str| String::from_utf8(disk.contents(Path::new(path)).unwrap()).unwrap();
@@ -43,7 +46,10 @@ fn while_the_shards_stop_nothing_is_due_that_is_not_done() {
     let mut harness = Harness::start(&disk, &setup("metadata.log.max.snapshot.interval.ms=1000"), 1);
     harness.send(&create_topics(&[("a", 1)]), 7);
     harness.run();
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(0), entries: vec![entry("a", 7)] });
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints {
+        shard: ShardId(0),
+        entries: vec![entry("a", 7)],
+    }));
     harness.tell(NodeInput::Stop);
     harness.run();
     for _ in 0..3 {
@@ -62,7 +68,8 @@ fn what_was_asked_before_the_stop_is_answered() {
     harness.tell(NodeInput::Stop);
     let after = harness.send(&create_topics(&[("b", 1)]), 7);
     for shard in 0..2 {
-        harness.tell(NodeInput::ShardStopped { shard: ShardId(shard), is_clean: true });
+        harness
+            .tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(shard), is_clean: true }));
     }
     harness.run();
     assert!(harness.response::<CreateTopicsRequest>(before, 7).is_some());
@@ -91,10 +98,13 @@ fn the_broker_is_fenced_and_without_leaderships_when_it_has_stopped() {
 fn a_shard_that_did_not_close_its_logs_makes_the_stop_unclean() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.tell(NodeInput::Checkpoints { shard: ShardId(0), entries: vec![entry("orders", 7)] });
+    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints {
+        shard: ShardId(0),
+        entries: vec![entry("orders", 7)],
+    }));
     harness.tell(NodeInput::Stop);
-    harness.tell(NodeInput::ShardStopped { shard: ShardId(0), is_clean: false });
-    harness.tell(NodeInput::ShardStopped { shard: ShardId(1), is_clean: true });
+    harness.tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: false }));
+    harness.tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(1), is_clean: true }));
     harness.run();
     assert!(matches!(harness.effects.last(), Some(NodeEffect::Stopped)));
     for file in ["/a/.kafka_cleanshutdown", "/b/.kafka_cleanshutdown", "/b/recovery-point-offset-checkpoint"]
@@ -116,12 +126,12 @@ fn a_failed_data_directory_loses_its_replicas_and_a_failed_metadata_directory_en
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let lost = harness.booted.log_dirs[1].directory_id;
-    harness.tell(NodeInput::LogDirFailed { log_dir: 1 });
+    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     harness.run();
     let broker = Arc::clone(harness.node.image().cluster.broker(BrokerId(1)).unwrap());
     assert!(!broker.log_dirs.contains(&lost) && broker.log_dirs.len() == 1);
     harness.effects.clear();
-    harness.tell(NodeInput::LogDirFailed { log_dir: 0 });
+    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 0 }));
     harness.run();
     assert!(matches!(harness.effects.as_slice(), [NodeEffect::Fatal(NodeFailure::Directory(_))]));
 }
@@ -135,10 +145,10 @@ fn a_broker_whose_last_data_directory_fails_ends() {
         let is_end = |effect: &NodeEffect| matches!(effect, NodeEffect::Fatal(NodeFailure::Directory(_)));
         harness.effects.iter().any(is_end)
     };
-    harness.tell(NodeInput::LogDirFailed { log_dir: 0 });
+    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 0 }));
     harness.run();
     assert!(!ends(&harness));
-    harness.tell(NodeInput::LogDirFailed { log_dir: 1 });
+    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     harness.run();
     assert!(ends(&harness));
 }

@@ -1,6 +1,6 @@
 //! A transactional producer as a client library is one, and a consumer that reads what is committed.
 
-use ottla_broker::node::{NodeInput, ProducerIdBlock};
+use ottla_broker::message::{NodeMessage, ProducerIdBlock};
 use ottla_broker::shard::ShardInput;
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
@@ -56,8 +56,8 @@ pub fn settle(client: &mut Harness) {
 
 /// Gives the shard the producer ids that it has asked for.
 fn grant(client: &mut Harness) {
-    let asks = |input: &NodeInput| match input {
-        NodeInput::AllocateProducerIds { shard } => Some(*shard),
+    let asks = |input: &NodeMessage| match input {
+        NodeMessage::AllocateProducerIds { shard } => Some(*shard),
         _ => None,
     };
     while let Some((at, shard)) =

@@ -308,7 +308,7 @@ fn a_broker_shuts_down_if_no_controller_acknowledges_a_failed_directory() {
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     (1..=3).for_each(|controller| cluster.kill(controller, None));
-    cluster.tell(4, NodeInput::LogDirFailed { log_dir: 1 });
+    cluster.tell(4, NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     let waited =
         cluster.run_until("the shutdown", |cluster| cluster.members[&4].node.phase != Phase::Running);
     assert_eq!(waited.as_secs(), 5);

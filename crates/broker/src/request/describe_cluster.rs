@@ -8,24 +8,24 @@ use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use ottla_protocol::types::BrokerId;
 
-use crate::authorized;
-use crate::effect::RequestContext;
-use crate::shard::Shard;
+use crate::request::RequestContext;
+use crate::security::operations;
 
 /// `EndpointType` of brokers.
 const BROKERS: i8 = 1;
 /// `EndpointType` of controllers.
 const CONTROLLERS: i8 = 2;
 
-pub(crate) fn answer(
-    shard: &Shard,
+pub(crate) fn brokers(
+    cluster_id: &str,
+    image: &MetadataImage,
     context: &RequestContext,
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if request.endpoint_type != BROKERS {
         return refused(request.endpoint_type, "BROKER");
     }
-    let brokers = shard.image.cluster.brokers.values();
+    let brokers = image.cluster.brokers.values();
     let brokers =
         brokers.filter(|broker| !broker.fenced || request.include_fenced_brokers).filter_map(|broker| {
             broker.endpoint(&context.listener).map(|endpoint| DescribeClusterBroker {
@@ -38,14 +38,8 @@ pub(crate) fn answer(
         });
     DescribeClusterResponse {
         endpoint_type: BROKERS,
-        cluster_id: shard.identity.cluster_id.clone(),
-        controller_id: shard
-            .image
-            .cluster
-            .unfenced_brokers()
-            .next()
-            .map_or(BrokerId::NONE, |broker| broker.id)
-            .0,
+        cluster_id: cluster_id.to_owned(),
+        controller_id: image.cluster.unfenced_brokers().next().map_or(BrokerId::NONE, |broker| broker.id).0,
         brokers: brokers.collect(),
         cluster_authorized_operations: operations(request),
         ..DescribeClusterResponse::default()
@@ -83,9 +77,9 @@ pub(crate) fn controllers(
 
 fn operations(request: &DescribeClusterRequest) -> i32 {
     if request.include_cluster_authorized_operations {
-        authorized::CLUSTER
+        operations::CLUSTER
     } else {
-        authorized::NOT_REQUESTED
+        operations::NOT_REQUESTED
     }
 }
 

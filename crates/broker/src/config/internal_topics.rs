@@ -4,14 +4,15 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::time::Duration;
 
 use ottla_metadata::config::BrokerConfig;
-pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, is_internal};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::create_topics_request::{
     CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 
-use crate::effect::RequestContext;
+use crate::request::RequestContext;
+
+pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, is_internal};
 
 /// Committed offsets and group metadata.
 pub const CONSUMER_OFFSETS: &str = "__consumer_offsets";

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::effect::ShardId;
+use crate::request::ShardId;
 
 /// The permits in use and the shards that wait for one. Clones share them.
 #[derive(Clone, Debug, Default)]

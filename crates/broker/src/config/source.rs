@@ -8,14 +8,13 @@ use ottla_metadata::config::{
     TimestampType, TopicConfig,
 };
 use ottla_metadata::image::{ConfigResource, MetadataImage};
-use ottla_protocol::record;
-use ottla_protocol::record::Compression;
+use ottla_protocol::record::{self, Compression};
 use ottla_protocol::types::BrokerId;
 use ottla_storage::config::{CleanupPolicy, CompactionConfig, LogConfig};
 use ottla_storage::validation::BatchRules;
 
-use crate::internal_topics;
-use crate::log_levels::LogLevels;
+use crate::config::internal_topics;
+use crate::config::log_levels::LogLevels;
 
 /// Most bytes that one batch of a client may decompress to. Kafka has no such bound.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;

@@ -1,11 +1,16 @@
-//! What passes between a broker's two machines, and between them and their host.
+//! The parts of request handling that both planes share: context, connection state, ordering and responses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
-use ottla_protocol::types::Offset;
+use ottla_protocol::messages::request::RequestKind;
+use ottla_protocol::wire::{DecodeError, Footprint, Reader};
+
+pub mod connection;
+pub(crate) mod describe_cluster;
+pub mod ordering;
+pub mod response;
 
 /// Index of a data-plane shard, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -72,47 +77,14 @@ pub struct RequestContext {
     pub listener: Arc<str>,
 }
 
-/// A request that the control plane answers (it changes, or reads more than the image shows of, the cluster's state).
+/// Whom to answer, and in which words.
 #[derive(Clone, Debug)]
-pub struct NodeRequest {
-    /// The shard that waits for the answer.
-    pub shard: ShardId,
-    /// The request to answer.
+pub(crate) struct RequestOrigin {
     pub request: RequestId,
-    /// Who asks.
     pub context: RequestContext,
-    /// The request's body, after its header.
-    pub body: Bytes,
-    /// The Envelope in which another broker has forwarded it, if one did: the response goes back in one.
-    pub envelope: Option<Box<RequestContext>>,
 }
 
-/// The control plane's answer to a [`NodeRequest`].
-#[derive(Clone, Debug)]
-pub struct NodeResponse {
-    /// The shard that waits.
-    pub shard: ShardId,
-    /// The request that is answered.
-    pub request: RequestId,
-    /// A whole response frame: size, header, body. `None` closes the connection without an answer.
-    pub frame: Option<Vec<u8>>,
-}
-
-/// Where one partition's log stands, for the checkpoint files of its log directory.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PartitionCheckpoint {
-    /// Index of the log directory in `log.dirs`.
-    pub log_dir: usize,
-    /// The topic's name.
-    pub topic: Arc<str>,
-    /// Index of the partition in its topic.
-    pub partition: i32,
-    /// Everything below is on the disk.
-    pub recovery_point: Offset,
-    /// First offset that may be read.
-    pub log_start_offset: Offset,
-    /// Everything below is on all in-sync replicas.
-    pub high_watermark: Offset,
-    /// Everything below is compacted; `None` if nothing ever was.
-    pub cleaned_up_to: Option<Offset>,
+/// Measures the body of a request without allocating its contents.
+pub(crate) fn footprint(api: ApiKey, version: i16, body: &[u8]) -> Result<Footprint, DecodeError> {
+    Reader::measure(body, |reader| RequestKind::decode(api, reader, version))
 }

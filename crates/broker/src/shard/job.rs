@@ -1,6 +1,6 @@
 //! Work that waits for the disk, or takes long, handed out so that no shard does.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_coordinator::group::{RegexJob, ResolvedRegexes};
@@ -15,9 +15,10 @@ use crate::api::list_offsets::Place;
 use crate::api::produce::{Validated, ValidationJob};
 use crate::api::transactions::TransactionListing;
 use crate::coordinator_host::LoadRead;
-use crate::effect::RequestId;
+use crate::message::JobQueue;
 use crate::purgatory::ParkedId;
 use crate::replica_copy::{Copied, CopyError, CopyTask};
+use crate::request::RequestId;
 
 /// Something to do on another thread.
 #[derive(Debug)]
@@ -112,21 +113,6 @@ pub enum Job {
         /// What to remove.
         unlink: Unlink,
     },
-}
-
-/// The threads that a job should run on. A path is inside the log directory whose disk the job waits for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JobQueue<'a> {
-    /// Syncs. Acknowledgements wait for them, so they must not queue behind other work.
-    Sync(&'a Path),
-    /// Reads and rewrites of a bounded size.
-    Read(&'a Path),
-    /// Work that can take arbitrarily long on a healthy disk.
-    Bulk(&'a Path),
-    /// Syncs of the metadata log.
-    Metadata,
-    /// Work that belongs to no log directory.
-    General,
 }
 
 /// What to do with a round of compaction.

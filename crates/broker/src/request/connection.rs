@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::effect::ConnectionId;
+use crate::request::ConnectionId;
 
 /// A connection as its shard knows it: who is at the other end, and what the client said of itself.
 #[derive(Clone, Debug)]

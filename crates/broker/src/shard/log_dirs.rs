@@ -7,8 +7,8 @@ use std::sync::Arc;
 use ottla_protocol::types::{DirectoryId, Offset, TopicId};
 use ottla_storage::io::{Disk, DiskSpace, StorageError};
 
-use crate::effect::ShardId;
-use crate::node::{BootedLogDir, ReplicaFolder};
+use crate::message::{BootedLogDir, ReplicaFolder};
+use crate::request::ShardId;
 
 /// Most replicas whose directories are chosen before they are there.
 pub(crate) const WISHES_MAX: usize = 10_000;

@@ -8,7 +8,7 @@ use ottla_protocol::message::Response;
 use ottla_protocol::wire::Writer;
 use ottla_storage::io::DiskFile;
 
-use crate::effect::RequestContext;
+use crate::request::RequestContext;
 
 /// Bytes that are enough for most responses to Produce and Fetch, without the records.
 const USUAL_SIZE: usize = 192;

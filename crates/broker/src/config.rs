@@ -1,0 +1,7 @@
+//! Broker configuration: the config types of the metadata crate, their dynamic source, log levels and internal topics.
+
+pub(crate) mod internal_topics;
+pub mod log_levels;
+pub mod source;
+
+pub use ottla_metadata::config::*;
