@@ -5,14 +5,10 @@
 //! metadata log, the controller, and the image that it publishes to the shards. Neither opens a socket, spawns or
 //! sleeps: the host performs their [`effects`](message), and tells them what happened.
 
-mod api;
 pub mod budget;
 mod cluster_id;
 pub mod config;
-mod coordinator_host;
 pub mod doctor;
-mod fetch_session;
-mod fetcher;
 pub mod forward;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
@@ -20,18 +16,12 @@ pub mod kraft_level;
 pub mod log_throttle;
 pub mod message;
 pub mod node;
-mod partition;
 pub mod peer;
-mod producer_ids;
-mod purgatory;
 mod quorum_host;
 pub mod quota;
-mod replica_copy;
 pub mod request;
 pub mod security;
 pub mod shard;
-mod share;
-mod verification;
 
-pub use api::is_served;
 pub use ottla_metadata::image;
+pub use shard::is_served;

@@ -1,91 +1,66 @@
-//! The data plane: a shard owns the logs of its partitions, what waits for them, and the coordinators on them.
+//! The data plane. A shard owns the logs of its partitions, the coordinators on them, and its connections' requests.
 //!
 //! ```text
-//! frame ─► request ─► api/… ─► partition ─► log           answered at once, or
-//!                        └──► node (control plane)         answered later by an effect:
-//!                        └──► purgatory (sync, data, time) ShardEffect::Respond
+//!                   api            handlers, sessions, purgatory of delayed operations
+//!                 ┌──┴───┐
+//!        coordinator   share       CoordinatorRuntime, SharePartitionManager
+//!                 └──┬───┘
+//!                 replica          ReplicaManager: partitions, leaders, followers
+//!                    │
+//!               log_manager        LogManager: directories, flushes, retention, compaction
+//!                    │
+//!              context, rpc        config and metadata image; effects, fan-out, outbound requests
 //! ```
+//!
+//! A component calls only those below it. It reports upward with events, which [`Shard`] delivers.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
-use ottla_coordinator::group::GroupCoordinator;
-use ottla_coordinator::share_state::ShareStateCoordinator;
-use ottla_coordinator::transaction::TransactionCoordinator;
-use ottla_metadata::config::{BrokerConfig, StaticConfigError};
+use ottla_metadata::config::StaticConfigError;
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::MetadataImage;
-use ottla_protocol::api::ApiKey;
+use ottla_metadata::image::{ConfigResourceType, MetadataImage};
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::message::Response;
-use ottla_protocol::messages::create_topics_request::CreatableTopic;
-use ottla_protocol::time::{ClockWatch, Monotonic, Now};
-use ottla_protocol::types::{BrokerId, PartitionId, ProducerId, Uuid};
-use ottla_storage::io::{Disk, StorageError};
-use rustc_hash::FxHashMap;
+use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
+use ottla_protocol::messages::alter_partition_request::AlterPartitionRequest;
+use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
+use ottla_protocol::messages::list_offsets_request::ListOffsetsRequest;
+use ottla_protocol::messages::write_txn_markers_request::WriteTxnMarkersRequest;
+use ottla_protocol::random::{Random, SecretRandom};
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_storage::io::Disk;
 
-use crate::api;
-use crate::api::produce::ValidationQueue;
-use crate::api::request_memory::{self, RequestMemory};
-use crate::api::verification::HeldWrites;
 use crate::budget::BrokerBudgets;
-use crate::config::internal_topics;
 use crate::config::source::SettingsSource;
-use crate::coordinator_host::{GroupHost, ShareStateHost, TransactionHost};
-use crate::fetch_session::FetchSessions;
-use crate::fetcher::Fetcher;
-use crate::kraft_level::KRaftLevel;
-use crate::log_throttle::LogThrottle;
-use crate::message::{NodeMessage, NodeRequest, NodeResponse, PartitionCheckpoint, ProducerIdBlock};
-use crate::partition::Partition;
-use crate::peer::{PeerRequest, PeerResponse};
-use crate::producer_ids::ProducerIds;
-use crate::purgatory::{ParkedId, Purgatory};
+use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock};
+use crate::peer::{PeerAnswer, PeerResponse};
 use crate::request::connection::ConnectionState;
-use crate::request::response::{self, Answer, ResponseSink};
-use crate::request::{ConnectionId, RequestContext, RequestId, RequestOrigin, ShardId};
-use crate::shard::job::{Job, JobDone, Removals};
-use crate::shard::log_dirs::LogDirs;
-use crate::share::ShareHost;
-use crate::share::persister::{self, Call};
-use crate::share::reading::{self, Reading};
-use crate::share::sessions::ShareSessions;
-use cleaning::LogCleaner;
-use creations::{Creation, CreationFailures};
-use following::FetcherKey;
-use leading::IsrChanges;
-use moves::ReplicaMoves;
-use own::{Asked, OwnAnswer};
+use crate::request::response::{Answer, ResponseSink};
+use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
+use api::{ApiState, Apis, delayed};
+use context::ShardContext;
+use coordinator::{CoordinatorEvent, CoordinatorRuntime};
+use job::JobDone;
+use replica::{ReplicaEvent, ReplicaManager};
+use rpc::fan_out::{FanOutPurpose, SubRequest};
+use rpc::outbound::{OutboundRequestKind, decode_response};
+use rpc::{InterShardMessage, Rpc, RpcEvent};
+use share::{ShareEvent, SharePartitionManager};
 
-mod cleaning;
-mod configs;
-mod creations;
-mod flush_policy;
-mod following;
+pub(crate) mod api;
+mod context;
+mod coordinator;
 pub mod job;
-mod leading;
-pub mod log_dirs;
-mod moves;
-mod own;
-mod peers;
-mod producer_limit;
-mod publish;
-mod recovering;
-mod remote;
-mod report;
-mod resigning;
-mod room;
-mod standing;
-mod tiered;
-mod turns;
+mod log_manager;
+mod purgatory;
+mod replica;
+mod rpc;
+mod share;
 
-pub(crate) use moves::CopyState;
-pub(crate) use own::OwnRequest;
-pub(crate) use peers::Peer;
-pub use peers::PeerMessage;
-pub(crate) use remote::PeerPurpose;
-pub use standing::ReplicaStanding;
+pub use api::is_served;
+pub use context::Identity;
+pub use log_manager::dirs::LogDirs;
+pub use replica::status::ReplicaStanding;
+pub use rpc::{InterShardEnvelope, ShardEffect};
 
 /// A fact for a shard. Requests come by [`Shard::request`].
 #[derive(Debug)]
@@ -121,7 +96,7 @@ pub enum ShardInput {
     /// The time at which the broker's session with the controller expires, unless it is renewed.
     SessionExpiresAt(Monotonic),
     /// Another shard of this broker says something.
-    FromShard(PeerMessage),
+    FromShard(InterShardEnvelope),
     /// A client has shut down its sending side. It may be gone, or still wait for its responses. The host
     /// repeats this input after it has started further requests of the connection.
     ConnectionHalfClosed(ConnectionId),
@@ -131,45 +106,6 @@ pub enum ShardInput {
     Tick,
     /// Sync and close every log, and report.
     Stop,
-}
-
-/// Something that the host must do for a shard, in the order given.
-pub enum ShardEffect {
-    /// Send the response of an earlier request; an empty one if the request has none (a Produce with acks=0).
-    Respond {
-        /// The request.
-        request: RequestId,
-        /// Its response.
-        response: ResponseSink,
-    },
-    /// Close a connection whose request cannot be answered.
-    Close(ConnectionId),
-    /// Tell the control plane.
-    ToNode(NodeMessage),
-    /// Hand this to another shard as [`ShardInput::FromShard`], after everything that was handed to it before.
-    ToShard {
-        /// The receiver.
-        shard: ShardId,
-        /// What to tell it.
-        message: PeerMessage,
-    },
-    /// Work that waits for the disk: run it on another thread, and bring what it came to as [`ShardInput::JobDone`].
-    Run(Job),
-    /// Send a request to another node, and bring what it came to as [`ShardInput::PeerResponse`].
-    SendToPeer(PeerRequest),
-    /// Every log is closed: the shard takes no further input.
-    Stopped,
-}
-
-/// What of the broker never changes while it runs.
-#[derive(Clone, Debug)]
-pub struct Identity {
-    /// `cluster.id`.
-    pub cluster_id: String,
-    /// `node.id`.
-    pub node_id: BrokerId,
-    /// Level of `kraft.version`, which the metadata image does not have.
-    pub kraft_version: KRaftLevel,
 }
 
 /// What a shard is made of.
@@ -192,209 +128,61 @@ pub struct ShardSetup {
     pub budgets: BrokerBudgets,
     /// Where random ids come from.
     pub seed: u64,
+    /// Seed of hash keys that clients must not predict. In production it comes from the operating system.
+    pub secret_seed: [u8; 32],
 }
 
-/// What waits in the purgatory.
-pub(crate) enum Waiting {
-    /// A Produce, for its batches to be as durable as it asked.
-    Produce(Box<api::produce::Parked>),
-    /// A Fetch, for enough bytes.
-    Fetch(Box<api::fetch::Parked>),
-    /// A ListOffsets, for searches by timestamp.
-    ListOffsets(Box<api::list_offsets::Parked>),
-    /// A DeleteRecords, for followers to delete, too.
-    DeleteRecords(Box<api::delete_records::Parked>),
-    /// An InitProducerId, for a block of ids.
-    ProducerId(Box<RequestOrigin>),
-    /// A request whose partitions several shards have, for their answers.
-    Scattered(Box<api::scatter::Scattered>),
-    /// A Fetch that waits on another shard, for news of partitions here.
-    Watch(api::fetch::Watch),
-    /// A WriteTxnMarkers, for its markers to be durable.
-    Markers(Box<api::transactions::markers::Parked>),
-    /// Writes of a producer, for its transaction coordinator to be asked again.
-    Verification(ProducerId),
-    /// A ShareFetch or ShareAcknowledge, for partitions.
-    Share(Box<api::share::fetch::Parked>),
-    /// A ShareFetch that finds no room, for its time to be up.
-    ShareTurnedAway(Box<api::share::fetch::TurnedAway>),
-    /// Reads for a share group, for the disk.
-    ShareRead(Box<Reading>),
-    /// A call to share coordinators, to be made again.
-    ShareCall(Box<Call>),
-    /// A DescribeShareGroupOffsets, for coordinators.
-    ShareOffsets(Box<api::share::offsets::Parked>),
-}
-
-/// One data-plane shard.
+/// One shard of the data plane. It owns its components, and passes inputs and events between them.
 pub struct Shard {
-    pub(crate) id: ShardId,
-    pub(crate) shard_count: u16,
-    pub(crate) identity: Identity,
-    pub(crate) disk: Arc<dyn Disk>,
-    pub(crate) log_dirs: LogDirs,
-    pub(crate) source: SettingsSource,
-    pub(crate) config: Arc<BrokerConfig>,
-    pub(crate) image: Arc<MetadataImage>,
-    pub(crate) partitions: FxHashMap<PartitionId, Partition>,
-    /// What is known of the room in each log directory.
-    rooms: Vec<room::Room>,
-    pub(crate) purgatory: Purgatory<Waiting>,
-    pub(crate) request_memory: RequestMemory,
-    pub(crate) rejection_log: LogThrottle,
-    /// Names of the most recently deleted topics, oldest first.
-    pub(crate) deleted_topic_names: VecDeque<Arc<str>>,
-    pub(crate) validation_queue: ValidationQueue,
-    producer_entries: producer_limit::ProducerEntries,
-    pub(crate) sessions: FetchSessions,
-    pub(crate) api_versions: api::api_versions::KnownAnswers,
-    pub(crate) groups: GroupHost,
-    pub(crate) transactions: TransactionHost,
-    pub(crate) share_states: ShareStateHost,
-    pub(crate) share: ShareHost,
-    /// Transactional writes that wait to be verified.
-    pub(crate) held_writes: HeldWrites,
-    /// What this shard has asked on its own account, by the sequence number of the asking.
-    asked: BTreeMap<u64, Asked>,
-    /// Answers to it that wait for their turn.
-    own_answers: VecDeque<OwnAnswer>,
-    pub(crate) producer_ids: ProducerIds,
-    /// Partitions that want a sync, or have moved their high watermark, in this round.
-    pub(crate) touched: Vec<PartitionId>,
-    sync_turns: turns::SyncTurns,
-    /// Partitions whose log has yet to be opened.
-    pub(crate) unopened: VecDeque<PartitionId>,
-    /// There may be logs that were left behind by a crash and have not been opened since.
-    is_recovering: bool,
-    /// Topics whose creation the control plane has been asked for, by the sequence number of the asking.
-    creating: BTreeMap<u64, Creation>,
-    /// Connections through which other brokers tell this node's controller that they live.
-    heartbeat_connections: BTreeSet<ConnectionId>,
-    /// What became of those that did not come to be.
-    pub(crate) creation_failures: CreationFailures,
-    /// Requests that wait for others' answers to what this shard asked, by the sequence number of the asking.
-    pub(crate) asking: BTreeMap<u64, ParkedId>,
-    next_sequence: u64,
-    /// What other brokers have been asked, by the id of the request.
-    asked_peers: BTreeMap<u64, PeerPurpose>,
-    /// Of that, what could not be asked.
-    unasked_peers: Vec<u64>,
-    /// Who fetches the partitions that are led elsewhere.
-    fetchers: BTreeMap<FetcherKey, Fetcher>,
-    isr_changes: IsrChanges,
-    pub(crate) budgets: BrokerBudgets,
-    next_checkpoint: Monotonic,
-    deleted_logs: publish::DeletedLogs,
-    /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
-    unconfirmed: BTreeSet<PartitionId>,
-    next_retention: Monotonic,
-    /// Both clocks when retention was last due.
-    retention_clock: ClockWatch,
-    /// The [`Partition::flush_deadline`] of every partition that has one.
-    flush_deadlines: BTreeSet<(Monotonic, PartitionId)>,
-    cleaner: LogCleaner,
-    /// Replicas on their way into another log directory.
-    moves: ReplicaMoves,
-    /// Files that go when readers have had time to let go of them.
-    removals: Removals,
-    random: u64,
-    stopping: bool,
-    /// See [`Self::beyond_log_end_error`]. Never, while this broker is the only node of its cluster.
-    session_expires_at: Monotonic,
-    /// Where the logs stood when the shard stopped.
-    last_report: Vec<PartitionCheckpoint>,
+    cx: ShardContext,
+    api: ApiState,
+    coordinators: CoordinatorRuntime,
+    share: SharePartitionManager,
+    replicas: ReplicaManager,
+    /// Set once [`ShardEffect::Stopped`] is queued.
     has_stopped: bool,
-    /// Directories whose logs are being closed.
-    closing: usize,
-    is_close_clean: bool,
-    pub(crate) effects: VecDeque<ShardEffect>,
 }
-
-/// Most topics that the control plane is asked for at once on behalf of clients that missed them.
-const CREATIONS_MAX: usize = 100;
-/// Maximum time that a Fetch waits for records after its client has half-closed the connection.
-const HALF_CLOSED_WAIT: Duration = Duration::from_secs(2);
-/// Time for opening logs in the background, per step.
-const OPEN_SLICE: usize = 16;
 
 impl Shard {
-    /// A shard that serves the partitions of `setup.image`. Logs that need recovery are recovered here; others are
-    /// opened as they are needed.
+    /// Creates a shard that serves the partitions of `setup.image`. Large logs that need recovery are recovered here;
+    /// all others are opened on first use, or in the background.
     ///
-    /// Errors: configs that contradict each other.
+    /// Errors: the configs contradict each other.
     pub fn new(setup: ShardSetup, now: Now) -> Result<Self, StaticConfigError> {
-        let config = Arc::new(setup.settings.broker_at_start(&setup.image)?);
-        let slots = usize::try_from(config.network.fetch_session_cache_slots).unwrap_or(0);
-        let session_bytes_max = setup.budgets.process_memory.for_sessions(&config);
-        let mut shard = Self {
+        let cx = ShardContext {
             id: setup.id,
             shard_count: setup.shard_count.max(1),
             identity: setup.identity,
             disk: setup.disk,
-            log_dirs: setup.log_dirs,
+            config: Arc::new(setup.settings.broker_at_start(&setup.image)?),
             source: setup.settings,
-            partitions: FxHashMap::default(),
-            rooms: Vec::new(),
-            purgatory: Purgatory::default(),
-            request_memory: RequestMemory::default(),
-            rejection_log: LogThrottle::default(),
-            deleted_topic_names: VecDeque::new(),
-            validation_queue: ValidationQueue::default(),
-            producer_entries: producer_limit::ProducerEntries::new(&setup.budgets),
-            sessions: FetchSessions::new(slots, session_bytes_max, &setup.budgets, setup.seed),
-            api_versions: api::api_versions::KnownAnswers::default(),
-            groups: GroupHost::new(setup.seed),
-            transactions: TransactionHost::new(),
-            share_states: ShareStateHost::new(),
-            share: ShareHost::new(ShareSessions::new(session_bytes_max, &setup.budgets)),
-            held_writes: HeldWrites::default(),
-            asked: BTreeMap::new(),
-            own_answers: VecDeque::new(),
-            producer_ids: ProducerIds::default(),
-            touched: Vec::new(),
-            sync_turns: turns::SyncTurns::default(),
-            unopened: VecDeque::new(),
-            is_recovering: false,
-            creating: BTreeMap::new(),
-            heartbeat_connections: BTreeSet::new(),
-            creation_failures: CreationFailures::default(),
-            asking: BTreeMap::new(),
-            next_sequence: 0,
-            asked_peers: BTreeMap::new(),
-            unasked_peers: Vec::new(),
-            fetchers: BTreeMap::new(),
-            isr_changes: IsrChanges::new(),
+            image: setup.image,
             budgets: setup.budgets,
-            next_checkpoint: now.mono + checkpoint_interval(&config),
-            deleted_logs: publish::DeletedLogs::default(),
-            unconfirmed: BTreeSet::new(),
-            next_retention: now.mono + millis(config.log_manager.initial_task_delay_ms),
-            retention_clock: ClockWatch::new(now),
-            flush_deadlines: BTreeSet::new(),
-            cleaner: LogCleaner::new(now.mono, &config.log_manager),
-            moves: ReplicaMoves::default(),
-            removals: Removals::default(),
-            random: setup.seed,
-            stopping: false,
+            rpc: Rpc::new(setup.id),
+            topic_creation: Default::default(),
+            random: Random::new(setup.seed),
+            secrets: SecretRandom::new(setup.secret_seed),
+            is_stopping: false,
             session_expires_at: Monotonic::NEVER,
-            last_report: Vec::new(),
-            has_stopped: false,
-            closing: 0,
-            is_close_clean: true,
-            effects: VecDeque::new(),
-            config,
-            image: Arc::new(MetadataImage::default()),
         };
-        shard.adopt(setup.image, now);
-        shard.effects.push_back(ShardEffect::ToNode(NodeMessage::ShardReady { shard: shard.id }));
-        if !shard.transactions.host.is_empty() {
-            api::init_producer_id::ask(&mut shard);
-        }
+        let mut shard = Self {
+            api: ApiState::new(&cx, setup.seed),
+            coordinators: CoordinatorRuntime::new(setup.seed),
+            share: SharePartitionManager::default(),
+            replicas: ReplicaManager::new(&cx, setup.log_dirs, now),
+            has_stopped: false,
+            cx,
+        };
+        shard.replicas.adopt(&mut shard.cx, now);
+        shard.dispatch_events(now);
+        shard.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardReady { shard: setup.id }));
+        shard.coordinators.start(&mut shard.cx, &mut shard.replicas, now);
         Ok(shard)
     }
 
-    /// Takes one request frame, without its size field, once its [`RequestClass`](crate::request::ordering::RequestClass)
-    /// allows it to start. Call [`end_round`](Self::end_round) after the last of a run.
+    /// Handles one request frame, without its size field, once its
+    /// [`RequestClass`](crate::request::ordering::RequestClass) allows it to start. Call [`Self::end_round`] after the
+    /// last request that is available.
     pub fn request(
         &mut self,
         connection: &mut ConnectionState,
@@ -403,395 +191,317 @@ impl Shard {
         sink: &mut ResponseSink,
         now: Now,
     ) -> Answer {
-        api::dispatch(self, connection, request, frame, sink, now)
+        let dispatch = api::dispatch(&mut self.apis(), connection, request, frame, sink, now);
+        self.dispatch_events(now);
+        dispatch
     }
 
-    /// Takes a fact.
+    /// Handles an input. Call [`Self::end_round`] after the last input that is available.
     pub fn handle(&mut self, input: ShardInput, now: Now) {
+        let Self { cx, replicas, coordinators, .. } = self;
         match input {
-            ShardInput::Publish { image, changes } => self.publish(image, &changes, now),
-            ShardInput::NodeResponse(answer) => self.node_answered(answer, now),
-            ShardInput::ProducerIds(block) => self.take_producer_ids(block),
-            ShardInput::JobDone(done) => self.job_done(done, now),
-            ShardInput::PeerResponse(response) => self.peer_answered(&response, now),
+            ShardInput::Publish { image, changes } => self.on_metadata(image, &changes, now),
+            ShardInput::NodeResponse(NodeResponse { request, frame, .. }) => match frame {
+                frame if request.connection.is_own() => cx.rpc.complete_with_frame(request.sequence, frame),
+                Some(bytes) => cx.respond(request, ResponseSink { bytes, ..ResponseSink::default() }),
+                None => cx.rpc.close(request.connection),
+            },
+            ShardInput::ProducerIds(block) => {
+                coordinators.on_producer_ids(block.ok());
+                delayed::complete_producer_ids(&mut self.apis());
+            }
+            ShardInput::JobDone(done) => self.on_job_done(done, now),
+            ShardInput::PeerResponse(response) => cx.rpc.on_peer_response(response),
             ShardInput::LogDirFailed { log_dir } => {
-                if let Some(at) = self.log_dirs.at(log_dir) {
-                    self.lose_directory(at, now);
+                if let Some(at) = replicas.log_dirs().at(log_dir) {
+                    replicas.lose_directory(cx, at);
                 }
             }
             ShardInput::LogDirStalled { log_dir, is_stalled } => {
-                if let Some(at) = self.log_dirs.at(log_dir) {
-                    self.set_stalled(at, is_stalled, now);
+                if let Some(at) = replicas.log_dirs().at(log_dir) {
+                    replicas.set_stalled(cx, at, is_stalled, now);
                 }
             }
-            ShardInput::SessionExpiresAt(time) => self.session_expires_at = time,
-            ShardInput::FromShard(message) => self.told(message, now),
+            ShardInput::SessionExpiresAt(time) => cx.session_expires_at = time,
+            ShardInput::FromShard(envelope) => cx.rpc.receive(envelope),
             ShardInput::ConnectionHalfClosed(connection) => {
-                self.shorten_long_polls(connection, now);
-                // Brokers never half-close a connection, and failover must not wait for their last request.
-                self.broker_disconnected(connection, now);
+                api::on_half_closed(&mut self.apis(), connection, now)
             }
             ShardInput::ConnectionClosed(connection) => {
-                self.purgatory.forget(connection);
-                self.request_memory.disconnected(connection);
-                self.broker_disconnected(connection, now);
-                for member in self.share.sessions.disconnected(connection) {
-                    self.end_share_session(&member);
-                }
-                self.run_coordinators(now);
+                api::on_disconnected(&mut self.apis(), connection, now)
             }
             ShardInput::Tick => self.tick(now),
             ShardInput::Stop => self.stop(now),
         }
-    }
-
-    /// Limits how long the fetches of a half-closed connection wait for records.
-    fn shorten_long_polls(&mut self, connection: ConnectionId, now: Now) {
-        for waiter in self.purgatory.ids_of(connection) {
-            match self.purgatory.get_mut(waiter) {
-                Some(Waiting::Fetch(_)) => {
-                    api::fetch::limit_wait(self, waiter, now.mono + HALF_CLOSED_WAIT, now)
-                }
-                // A member that is gone must not acquire the records that arrive later.
-                Some(Waiting::Share(_)) => api::share::fetch::end_wait(self, waiter, now),
-                Some(Waiting::ShareTurnedAway(_)) => self.expire(waiter, now),
-                _ => {}
-            }
+        self.dispatch_events(now);
+        if self.cx.is_stopping && !self.has_stopped {
+            self.maybe_finish_stop();
         }
     }
 
-    /// Reports the end of a connection that a follower fetched on, or that a broker sent heartbeats on.
-    fn broker_disconnected(&mut self, connection: ConnectionId, now: Now) {
-        self.follower_closed(connection, now);
-        if self.heartbeat_connections.remove(&connection) {
-            self.effects.push_back(ShardEffect::ToNode(NodeMessage::HeartbeatsEnded { connection }));
-        }
-    }
-
-    /// Starts what several requests share: one sync per partition, one batch per coordinator, one wake-up per reader.
+    /// Starts the work that the requests and inputs of a round share: one batch per coordinator, one flush per
+    /// partition, and one check of each delayed operation.
     pub fn end_round(&mut self, now: Now) {
         self.run_coordinators(now);
-        while let Some(id) = self.touched.pop() {
-            self.settle(id, now);
+        while let Some(id) = self.replicas.pop_touched() {
+            delayed::complete_flushed(&mut self.apis(), id);
+            self.replicas.advance(&mut self.cx, id, now);
+            // A failed directory must release its requests with an error before their offsets are checked.
+            self.dispatch_events(now);
+            delayed::check_and_complete(&mut self.apis(), id, now);
+            self.share.wake_share_fetches(&mut self.cx, &mut self.replicas, id);
+            self.coordinators.on_partition_changed(&mut self.replicas, id, now);
+            self.run_coordinators(now);
         }
-        self.release_cleaner_threads();
-        self.ask_isr_changes(now);
-        self.run_fetchers(now);
-        self.start_turns(now);
+        self.replicas.end_round(&mut self.cx, now);
+        self.run_coordinators(now);
     }
 
-    /// The next thing that the host must do, or `None` if there is nothing more for now.
+    /// Returns the next action that the host must perform, or `None` if there is none for now.
     pub fn poll_effect(&mut self) -> Option<ShardEffect> {
-        self.effects.pop_front()
+        let effect = self.cx.rpc.poll_effect()?;
+        if let ShardEffect::Respond { request, .. } = effect {
+            self.api.complete(request);
+        }
+        Some(effect)
     }
 
-    /// When to call [`handle`](Self::handle) with [`ShardInput::Tick`] at the latest.
+    /// Returns the latest time at which the host must deliver [`ShardInput::Tick`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
-        let purgatory = self.purgatory.next_deadline().unwrap_or(Monotonic::NEVER);
-        let opening = if self.unopened.is_empty() { Monotonic::NEVER } else { Monotonic(0) };
-        let removal = self.removals.first_due().unwrap_or(Monotonic::NEVER);
-        let timers =
-            self.next_checkpoint.min(self.next_retention).min(self.cleaner.next_deadline()).min(removal);
-        let timers = timers.min(self.next_flush()).min(self.isr_changes.deadline()).min(self.next_fetch());
-        let timers = timers.min(self.creation_failures.next_deadline()).min(self.moves.next_deadline());
-        let coordinators = self.next_coordinator_deadline().min(self.share.next_deadline());
-        let timers =
-            timers.min(self.request_memory.next_deadline()).min(self.validation_queue.next_deadline());
-        purgatory.min(opening).min(timers).min(coordinators)
+        let requests = self.api.next_deadline().min(self.cx.topic_creation.next_deadline());
+        let coordinators = self.coordinators.next_coordinator_deadline().min(self.share.next_deadline());
+        requests.min(coordinators).min(self.replicas.next_deadline(&self.cx))
     }
 
-    /// The error for a client's offset or epoch beyond the end of a log, or `None` for the API's usual result.
-    ///
-    /// After the broker's session has expired, a new leader may have committed that offset. The usual result
-    /// would make a consumer reset its position, so the client gets a retriable error. Kafka lacks this check.
-    pub(crate) fn beyond_log_end_error(&self, now: Now) -> Option<ErrorCode> {
-        self.is_session_expired(now).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
+    /// Returns `true` if another broker has replicated or sent heartbeats on this connection.
+    #[must_use]
+    pub fn is_inter_broker(&self, connection: ConnectionId) -> bool {
+        self.replicas.is_follower_connection(connection) || self.api.is_heartbeat_connection(connection)
     }
 
-    /// Returns `true` if the controller may have fenced this broker.
-    pub(crate) fn is_session_expired(&self, now: Now) -> bool {
-        self.session_expires_at <= now.mono
+    /// Returns the status of every replica whose log is open, in no particular order.
+    pub fn standings(&self) -> impl Iterator<Item = ReplicaStanding> + '_ {
+        self.replicas.standings()
     }
 
-    /// Whether the broker stops: nobody is asked again.
-    pub(crate) fn is_stopping(&self) -> bool {
-        self.stopping
+    fn apis(&mut self) -> Apis<'_> {
+        let Self { cx, api, coordinators, share, replicas, .. } = self;
+        Apis { cx, state: api, replicas, coordinators, share }
     }
 
-    pub(crate) fn push(&mut self, effect: ShardEffect) {
-        self.effects.push_back(effect);
-    }
-
-    /// The name of the next thing that this shard asks on its own account.
-    pub(crate) fn next_own_request(&mut self) -> RequestId {
-        let sequence = self.next_sequence;
-        self.next_sequence += 1;
-        RequestId { connection: ConnectionId::own(self.id), sequence }
-    }
-
-    /// Hands a request to the control plane.
-    pub(crate) fn forward_to_node(&mut self, request: RequestId, context: RequestContext, body: &[u8]) {
-        if context.api_key == ApiKey::BrokerHeartbeat {
-            self.heartbeat_connections.insert(request.connection);
-        }
-        let body = self.request_memory.copy_body(request, body);
-        let request = NodeRequest { shard: self.id, request, context, body, envelope: None };
-        self.effects.push_back(ShardEffect::ToNode(NodeMessage::Request(request)));
-    }
-
-    /// Asks the control plane to create a topic that somebody missed, unless it has been asked.
-    pub(crate) fn create_missing_topic(&mut self, name: &str) {
-        if !self.may_create_topic(name) {
-            return;
-        }
-        let mut topic = match name {
-            internal_topics::CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
-            internal_topics::TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
-            internal_topics::SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
-            _ => internal_topics::auto_created(name, &self.config),
-        };
-        let internal = internal_topics::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
-        if internal.is_some_and(|index| self.config.topics.is_replicated_by_size[index]) {
-            topic.replication_factor = -1;
-        }
-        self.create_topic(topic, None);
-    }
-
-    /// Asks the control plane to create an internal topic of a streams application, unless it has been asked. If that
-    /// fails, it is remembered for so long.
-    pub(crate) fn create_streams_topic(&mut self, topic: CreatableTopic, remembered: Duration) {
-        self.create_topic(topic, Some(remembered));
-    }
-
-    /// Returns `false` if the creation is already in progress, or too many others are. The client retries then.
-    fn may_create_topic(&self, name: &str) -> bool {
-        self.creating.len() < CREATIONS_MAX && self.creating.values().all(|creation| creation.topic != name)
-    }
-
-    fn create_topic(&mut self, topic: CreatableTopic, remembered: Option<Duration>) {
-        if !self.may_create_topic(&topic.name) {
-            return;
-        }
-        let request = self.next_own_request();
-        self.creating.insert(request.sequence, Creation { topic: topic.name.clone(), remembered });
-        let (context, body) = internal_topics::create_request(topic, self.config.inter_node.request_timeout);
-        self.forward_to_node(request, context, &body);
-    }
-
-    fn node_answered(&mut self, answer: NodeResponse, now: Now) {
-        let request = answer.request;
-        if request.connection.is_own() {
-            if self.is_isr_change(request.sequence) {
-                self.isr_answered(answer.frame.as_deref(), now);
-            }
-            if let Some(creation) = self.creating.remove(&request.sequence) {
-                let frame = answer.frame.unwrap_or_default();
-                self.creation_failures.answered(creation, &frame, now.mono);
-            }
-            return;
-        }
-        match answer.frame {
-            Some(bytes) => self.respond(request, ResponseSink { bytes, ..ResponseSink::default() }),
-            None => self.push(ShardEffect::Close(request.connection)),
+    /// Performs the coordinators' effects, and handles all that follows from them.
+    fn run_coordinators(&mut self, now: Now) {
+        self.dispatch_events(now);
+        while !self.coordinators.is_idle() {
+            self.coordinators.run_coordinators(&mut self.cx, &mut self.replicas, now);
+            self.dispatch_events(now);
         }
     }
 
-    fn take_producer_ids(&mut self, block: Result<ProducerIdBlock, ErrorCode>) {
-        self.producer_ids.refill(block.ok());
-        let waiting = self.purgatory.ids_where(|waiting| matches!(waiting, Waiting::ProducerId(_)));
-        for id in waiting {
-            if let Some(Waiting::ProducerId(origin)) = self.purgatory.take(id) {
-                api::init_producer_id::answer_waiting(self, &origin);
+    /// Passes each component's events to their receivers, until no component has any.
+    fn dispatch_events(&mut self, now: Now) {
+        loop {
+            if let Some(event) = self.replicas.poll_event(&mut self.cx) {
+                self.on_replica_event(event, now);
+            } else if let Some(event) = self.cx.rpc.poll_event() {
+                self.on_rpc_event(event, now);
+            } else if let Some(CoordinatorEvent::ShareStateJob { partition, job }) =
+                self.coordinators.poll_event()
+            {
+                self.share.run_job(&mut self.cx, partition, job);
+            } else if let Some(event) = self.share.poll_event() {
+                match event {
+                    ShareEvent::JobDone { partition, job, outcomes } => {
+                        self.coordinators.share_job_done(partition, job, outcomes, now);
+                    }
+                    ShareEvent::Summaries { waiter, summaries } => {
+                        api::share::offsets::summarized(&mut self.apis(), waiter, summaries);
+                    }
+                }
+            } else {
+                return;
             }
         }
     }
 
-    fn job_done(&mut self, done: JobDone, now: Now) {
+    fn on_replica_event(&mut self, event: ReplicaEvent, now: Now) {
+        let Self { cx, replicas, coordinators, share, .. } = self;
+        match event {
+            ReplicaEvent::WaitersReleased { id, waiters, error } => {
+                delayed::release_waiters(&mut self.apis(), id, waiters, error, now);
+            }
+            ReplicaEvent::LogClosed(id) => coordinators.unload_coordinators(id),
+            ReplicaEvent::LeadershipEnded(id) => share.drop_share_partition(cx, replicas, id),
+            ReplicaEvent::ShareStateLogReopened => coordinators.adopt_share_coordinators(cx, replicas, now),
+        }
+    }
+
+    fn on_rpc_event(&mut self, event: RpcEvent, now: Now) {
+        let apis = &mut self.apis();
+        match event {
+            RpcEvent::Message { from, message } => self.on_message(from, message, now),
+            RpcEvent::InternalRequest { origin, body } => api::scatter::serve_own(apis, origin, &body, now),
+            RpcEvent::FanOutCompleted { id, purpose, responses } => match purpose {
+                FanOutPurpose::Delayed(waiter) => delayed::on_fan_out_completed(apis, waiter, responses, now),
+                FanOutPurpose::Coordinators => api::coordinators::finish(apis, id, responses),
+                FanOutPurpose::Persister(part) => {
+                    apis.share.on_local_states(apis.cx, apis.replicas, part, responses, now)
+                }
+            },
+            RpcEvent::Response { kind, response } => self.on_response(kind, response.as_ref(), now),
+        }
+    }
+
+    fn on_message(&mut self, from: ShardId, message: InterShardMessage, now: Now) {
+        let apis = &mut self.apis();
+        match message {
+            InterShardMessage::Request { id, request } => match *request {
+                SubRequest::Api { context, body } => {
+                    api::scatter::serve_part(apis, RequestOrigin { request: id, context }, &body, now);
+                }
+                SubRequest::Coordinator { partition, request } => {
+                    apis.coordinators.handle_request(apis.cx, apis.replicas, id, partition, request, now);
+                }
+                SubRequest::ShareRead(read) => apis.share.read_records(apis.cx, apis.replicas, id, read, now),
+                SubRequest::ShareAcknowledge(request) => {
+                    apis.share.acknowledge(apis.cx, apis.replicas, id, request, now)
+                }
+            },
+            InterShardMessage::Response { id, response } => apis.cx.rpc.reply(id, *response),
+            InterShardMessage::Close(connection) => apis.cx.rpc.close(connection),
+            InterShardMessage::Append(append) => api::produce::append_for_peer(apis, from, append, now),
+            InterShardMessage::Appended { waiter, results } => api::produce::appended(apis, waiter, results),
+            InterShardMessage::Read(read) => api::fetch::read_for_peer(apis, from, *read, now),
+            InterShardMessage::ReadDone { waiter, fetched } => {
+                api::fetch::read_by_peer(apis, waiter, from, fetched, now)
+            }
+            InterShardMessage::Watch { waiter, reader, seen, until } => {
+                api::fetch::watch_for_peer(apis, from, waiter, reader, &seen, until);
+            }
+            InterShardMessage::Changed { waiter } => api::fetch::changed(apis, waiter, from, now),
+            InterShardMessage::ShareRecordsAvailable { waiter } => api::share::fetch::news(apis, waiter, now),
+            InterShardMessage::ShareSessionOpened(member) => apis.state.forget_share_session(&member),
+            InterShardMessage::ShareSessionClosed(member) => apis.share.release_member(apis.cx, &member),
+            InterShardMessage::DirectoryFailed { at } => apis.replicas.lose_directory(apis.cx, at),
+            InterShardMessage::FollowerClosed(connection) => apis.replicas.follower_gone(connection, now),
+            InterShardMessage::CleanerThreadFree => apis.replicas.wake_cleaner(),
+        }
+    }
+
+    /// Handles the result of an outbound request; `response` is `None` if it failed.
+    fn on_response(&mut self, kind: OutboundRequestKind, response: Option<&PeerAnswer>, now: Now) {
+        let Self { cx, replicas, coordinators, share, .. } = self;
+        let offsets = || decode_response::<ListOffsetsRequest>(response);
+        match kind {
+            OutboundRequestKind::Fetch(fetcher, number) => {
+                replicas.fetch_answered(cx, fetcher, number, response, now)
+            }
+            OutboundRequestKind::Bounds(request) => replicas.bounds_answered(cx, request, response, now),
+            OutboundRequestKind::AlterPartition => {
+                replicas.isr_answered(decode_response::<AlterPartitionRequest>(response), now);
+            }
+            OutboundRequestKind::CreateTopic(creation) => {
+                let response = decode_response::<CreateTopicsRequest>(response);
+                cx.topic_creation.on_response(creation, response, now.mono);
+            }
+            OutboundRequestKind::WriteMarkers(part) => {
+                let response = decode_response::<WriteTxnMarkersRequest>(response);
+                coordinators.markers_written(part, response.as_ref(), now);
+            }
+            OutboundRequestKind::ConfirmLeadership { partition, is_in_sync } => {
+                coordinators.leadership_confirmed(cx, replicas, partition, is_in_sync, response, now);
+            }
+            OutboundRequestKind::Verify(producer_id) => {
+                let response = decode_response::<AddPartitionsToTxnRequest>(response);
+                api::verification::answered(&mut self.apis(), producer_id, response.as_ref(), now);
+            }
+            OutboundRequestKind::ShareStates(part) => {
+                share.on_remote_states(cx, replicas, part, response, now)
+            }
+            OutboundRequestKind::ShareStart(key) => {
+                share.on_start_offset(cx, replicas, &key, offsets().as_ref())
+            }
+            OutboundRequestKind::ShareEnds(waiter) => {
+                api::share::offsets::ends_found(&mut self.apis(), waiter, offsets().as_ref());
+            }
+        }
+    }
+
+    fn on_job_done(&mut self, done: JobDone, now: Now) {
+        let Self { cx, replicas, coordinators, share, .. } = self;
         match done {
-            JobDone::Flushed { partition, result } => self.flushed(partition, result, now),
-            JobDone::Closed(result) => self.closed(result),
-            JobDone::Warmed { waiter, result } => self.warmed(waiter, result, now),
-            JobDone::Searched { waiter, place, result } => {
-                api::list_offsets::searched(self, waiter, place, result)
-            }
-            JobDone::Load { partition, result } => self.load_read(partition, result, now),
+            JobDone::Flushed { partition, result } => replicas.flushed(cx, partition, result, now),
+            JobDone::Closed(result) => replicas.closed(result),
             JobDone::Cleaned { partition, bytes, result } => {
-                self.cleaning_done(partition, bytes, result, now)
+                replicas.on_cleaned(cx, partition, bytes, result, now)
             }
-            JobDone::Copied { partition, number, result } => self.copied(partition, number, result, now),
+            JobDone::Copied { partition, number, result } => {
+                replicas.copied(cx, partition, number, result, now)
+            }
             JobDone::DirSynced { partition, number, result } => {
-                self.original_gone(partition, number, result, now);
+                replicas.original_gone(cx, partition, number, result, now)
+            }
+            JobDone::Load { partition, result } => {
+                coordinators.load_read(cx, replicas, partition, result, now)
             }
             JobDone::RegexesResolved { partition, resolved } => {
-                self.regexes_resolved(partition, resolved, now);
+                coordinators.regexes_resolved(cx, partition, resolved, now)
             }
-            JobDone::Validated(validated) => api::produce::validated(self, validated, now),
+            JobDone::ShareWarmed { waiter, is_read } => share.resume(cx, replicas, waiter, is_read, now),
+            JobDone::Warmed { waiter, result } => delayed::on_warmed(&mut self.apis(), waiter, result, now),
+            JobDone::Searched { waiter, place, result } => {
+                api::list_offsets::searched(&mut self.apis(), waiter, place, result)
+            }
+            JobDone::Validated(validated) => api::produce::validated(&mut self.apis(), validated, now),
             JobDone::Described { request, frame } => {
-                self.respond(request, ResponseSink { bytes: frame, ..ResponseSink::default() });
+                cx.respond(request, ResponseSink { bytes: frame, ..ResponseSink::default() });
             }
-            JobDone::TransactionsFiltered(listing) => listing.respond(self),
+            JobDone::TransactionsFiltered(listing) => cx.respond_with(&listing.origin, &listing.response),
             JobDone::Unawaited => {}
         }
     }
 
+    /// Applies a new metadata image, from the lowest component upward.
+    fn on_metadata(&mut self, image: Arc<MetadataImage>, changes: &MetadataChanges, now: Now) {
+        self.cx.image = image;
+        self.api.on_metadata();
+        self.replicas.apply_metadata(&mut self.cx, changes, now);
+        self.dispatch_events(now);
+        if changes.configs.iter().any(|resource| resource.kind == ConfigResourceType::Group) {
+            self.share.configure_share_partitions(&mut self.cx);
+        }
+        self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
+        self.run_coordinators(now);
+    }
+
     fn tick(&mut self, now: Now) {
-        while let Some(id) = self.purgatory.first_due(now.mono) {
-            self.expire(id, now);
+        api::tick(&mut self.apis(), now);
+        self.coordinators.tick(&mut self.cx, &mut self.replicas, now);
+        self.share.tick(&mut self.cx, &mut self.replicas, now);
+        if self.replicas.tick(&mut self.cx, now) && !self.cx.is_stopping {
+            api::evict_idle(&mut self.apis(), now);
         }
-        request_memory::retry_waiting(self, now);
-        api::produce::start_validation(self, now);
-        self.release_expired_heartbeats(now);
-        self.tick_coordinators::<GroupCoordinator>(now);
-        self.tick_coordinators::<TransactionCoordinator>(now);
-        self.tick_coordinators::<ShareStateCoordinator>(now);
-        self.tick_share_partitions(now);
-        if self.producer_ids.take_missed() {
-            api::init_producer_id::ask(self);
-        }
-        self.open_some(OPEN_SLICE, now);
-        self.note_recovered();
-        if self.next_checkpoint <= now.mono {
-            self.next_checkpoint = now.mono + checkpoint_interval(&self.config);
-            // A shard that stops has said where its logs stand, and has closed them: it would say that there are none.
-            if !self.stopping {
-                request_memory::evict_overdue(self, now);
-                self.sessions.evict_idle(now.mono);
-                self.limit_producer_entries();
-                self.fail_unopened(now);
-                self.report_damaged_replicas();
-                self.retry_syncs();
-                self.report_checkpoints();
-            }
-        }
-        if self.next_retention <= now.mono {
-            self.next_retention = now.mono + millis(self.config.log_manager.retention_check_interval_ms);
-            if self.is_clock_steady(now) {
-                self.retain(now);
-            }
-        }
-        self.flush_expired(now);
-        self.tick_cleaner(now);
-        self.tick_moves(now);
-        self.run_removals(now.mono);
-        self.check_lag(now);
-        self.run_unasked_peers(now);
-        self.creation_failures.forget(now.mono);
+        self.cx.rpc.fail_unsent();
+        self.cx.topic_creation.expire_failures(now.mono);
     }
 
-    /// Whether the wall clock has gone as fast as the monotonic one since retention was last due. If it has jumped, what looks old may
-    /// not be: a jump must last until the next time before anything is deleted for it.
-    fn is_clock_steady(&mut self, now: Now) -> bool {
-        let jump_ms = self.retention_clock.jump_ms(now);
-        if let Some(jump_ms) = jump_ms {
-            tracing::warn!(
-                jump_ms,
-                "the wall clock has jumped: nothing is deleted for its age until it has stayed so"
-            );
-        }
-        jump_ms.is_none()
+    /// Completes every request, and closes every log.
+    fn stop(&mut self, now: Now) {
+        self.cx.is_stopping = true;
+        api::request_memory::close_waiting(&mut self.apis());
+        self.coordinators.unload_all();
+        self.run_coordinators(now);
+        delayed::expire_all(&mut self.apis(), now);
+        self.share.stop(&mut self.cx, &mut self.replicas, now);
+        self.dispatch_events(now);
+        self.replicas.stop(&mut self.cx, now);
     }
 
-    /// Answers a request whose time is up.
-    fn expire(&mut self, id: ParkedId, now: Now) {
-        if api::produce::is_due(self, id, now)
-            || api::share::fetch::is_due(self, id, now)
-            || api::fetch::is_due(self, id, now)
-        {
-            return;
-        }
-        match self.purgatory.take(id) {
-            Some(Waiting::Produce(parked)) => api::produce::expire(self, *parked),
-            Some(Waiting::Fetch(parked)) => api::fetch::finish(self, *parked, now),
-            Some(Waiting::Scattered(scattered)) => api::scatter::expire(self, &scattered),
-            Some(Waiting::Watch(watch)) => api::fetch::tell_watcher(self, watch),
-            Some(Waiting::ListOffsets(parked)) => api::list_offsets::expire(self, *parked),
-            Some(Waiting::DeleteRecords(parked)) => api::delete_records::expire(self, &parked),
-            Some(Waiting::ProducerId(origin)) => {
-                api::init_producer_id::answer_waiting(self, &origin);
-            }
-            Some(Waiting::Markers(parked)) => api::transactions::markers::expire(self, *parked),
-            Some(Waiting::Verification(producer_id)) => api::verification::retry(self, producer_id, now),
-            Some(Waiting::Share(parked)) => api::share::fetch::expire(self, *parked),
-            Some(Waiting::ShareTurnedAway(request)) => api::share::fetch::turn_away(self, &request),
-            Some(Waiting::ShareRead(reading)) => reading::warmed(self, *reading, false, now),
-            Some(Waiting::ShareCall(call)) => persister::retry(self, call, now),
-            Some(Waiting::ShareOffsets(parked)) => api::share::offsets::expire(self, *parked),
-            None => {}
-        }
+    fn maybe_finish_stop(&mut self) {
+        let Some(is_clean) = self.replicas.shutdown_result() else { return };
+        self.has_stopped = true;
+        self.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardStopped { shard: self.cx.id, is_clean }));
+        self.cx.rpc.push(ShardEffect::Stopped);
     }
-
-    /// How long a request may wait for the control plane's producer ids.
-    pub(crate) const PRODUCER_ID_WAIT: Duration = Duration::from_secs(5);
-
-    /// Encodes a response of the request's version into a sink of its own and sends it.
-    pub(crate) fn respond_with<M: Response>(&mut self, origin: &RequestOrigin, message: &M) {
-        let mut sink = ResponseSink::default();
-        response::encode(&mut sink, &origin.context, message);
-        self.respond(origin.request, sink);
-    }
-
-    /// The disk refused an append. If it is full, or too many files are open, the log is as it was, and the next append may succeed;
-    /// anything else takes the directory offline.
-    pub(crate) fn append_failed(&mut self, id: PartitionId, error: &StorageError, now: Now) {
-        if error.is_full() {
-            tracing::warn!(partition = %id, %error, "append refused: the disk is full");
-            self.resign(id);
-        } else if error.is_out_of_files() {
-            tracing::warn!(partition = %id, %error, "append refused: too many files are open");
-        } else {
-            self.fail_directory(id, error, now);
-        }
-    }
-
-    fn warmed(&mut self, waiter: ParkedId, result: Result<(), StorageError>, now: Now) {
-        if let Some(Waiting::ShareRead(_)) = self.purgatory.get_mut(waiter)
-            && let Some(Waiting::ShareRead(reading)) = self.purgatory.take(waiter)
-        {
-            return reading::warmed(self, *reading, result.is_ok(), now);
-        }
-        if let Err(error) = result {
-            tracing::error!(%error, "read failed");
-            if let Some(Waiting::Fetch(parked)) = self.purgatory.take(waiter) {
-                api::fetch::warming_failed(self, *parked, now);
-            }
-            return;
-        }
-        api::fetch::warmed(self, waiter, now);
-    }
-
-    /// 64 random bits.
-    pub(crate) fn next_seed(&mut self) -> u64 {
-        // SplitMix64.
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.random;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// A random id.
-    pub(crate) fn next_uuid(&mut self) -> Uuid {
-        loop {
-            let bits = (u128::from(self.next_seed()) << 64) | u128::from(self.next_seed());
-            if let Some(id) = Uuid::from_random_bits(bits) {
-                return id;
-            }
-        }
-    }
-}
-
-/// How often logs report where they stand: the shortest of the intervals that Kafka has for its checkpoint files.
-fn checkpoint_interval(config: &BrokerConfig) -> Duration {
-    let logs = &config.log_manager;
-    let intervals = [
-        i64::from(logs.recovery_point_checkpoint_interval_ms),
-        i64::from(logs.log_start_checkpoint_interval_ms),
-        logs.high_watermark_checkpoint_interval_ms,
-    ];
-    millis(intervals.into_iter().min().unwrap_or(5_000)).max(Duration::from_secs(1))
-}
-
-fn millis(ms: i64) -> Duration {
-    Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }

@@ -12,8 +12,7 @@ use ottla_broker::config::{BrokerConfig, ConfigLayers, Listener, StaticConfig};
 use ottla_broker::node::format::{self, FormatOptions, InitialQuorum, ReplicaKey, VoterEndpoint};
 use ottla_broker::node::{AutoFormat, BrokerStart, Node, NodeInput, NodeSetup};
 use ottla_broker::request::ShardId;
-use ottla_broker::shard::log_dirs::LogDirs;
-use ottla_broker::shard::{Identity, Shard, ShardSetup};
+use ottla_broker::shard::{Identity, LogDirs, Shard, ShardSetup};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, Uuid};
 use ottla_storage::io::Disk;
@@ -391,6 +390,7 @@ impl ShardMaker {
     pub fn make(&self, sim: &Sim, id: u16, start: &BrokerStart, now: Now) -> Result<Shard, String> {
         let node_id: BrokerId = self.identity.node_id;
         let setup = ShardSetup {
+            secret_seed: [0; 32],
             id: ShardId(id),
             shard_count: self.shard_count,
             identity: self.identity.clone(),

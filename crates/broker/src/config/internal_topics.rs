@@ -1,14 +1,10 @@
 //! The topics that brokers keep for themselves, what they are created with, and what missing topics are created with.
 
 use std::net::{IpAddr, Ipv4Addr};
-use std::time::Duration;
 
 use ottla_metadata::config::BrokerConfig;
 use ottla_protocol::api::ApiKey;
-use ottla_protocol::message::Message;
-use ottla_protocol::messages::create_topics_request::{
-    CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
-};
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::request::RequestContext;
 
@@ -89,16 +85,6 @@ pub fn auto_created(name: &str, config: &BrokerConfig) -> CreatableTopic {
         replication_factor: config.topics.replication_factor_set.unwrap_or(-1),
         ..CreatableTopic::default()
     }
-}
-
-/// The request by which a broker asks for a topic on its own account.
-#[must_use]
-pub fn create_request(topic: CreatableTopic, timeout: Duration) -> (RequestContext, Vec<u8>) {
-    let context = own_context(ApiKey::CreateTopics);
-    let timeout_ms = i32::try_from(timeout.as_millis()).unwrap_or(i32::MAX);
-    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms, ..CreateTopicsRequest::default() };
-    let body = request.to_vec(context.api_version);
-    (context, body)
 }
 
 /// The listener of what a broker asks of itself: none has this name.

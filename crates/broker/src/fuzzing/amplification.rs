@@ -15,10 +15,10 @@ use ottla_protocol::wire::Writer;
 use ottla_storage::io::simulated::SimulatedDisk;
 
 use super::world::{NOW, TOPICS, World};
-use crate::api::request_memory;
 use crate::message::{NodeMessage, NodeRequest};
 use crate::node::{AutoFormat, Node, NodeEffect, NodeInput, NodeSetup};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
+use crate::shard::api::request_memory;
 
 /// Name of an existing topic. Its id is 1.
 pub const TOPIC: &str = TOPICS[0].0;

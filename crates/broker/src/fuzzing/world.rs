@@ -25,8 +25,7 @@ use crate::request::connection::ConnectionState;
 use crate::request::response::{Answer, ResponseSink};
 use crate::request::{ConnectionId, RequestId, ShardId};
 use crate::shard::job::Job;
-use crate::shard::log_dirs::LogDirs;
-use crate::shard::{Identity, Shard, ShardEffect, ShardInput, ShardSetup};
+use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
 
 /// How many shards a world has: requests are scattered, and answered by others.
 const SHARDS: u16 = 2;
@@ -103,6 +102,7 @@ impl World {
         let image = Arc::new(image);
         let budgets = BrokerBudgets::default();
         let setup = |id| ShardSetup {
+            secret_seed: [0; 32],
             id: ShardId(id),
             shard_count: SHARDS,
             identity: Identity {

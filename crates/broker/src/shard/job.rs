@@ -4,21 +4,25 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ottla_coordinator::group::{RegexJob, ResolvedRegexes};
-use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::PartitionId;
 use ottla_storage::compaction::{CleanError, Cleaning, CleaningStep};
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, TimestampedOffset, Unlink};
 
-use crate::api::describe_configs::DescribeConfigsJob;
-use crate::api::list_offsets::Place;
-use crate::api::produce::{Validated, ValidationJob};
-use crate::api::transactions::TransactionListing;
-use crate::coordinator_host::LoadRead;
 use crate::message::JobQueue;
-use crate::purgatory::ParkedId;
-use crate::replica_copy::{Copied, CopyError, CopyTask};
 use crate::request::RequestId;
+use crate::shard::purgatory::ParkedId;
+use describe_configs::DescribeConfigsJob;
+use list_transactions::TransactionListing;
+use load::LoadRead;
+use replica_copy::{Copied, CopyError, CopyTask};
+use validation::{Validated, ValidationJob};
+
+pub(crate) mod describe_configs;
+pub(crate) mod list_transactions;
+pub(crate) mod load;
+pub(crate) mod replica_copy;
+pub(crate) mod validation;
 
 /// Something to do on another thread.
 #[derive(Debug)]
@@ -44,6 +48,13 @@ pub enum Job {
         /// The fetch.
         waiter: ParkedId,
         /// What it needs.
+        read: ColdRead,
+    },
+    /// Read the records that a ShareFetch needs into the page cache.
+    WarmShare {
+        /// The delayed read in the share partition manager.
+        waiter: ParkedId,
+        /// The records.
         read: ColdRead,
     },
     /// Look for a timestamp.
@@ -143,6 +154,13 @@ pub enum JobDone {
         /// Whether the disk gave the bytes.
         result: Result<(), StorageError>,
     },
+    /// A read for a ShareFetch can be retried.
+    ShareWarmed {
+        /// The delayed read in the share partition manager.
+        waiter: ParkedId,
+        /// `false` if the disk failed.
+        is_read: bool,
+    },
     /// A search ended.
     Searched {
         /// The request that waits.
@@ -221,9 +239,9 @@ impl Job {
         match self {
             Self::Flush { ticket, .. } => JobQueue::Sync(ticket.dir()),
             Self::SyncDir { path, .. } => JobQueue::Sync(path),
-            Self::Warm { read, .. } | Self::Load { read: LoadRead::Index(read), .. } => {
-                JobQueue::Read(read.path())
-            }
+            Self::Warm { read, .. }
+            | Self::WarmShare { read, .. }
+            | Self::Load { read: LoadRead::Index(read), .. } => JobQueue::Read(read.path()),
             Self::Load { read: LoadRead::Records { file, .. }, .. } => JobQueue::Read(file.path()),
             Self::Clean { cleaning, .. } => JobQueue::Read(cleaning.dir()),
             Self::Copy { task, .. } => JobQueue::Read(task.path()),
@@ -247,6 +265,7 @@ impl Job {
                 JobDone::Closed(FlushTicket::run_all(&*disk, &path, tickets).map(drop))
             }
             Self::Warm { waiter, read } => JobDone::Warmed { waiter, result: read.run() },
+            Self::WarmShare { waiter, read } => JobDone::ShareWarmed { waiter, is_read: read.run().is_ok() },
             Self::Search { waiter, place, lookup } => {
                 JobDone::Searched { waiter, place, result: lookup.run() }
             }
@@ -290,28 +309,5 @@ impl Job {
     }
 }
 
-/// Files to remove when their time has come.
-pub(crate) struct Removal {
-    pub at: Monotonic,
-    pub unlink: Unlink,
-}
-
-/// Removals by time.
-#[derive(Default)]
-pub(crate) struct Removals(Vec<Removal>);
-
-impl Removals {
-    pub fn push(&mut self, removal: Removal) {
-        let place = self.0.partition_point(|other| other.at > removal.at);
-        self.0.insert(place, removal);
-    }
-
-    /// When the first is due.
-    pub fn first_due(&self) -> Option<Monotonic> {
-        self.0.last().map(|removal| removal.at)
-    }
-
-    pub fn pop(&mut self) -> Option<Removal> {
-        self.0.pop()
-    }
-}
+/// Indexes of a topic and of a partition in the response.
+pub(crate) type Place = (usize, usize);

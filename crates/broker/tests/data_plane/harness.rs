@@ -18,8 +18,7 @@ use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Answer, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
 use ottla_broker::shard::job::{Job, JobDone};
-use ottla_broker::shard::log_dirs::LogDirs;
-use ottla_broker::shard::{Identity, Shard, ShardEffect, ShardInput, ShardSetup};
+use ottla_broker::shard::{Identity, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup};
 use ottla_metadata::delta::MetadataDelta;
 use ottla_metadata::image::{MetadataImage, Provenance};
 use ottla_metadata::record::MetadataRecord;
@@ -557,6 +556,7 @@ fn make_shards(
     configs.extend(&options.broker_configs);
     let budgets = &options.budgets;
     let setup = |id| ShardSetup {
+        secret_seed: [0; 32],
         id: ShardId(id),
         shard_count: shard_count(),
         identity: Identity {

@@ -18,8 +18,9 @@ use ottla_broker::peer::{PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerRe
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Answer, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
-use ottla_broker::shard::log_dirs::LogDirs;
-use ottla_broker::shard::{Identity, PeerMessage, Shard, ShardEffect, ShardInput, ShardSetup};
+use ottla_broker::shard::{
+    Identity, InterShardEnvelope, LogDirs, Shard, ShardEffect, ShardInput, ShardSetup,
+};
 use ottla_metadata::delta::MetadataChanges;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::api::ApiKey;
@@ -63,7 +64,7 @@ enum Asker {
 }
 
 enum Mail {
-    ToShard(i32, ShardId, PeerMessage),
+    ToShard(i32, ShardId, InterShardEnvelope),
     Request(i32, ShardId, PeerRequest),
     Response(i32, ShardId, PeerResponse),
 }
@@ -225,6 +226,7 @@ impl World {
         let config = Arc::new(StaticConfig::from_iter(configs));
         let budgets = BrokerBudgets::default();
         let setup = |shard| ShardSetup {
+            secret_seed: [0; 32],
             id: ShardId(shard),
             shard_count: self.shard_count,
             identity: Identity {

@@ -12,8 +12,7 @@ use ottla_broker::config::{BrokerConfig, StaticConfig};
 use ottla_broker::node::{Booted, BrokerStart, NodeInput};
 use ottla_broker::peer::PeerRequest;
 use ottla_broker::request::ShardId;
-use ottla_broker::shard::log_dirs::LogDirs;
-use ottla_broker::shard::{Identity, ShardSetup};
+use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
 use ottla_storage::io::Disk;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::mpsc;
@@ -166,6 +165,11 @@ impl Threads {
     ) -> anyhow::Result<()> {
         let config = &self.config;
         let shard = ShardSetup {
+            secret_seed: [random_seed()?, random_seed()?, random_seed()?, random_seed()?]
+                .map(u64::to_le_bytes)
+                .concat()
+                .try_into()
+                .expect("32 bytes"),
             id: ShardId(id),
             shard_count: self.shard_count,
             identity: self.identity.clone(),

@@ -1,0 +1,102 @@
+//! AlterReplicaLogDirs: replicas of this broker shall lie in other log directories.
+//!
+//! Source: KIP-113; Kafka `ReplicaManager.alterReplicaLogDirs`.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
+use ottla_protocol::messages::alter_replica_log_dirs_response::{
+    AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
+};
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{PartitionId, Uuid};
+use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
+
+use crate::shard::context::ShardContext;
+use crate::shard::replica::ReplicaManager;
+
+/// The longest name that a folder may have, in bytes.
+const FOLDER_NAME_MAX: usize = 255;
+
+/// The verdict on each partition.
+pub(super) type Verdicts = BTreeMap<(String, i32), ErrorCode>;
+
+pub(crate) fn answer(
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    request: &AlterReplicaLogDirsRequest,
+    now: Now,
+) -> AlterReplicaLogDirsResponse {
+    let mut wishes = BTreeMap::new();
+    for dir in &request.dirs {
+        for topic in &dir.topics {
+            // Of a partition that is named twice the last directory counts.
+            wishes.extend(topic.partitions.iter().map(|index| ((topic.name.clone(), *index), &*dir.path)));
+        }
+    }
+    let verdicts = wishes.into_iter().map(|((topic, partition), path)| {
+        let error = alter(cx, replicas, &topic, partition, path, now).err().unwrap_or(ErrorCode::NONE);
+        ((topic, partition), error)
+    });
+    response(verdicts.collect())
+}
+
+/// The response with each topic once, by name, and its partitions by index.
+pub(super) fn response(verdicts: Verdicts) -> AlterReplicaLogDirsResponse {
+    let mut topics = BTreeMap::<String, Vec<AlterReplicaLogDirPartitionResult>>::new();
+    for ((topic, partition_index), error) in verdicts {
+        let result = AlterReplicaLogDirPartitionResult { partition_index, error_code: error.into() };
+        topics.entry(topic).or_default().push(result);
+    }
+    let topic =
+        |(topic_name, partitions): (String, _)| AlterReplicaLogDirTopicResult { topic_name, partitions };
+    AlterReplicaLogDirsResponse {
+        results: topics.into_iter().map(topic).collect(),
+        ..AlterReplicaLogDirsResponse::default()
+    }
+}
+
+fn alter(
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    topic: &str,
+    partition: i32,
+    path: &str,
+    now: Now,
+) -> Result<(), ErrorCode> {
+    let name = TopicPartition::new(topic, partition);
+    let copy = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, Uuid::from_u128(u128::MAX));
+    if copy.as_str().len() > FOLDER_NAME_MAX {
+        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+    }
+    let at = replicas.log_dirs().iter().position(|dir| dir.path == Path::new(path));
+    let at = at.ok_or(ErrorCode::LOG_DIR_NOT_FOUND)?;
+    if replicas.log_dirs().get(at).is_offline {
+        return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    }
+    if replicas.log_dirs().get(at).is_cordoned {
+        return Err(ErrorCode::INVALID_REPLICA_ASSIGNMENT);
+    }
+    let Some(topic_id) = cx.image.topics.by_name(topic).map(|topic| topic.id) else {
+        replicas.prefer_log_dir(topic, partition, at);
+        return Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    };
+    let id = PartitionId { topic_id, partition };
+    let Some(replica) = replicas.partition(id) else {
+        // It will lie there if it ever comes.
+        replicas.prefer_log_dir(topic, partition, at);
+        return Err(match cx.missing_partition_error(id) {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,
+            error => error,
+        });
+    };
+    // With a directory offline nobody knows whether a copy lies there already.
+    let has_offline = replicas.log_dirs().iter().any(|dir| dir.is_offline);
+    if !replica.is_online() || (has_offline && replica.log_dir != at) {
+        return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+    }
+    replicas.move_replica(cx, id, at, now);
+    Ok(())
+}

@@ -1,0 +1,160 @@
+//! ApiVersions: which APIs, versions and features this broker has.
+//!
+//! Source: KIP-511, KIP-584; Kafka `ApiVersionsResponse`, `SimpleApiVersionManager`.
+
+use ottla_metadata::features::{KRAFT_VERSION, supported_features};
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::api::{ApiKey, Listener};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::message::Message;
+use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
+use ottla_protocol::messages::api_versions_response::{
+    ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
+};
+use ottla_protocol::wire::Writer;
+
+use super::{Apis, is_served, kind_of};
+use crate::request::RequestContext;
+use crate::request::response::{self, FrameWriter, ResponseSink};
+use crate::shard::context::ShardContext;
+
+/// APIs that are answered but not advertised: clients would push metrics that nobody collects.
+const NOT_ADVERTISED: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
+
+/// Answers as they were encoded before: every client asks the same, and the answer changes only with the cluster's state.
+#[derive(Default)]
+pub(crate) struct KnownAnswers(Vec<KnownAnswer>);
+
+struct KnownAnswer {
+    listener: Listener,
+    version: i16,
+    kraft_version: i16,
+    body: Vec<u8>,
+}
+
+impl KnownAnswers {
+    /// The cluster's state has changed.
+    pub fn forget(&mut self) {
+        self.0.clear();
+    }
+}
+
+pub(crate) fn answer(
+    apis: &mut Apis<'_>,
+    context: &RequestContext,
+    request: &ApiVersionsRequest,
+    sink: &mut ResponseSink,
+) {
+    let version = context.api_version;
+    if let Err(error) = check(apis.cx, version, request) {
+        let response = ApiVersionsResponse { error_code: error.into(), ..ApiVersionsResponse::default() };
+        return response::encode(sink, context, &response);
+    }
+    let (listener, kraft_version) =
+        (kind_of(apis.cx, &context.listener), apis.cx.identity.kraft_version.get());
+    let is_it = |known: &KnownAnswer| {
+        (known.listener, known.version, known.kraft_version) == (listener, version, kraft_version)
+    };
+    let index = apis.state.api_versions.0.iter().position(is_it).unwrap_or_else(|| {
+        let mut body = Writer::new();
+        describe(&apis.cx.image, listener, version, kraft_version).encode(&mut body, version);
+        let known = KnownAnswer { listener, version, kraft_version, body: body.into_vec() };
+        apis.state.api_versions.0.push(known);
+        apis.state.api_versions.0.len() - 1
+    });
+    let mut frame = FrameWriter::begin(sink, context);
+    frame.writer.raw(&apis.state.api_versions.0[index].body);
+    frame.end();
+}
+
+fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
+    if version >= 3
+        && !(is_software(&request.client_software_name) && is_software(&request.client_software_version))
+    {
+        return Err(ErrorCode::INVALID_REQUEST);
+    }
+    let identity = &cx.identity;
+    let is_other_cluster = request.cluster_id.as_ref().is_some_and(|id| *id != identity.cluster_id);
+    let is_other_node = request.node_id >= 0 && request.node_id != identity.node_id.0;
+    if version >= 5 && (is_other_cluster || is_other_node) {
+        return Err(ErrorCode::REBOOTSTRAP_REQUIRED);
+    }
+    Ok(())
+}
+
+fn describe(
+    image: &MetadataImage,
+    listener: Listener,
+    version: i16,
+    kraft_version: i16,
+) -> ApiVersionsResponse {
+    let apis = ApiKey::ALL.iter().filter(|api| is_served(**api, listener) && !NOT_ADVERTISED.contains(api));
+    let supported = supported_features().into_iter().filter(|(_, range)| version >= 4 || range.min > 0);
+    ApiVersionsResponse {
+        api_keys: apis.map(|api| advertised(*api)).collect(),
+        supported_features: supported
+            .map(|(name, range)| SupportedFeatureKey {
+                name: name.to_owned(),
+                min_version: range.min,
+                max_version: range.max,
+            })
+            .collect(),
+        finalized_features_epoch: image.provenance.last_contained_offset.0,
+        finalized_features: image
+            .features
+            .finalized()
+            .into_iter()
+            .chain((kraft_version > 0).then(|| (KRAFT_VERSION.to_owned(), kraft_version)))
+            .map(|(name, level)| FinalizedFeatureKey {
+                name,
+                max_version_level: level,
+                min_version_level: level,
+            })
+            .collect(),
+        ..ApiVersionsResponse::default()
+    }
+}
+
+/// Answers a version that does not exist: in version 0, which everybody reads, with the range of this one API.
+pub(crate) fn refuse_version(sink: &mut ResponseSink, correlation_id: i32) {
+    let response = ApiVersionsResponse {
+        error_code: ErrorCode::UNSUPPORTED_VERSION.into(),
+        api_keys: vec![advertised(ApiKey::ApiVersions)],
+        ..ApiVersionsResponse::default()
+    };
+    let mut frame = FrameWriter::begin_in(sink, ApiKey::ApiVersions, 0, correlation_id);
+    response.encode(&mut frame.writer, 0);
+    frame.end();
+}
+
+fn advertised(api: ApiKey) -> ApiVersion {
+    ApiVersion {
+        api_key: api.into(),
+        min_version: api.advertised_min_version(),
+        max_version: api.max_stable_version(),
+    }
+}
+
+/// Whether a client's software name or version has the form that metrics can show: letters and digits, with dots and
+/// dashes inside. Source: Kafka `ApiVersionsRequest.isValid`.
+fn is_software(text: &str) -> bool {
+    let bytes = text.as_bytes();
+    let is_edge = |byte: &u8| byte.is_ascii_alphanumeric();
+    let is_inner = |byte: &u8| is_edge(byte) || matches!(byte, b'.' | b'-');
+    bytes.first().is_some_and(is_edge) && bytes.last().is_some_and(is_edge) && bytes.iter().all(is_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn software_names_are_words_with_dots_and_dashes_inside() {
+        for good in ["a", "apache-kafka-java", "4.3.1", "v1-beta.2"] {
+            assert!(is_software(good), "{good}");
+        }
+        for bad in ["", "-a", "a.", "a b", "ä", "a_b"] {
+            assert!(!is_software(bad), "{bad}");
+        }
+    }
+}

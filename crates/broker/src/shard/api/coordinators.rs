@@ -1,0 +1,135 @@
+//! Fan-out of a client's request to the coordinators that it concerns, and the merge of their responses.
+
+use ottla_coordinator::group::{self, GroupRequest};
+use ottla_coordinator::share_state::ShareStateRequest;
+use ottla_coordinator::transaction::TransactionRequest;
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::time::Now;
+
+use super::{Apis, groups, share, transactions};
+use crate::request::{RequestContext, RequestOrigin};
+use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, SubRequest, SubResponse};
+
+/// A request that waits for coordinators. It has no deadline: a coordinator always responds, also when it is unloaded.
+pub(crate) struct Coordinated {
+    origin: RequestOrigin,
+    merge: Merge,
+}
+
+/// The way in which the coordinators' responses become the client's.
+enum Merge {
+    Group(groups::Gathered),
+    Transaction(transactions::Gathered),
+    ShareState(share::state::Asked),
+}
+
+/// Sub-requests, each with its partition of the internal topic, or with the error of having none.
+type Parts<R> = Vec<(Result<i32, ErrorCode>, R)>;
+
+/// Sends `parts` to the group coordinators. [`groups::finish`] gets their responses.
+pub(super) fn send_to_groups(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    kind: groups::Gathered,
+    parts: Parts<GroupRequest>,
+    now: Now,
+) {
+    let context = group_context(&origin.context);
+    let wrap = |request| CoordinatorRequest::Group(context.clone(), request);
+    send(apis, Coordinated { origin, merge: Merge::Group(kind) }, parts, wrap, now);
+}
+
+/// Sends `parts` to the transaction coordinators. [`transactions::finish`] gets their responses.
+pub(super) fn send_to_transactions(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    kind: transactions::Gathered,
+    parts: Parts<TransactionRequest>,
+    now: Now,
+) {
+    let version = origin.context.api_version;
+    let wrap = |request| CoordinatorRequest::Transaction(version, request);
+    send(apis, Coordinated { origin, merge: Merge::Transaction(kind) }, parts, wrap, now);
+}
+
+/// Sends `parts` to the share coordinators. [`share::state::respond`] gets their responses.
+pub(super) fn send_to_share_states(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    layout: share::state::Asked,
+    parts: Parts<ShareStateRequest>,
+    now: Now,
+) {
+    send(
+        apis,
+        Coordinated { origin, merge: Merge::ShareState(layout) },
+        parts,
+        CoordinatorRequest::ShareState,
+        now,
+    );
+}
+
+fn send<R>(
+    apis: &mut Apis<'_>,
+    coordinated: Coordinated,
+    parts: Parts<R>,
+    wrap: impl Fn(R) -> CoordinatorRequest,
+    now: Now,
+) {
+    let (fan_out, ids) = apis.cx.rpc.begin_fan_out(FanOutPurpose::Coordinators, parts.len());
+    apis.state.coordinated.insert(fan_out, coordinated);
+    for (id, (partition, request)) in ids.zip(parts) {
+        let request = wrap(request);
+        let owner = apis.cx.coordinator_shard(&request, partition);
+        if owner == apis.cx.id {
+            // Not queued: a TxnOffsetCommit must reach the log while its verification is valid.
+            apis.coordinators.handle_request(apis.cx, apis.replicas, id, partition, request, now);
+        } else {
+            apis.cx.rpc.send_sub_request(owner, id, SubRequest::Coordinator { partition, request });
+        }
+    }
+}
+
+/// Builds the response to the request of a completed fan-out, and sends it.
+pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubResponse>) {
+    let Some(Coordinated { origin, merge }) = apis.state.coordinated.remove(&fan_out) else { return };
+    let responses = responses.into_iter();
+    match merge {
+        Merge::Group(kind) => {
+            groups::finish(apis, &origin, kind, responses.filter_map(SubResponse::into_group).collect());
+        }
+        Merge::Transaction(kind) => {
+            transactions::finish(
+                apis.cx,
+                &origin,
+                kind,
+                responses.filter_map(SubResponse::into_transaction).collect(),
+            );
+        }
+        Merge::ShareState(layout) => {
+            share::state::respond(
+                apis.cx,
+                &origin,
+                layout,
+                responses.filter_map(SubResponse::into_share_state).collect(),
+            );
+        }
+    }
+}
+
+fn group_context(context: &RequestContext) -> group::RequestContext {
+    // The context is copied for each sub-request, and only these APIs, which have a single one, store the client id.
+    let stores_client_id = matches!(
+        context.api_key,
+        ApiKey::JoinGroup
+            | ApiKey::ConsumerGroupHeartbeat
+            | ApiKey::StreamsGroupHeartbeat
+            | ApiKey::ShareGroupHeartbeat
+    );
+    group::RequestContext {
+        client_id: context.client_id.as_deref().filter(|_| stores_client_id).unwrap_or_default().to_owned(),
+        client_host: format!("/{}", context.client_address),
+        api_version: context.api_version,
+    }
+}

@@ -1,0 +1,192 @@
+//! DeleteRecords: raises the log start offset. The response waits until the new offset is on the disk of every replica
+//! that is alive or could be elected, so that neither a crash nor a leader change brings the records back.
+//!
+//! Source: KIP-107; Kafka `ReplicaManager.deleteRecords`, `Partition.deleteRecordsOnLeader`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::delete_records_request::DeleteRecordsRequest;
+use ottla_protocol::messages::delete_records_response::{
+    DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
+};
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{Offset, PartitionId};
+
+use super::Apis;
+use super::delayed::Waiting;
+use crate::config::internal_topics;
+use crate::request::RequestOrigin;
+use crate::shard::context::ShardContext;
+use crate::shard::purgatory::ParkedId;
+use crate::shard::replica::partition::{LogState, Partition};
+
+/// "Everything below the high watermark".
+const HIGH_WATERMARK: i64 = -1;
+
+/// Minimum wait for the sync of a partition without followers, which Kafka acknowledges whatever the timeout is.
+const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
+
+/// A request that waits until every replica that is alive has deleted the same.
+pub(crate) struct Parked {
+    origin: RequestOrigin,
+    response: DeleteRecordsResponse,
+    /// By partition, the indexes of its topic and of itself in the response.
+    waiting: BTreeMap<PartitionId, (usize, usize)>,
+}
+
+/// Answers now, or parks the request: followers hear of it with their next fetch.
+pub(crate) fn answer(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: DeleteRecordsRequest,
+    now: Now,
+) -> Option<DeleteRecordsResponse> {
+    let mut response = DeleteRecordsResponse::default();
+    let mut waiting = BTreeMap::new();
+    let mut needs = Vec::new();
+    let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
+    for topic in request.topics {
+        let topic_id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
+        // Of a partition that is named twice the last offset counts.
+        let asked: BTreeMap<i32, i64> =
+            topic.partitions.iter().map(|p| (p.partition_index, p.offset)).collect();
+        let mut partitions = Vec::with_capacity(asked.len());
+        for (partition, offset) in asked {
+            let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition };
+            let result = topic_id
+                .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
+                .and_then(|_| delete(apis, &topic.name, id, offset, now));
+            let (mut error, mut low_watermark) = (result.err().unwrap_or(ErrorCode::NONE), -1);
+            if let Ok(log_start) = result {
+                let reached = apis.replicas.partition(id).map_or(Offset::UNKNOWN, low_watermark_of);
+                low_watermark = reached.0;
+                if reached < log_start {
+                    error = ErrorCode::REQUEST_TIMED_OUT;
+                    waiting.insert(id, (response.topics.len(), partitions.len()));
+                    needs.push((id, log_start));
+                }
+            }
+            partitions.push(DeleteRecordsPartitionResult {
+                partition_index: partition,
+                low_watermark,
+                error_code: error.into(),
+            });
+        }
+        if !partitions.is_empty() {
+            response.topics.push(DeleteRecordsTopicResult { partitions, name: topic.name });
+        }
+    }
+    if waiting.is_empty() {
+        return Some(response);
+    }
+    if waiting.keys().all(|id| apis.replicas.partition(*id).is_some_and(|it| it.replicas.is_none())) {
+        timeout = timeout.max(LOCAL_SYNC_TIMEOUT);
+    }
+    let (connection, deadline) = (origin.request.connection, now.mono + timeout);
+    let parked = Box::new(Parked { origin, response, waiting });
+    let waiter = apis.state.purgatory.park(Waiting::DeleteRecords(parked), deadline, Some(connection));
+    for (id, log_start) in needs {
+        if let Some(partition) = apis.replicas.partition_mut(id) {
+            // Requests that have timed out must not pile up while a replica is away.
+            partition.delete_waiters.retain(|(_, waiter)| apis.state.purgatory.contains(*waiter));
+            partition.delete_waiters.push((log_start, waiter));
+        }
+    }
+    None
+}
+
+/// The offset below which records are deleted for good, whichever replica leads next.
+fn low_watermark_of(partition: &Partition) -> Offset {
+    let LogState::Open(log) = partition.log_state() else { return Offset::UNKNOWN };
+    let durable = log.log_start_checkpoint();
+    let Some(replicas) = &partition.replicas else { return durable };
+    // Below `min.insync.replicas`, a replica that is down stays eligible to lead.
+    let reign = replicas.leading().filter(|reign| reign.has_enough_replicas());
+    reign.map_or(Offset::ZERO, |reign| reign.low_watermark(durable))
+}
+
+/// Completes the requests whose offsets the low watermark has reached.
+pub(crate) fn advance(apis: &mut Apis<'_>, id: PartitionId) {
+    let Some(partition) = apis.replicas.partition_mut(id).filter(|it| !it.delete_waiters.is_empty()) else {
+        return;
+    };
+    let reached = low_watermark_of(partition);
+    let done: Vec<_> = partition.delete_waiters.extract_if(.., |(needed, _)| *needed <= reached).collect();
+    for (log_start, waiter) in done {
+        settle(apis, waiter, id, log_start.0, ErrorCode::NONE);
+    }
+}
+
+/// The partition is led elsewhere, or gone.
+pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
+    settle(apis, waiter, id, -1, error);
+}
+
+fn settle(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, low_watermark: i64, error: ErrorCode) {
+    let Some(Waiting::DeleteRecords(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some((topic, partition)) = parked.waiting.remove(&id) else { return };
+    let slot = &mut parked.response.topics[topic].partitions[partition];
+    (slot.low_watermark, slot.error_code) = (low_watermark, error.into());
+    if parked.waiting.is_empty()
+        && let Some(Waiting::DeleteRecords(parked)) = apis.state.purgatory.take(waiter)
+    {
+        expire(apis.cx, &parked);
+    }
+}
+
+/// Answers with what is known. Of those that still wait the response says that their time is up.
+pub(crate) fn expire(cx: &mut ShardContext, parked: &Parked) {
+    cx.respond_with(&parked.origin, &parked.response);
+}
+
+/// Returns the new log start offset.
+fn delete(
+    apis: &mut Apis<'_>,
+    topic: &str,
+    id: PartitionId,
+    offset: i64,
+    now: Now,
+) -> Result<Offset, ErrorCode> {
+    let missing = apis.cx.missing_partition_error(id);
+    let disk = Arc::clone(&apis.cx.disk);
+    let partition = apis.replicas.partition_mut(id).ok_or(missing)?;
+    if !partition.is_leader {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    if internal_topics::is_internal(topic) {
+        return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
+    }
+    let policy = partition.settings.topic.cleanup_policy;
+    if policy.compact && !policy.delete {
+        return Err(ErrorCode::POLICY_VIOLATION);
+    }
+    // Opening the log settles the high watermark.
+    partition.log(&disk, now)?;
+    let high_watermark = partition.high_watermark;
+    let log = partition.log(&disk, now)?;
+    let offset = if offset == HIGH_WATERMARK { high_watermark } else { Offset(offset) };
+    if offset.0 < 0 || offset > high_watermark {
+        let retriable = apis.cx.beyond_log_end_error(now).filter(|_| offset > high_watermark);
+        return Err(retriable.unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
+    }
+    // What is deleted already is no error: the answer says where the log begins.
+    let log_start = offset.max(log.log_start_offset());
+    let is_raised = log_start > log.log_start_offset();
+    log.delete_records_before(log_start);
+    if is_raised {
+        notify_followers(apis, id, now);
+    }
+    apis.replicas.touch(id);
+    Ok(log_start)
+}
+
+/// Completes the followers' pending fetches, so that they learn the log start offset without waiting for records.
+fn notify_followers(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
+    let replicas = apis.replicas.partition(id).and_then(|partition| partition.replicas.as_ref());
+    for waiter in replicas.map(|replicas| replicas.waiters.clone()).unwrap_or_default() {
+        super::fetch::conclude(apis, waiter, now);
+    }
+}

@@ -1,0 +1,349 @@
+//! One partition's part of a Fetch: which records, if any, and what else its reader must know.
+
+use std::sync::Arc;
+
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::fetch_response::{
+    AbortedTransaction, EpochEndOffset, LeaderIdAndEpoch, PartitionData,
+};
+use ottla_protocol::planted::{Bug, has_bug};
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId};
+use ottla_replication::partition::leader::FollowerFetch;
+use ottla_storage::log::{CachedRead, ColdRead, Log, ReadError, ReadRequest, Region};
+
+use crate::shard::api::fetch_session::Reported;
+use crate::shard::context::ShardContext;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::Partition;
+use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, Isolation, ReaderKind, TopicKey};
+
+/// First version of consumers that may read from followers (KIP-392).
+const FOLLOWERS_SERVE_FROM: i16 = 11;
+
+/// The partition that a target means. Errors: unknown name or id.
+pub(crate) fn resolve(
+    cx: &ShardContext,
+    replicas: &ReplicaManager,
+    target: &FetchTarget,
+) -> Result<PartitionId, ErrorCode> {
+    let (topic, missing) = match &target.topic {
+        TopicKey::Name(name) => (cx.image.topics.by_name(name), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+        TopicKey::Id(id) => {
+            let id = PartitionId { topic_id: *id, partition: target.partition };
+            if replicas.partition(id).is_some() {
+                return Ok(id);
+            }
+            (cx.image.topics.by_id(id.topic_id), ErrorCode::UNKNOWN_TOPIC_ID)
+        }
+    };
+    let topic = topic.ok_or(missing)?;
+    topic.partition(target.partition).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
+    Ok(PartitionId { topic_id: topic.id, partition: target.partition })
+}
+
+/// Whether a read may wait for the disk.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Access {
+    Cached,
+    Wait,
+    /// The disk has not responded in time: a partition that needs it gets an error.
+    Overdue,
+}
+
+/// How one partition is read.
+pub(super) struct Reader<'a> {
+    pub params: &'a FetchParams,
+    /// Bytes that the response still takes.
+    pub room: u64,
+    /// Whether nothing has been read yet: then one batch comes whole, however large.
+    pub is_first: bool,
+    pub access: Access,
+    pub now: Now,
+}
+
+pub(super) enum Read {
+    Done(Fetched),
+    Cold(ColdRead),
+}
+
+pub(super) fn read_one(
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    id: PartitionId,
+    target: &FetchTarget,
+    reader: &Reader<'_>,
+) -> Result<Read, ErrorCode> {
+    if target.max_bytes < 0 || reader.params.bytes_max < 0 {
+        return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
+    }
+    let missing = cx.missing_partition_error(id);
+    let disk = Arc::clone(&cx.disk);
+    let partition = replicas.partition_mut(id).ok_or(missing)?;
+    partition.check_epoch(target.current_leader_epoch)?;
+    let kind = reader.params.reader();
+    let is_served = match kind {
+        ReaderKind::Consumer if reader.params.version >= FOLLOWERS_SERVE_FROM => partition.serves_consumers(),
+        ReaderKind::Consumer | ReaderKind::Follower => partition.is_leader,
+    };
+    if !is_served {
+        return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    }
+    let replica_id = BrokerId(reader.params.replica_id);
+    if kind == ReaderKind::Follower
+        && !cx.image.topics.partition(id).is_some_and(|p| p.replicas.contains(&replica_id))
+    {
+        let is_fenced = target.current_leader_epoch != LeaderEpoch::UNKNOWN;
+        return Err(if is_fenced {
+            ErrorCode::UNKNOWN_LEADER_EPOCH
+        } else {
+            ErrorCode::NOT_LEADER_OR_FOLLOWER
+        });
+    }
+    let is_throttled = kind == ReaderKind::Follower && replicas.is_throttled_for(cx, id, replica_id);
+    let beyond_log_end_error = cx.beyond_log_end_error(reader.now).filter(|_| kind == ReaderKind::Consumer);
+    let is_stalled = replicas.partition(id).is_some_and(|it| replicas.log_dirs().get(it.log_dir).is_stalled);
+    let partition = replicas.partition_mut(id).ok_or(missing)?;
+    let access = if is_stalled { Access::Overdue } else { reader.access };
+    // Opening the log settles the high watermark.
+    let log = partition.log(&disk, reader.now)?;
+    if let Some(error) = beyond_log_end_error
+        && (target.fetch_offset > log.log_end_offset()
+            || target.last_fetched_epoch > log.latest_epoch().unwrap_or(LeaderEpoch::UNKNOWN))
+    {
+        return Err(error);
+    }
+    let diverging_epoch = divergence(log, target)?;
+    if kind == ReaderKind::Follower && reader.params.is_new && diverging_epoch.is_none() {
+        note_follower(partition, target, reader)?;
+        replicas.touch(id);
+    }
+    let partition = replicas.partition_mut(id).ok_or(missing)?;
+    let (high_watermark, end) = (partition.high_watermark, partition.readable_end(kind));
+    let log = partition.log(&disk, reader.now)?;
+    let log_start_offset = log.log_start_offset();
+    let last_stable_offset = log.last_stable_offset(high_watermark);
+    if let Some(diverging_epoch) = diverging_epoch {
+        let partition = PartitionData {
+            partition_index: target.partition,
+            high_watermark: high_watermark.0,
+            last_stable_offset: last_stable_offset.0,
+            log_start_offset: log_start_offset.0,
+            diverging_epoch,
+            aborted_transactions: None,
+            ..PartitionData::default()
+        };
+        return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
+    }
+    if let Some(nearby) = nearby_replica(&cx.image, partition, target.fetch_offset, reader.params) {
+        let partition = PartitionData {
+            partition_index: target.partition,
+            high_watermark: high_watermark.0,
+            last_stable_offset: last_stable_offset.0,
+            log_start_offset: log_start_offset.0,
+            preferred_read_replica: nearby.0,
+            aborted_transactions: None,
+            ..PartitionData::default()
+        };
+        return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
+    }
+    let log = partition.log(&disk, reader.now)?;
+    let upper_bound = match reader.params.isolation {
+        _ if kind == ReaderKind::Follower => end,
+        Isolation::ReadUncommitted => high_watermark,
+        Isolation::ReadCommitted if has_bug(Bug::ReadBeyondStable) => high_watermark,
+        Isolation::ReadCommitted => last_stable_offset,
+    };
+    let max_bytes = u64::try_from(target.max_bytes).unwrap_or(0).min(reader.room);
+    let request = ReadRequest {
+        offset: target.fetch_offset,
+        upper_bound,
+        max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
+        min_one_batch: reader.is_first,
+    };
+    let quota = Some(&cx.budgets.replication.leaving).filter(|_| is_throttled);
+    let held_until = quota
+        .and_then(|quota| quota.exceeded_until(reader.now.mono))
+        .filter(|_| target.fetch_offset < upper_bound);
+    let read = match access {
+        _ if held_until.is_some() => Ok(CachedRead::Empty),
+        Access::Cached | Access::Overdue => log.read_cached(&request),
+        Access::Wait => log.read(&request).map(|region| region.map_or(CachedRead::Empty, CachedRead::Region)),
+    };
+    let region = match read {
+        Ok(CachedRead::Region(region)) => Some(region),
+        Ok(CachedRead::Empty) => None,
+        Ok(CachedRead::Cold(_)) if access == Access::Overdue => {
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+        // The job would keep the file open while it is queued. The client fetches again.
+        Ok(CachedRead::Cold(_)) if disk.files().is_exhausted() => None,
+        Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
+        Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
+        Err(ReadError::Storage(error)) => {
+            tracing::error!(partition = partition.name(), %error, "read failed");
+            // Clients ask again after a storage error. What is damaged stays so: they must say so.
+            if error.is_damage() {
+                return Err(ErrorCode::CORRUPT_MESSAGE);
+            }
+            let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
+            if leader.is_some_and(|leader| leader.rivals().next().is_some()) {
+                // Others have the records: one of them shall lead.
+                partition.disk_failure = Some(error);
+            }
+            return Err(ErrorCode::KAFKA_STORAGE_ERROR);
+        }
+    };
+    let active = log.active_segment_base_offset();
+    let is_at_border = !is_throttled
+        && region.as_ref().is_some_and(|it| it.segment_base_offset != active && it.end_offset < upper_bound);
+    // Part of a batch is of no use to a reader that gets other records.
+    let omitted_bytes = region.as_ref().filter(|it| it.first_batch_is_cut).map_or(0, |it| it.size.into());
+    let region = region.filter(|it| !it.first_batch_is_cut);
+    let aborted = aborted(log, reader.params.isolation, target.fetch_offset, region.as_ref())?;
+    let partition = PartitionData {
+        partition_index: target.partition,
+        high_watermark: high_watermark.0,
+        last_stable_offset: last_stable_offset.0,
+        log_start_offset: log_start_offset.0,
+        aborted_transactions: aborted,
+        ..PartitionData::default()
+    };
+    Ok(Read::Done(Fetched { partition, region, omitted_bytes, end, is_throttled, held_until, is_at_border }))
+}
+
+/// The replica that a consumer should rather read from: one in its rack, unless the leader is there; of several the one that
+/// has come furthest. Source: KIP-392; Kafka `RackAwareReplicaSelector`.
+fn nearby_replica(
+    image: &MetadataImage,
+    partition: &Partition,
+    offset: Offset,
+    params: &FetchParams,
+) -> Option<BrokerId> {
+    let rack = params.rack.as_ref().filter(|_| params.reader() == ReaderKind::Consumer)?;
+    let replicas = partition.replicas.as_ref()?;
+    let is_there = |id: BrokerId| {
+        image
+            .cluster
+            .broker(id)
+            .is_some_and(|broker| broker.is_active() && broker.rack.as_ref() == Some(rack))
+    };
+    if is_there(replicas.local()) {
+        return None;
+    }
+    let there = replicas.leading()?.readable_at(offset).filter(|(id, _)| is_there(*id));
+    there.max_by_key(|(id, log_end)| (*log_end, std::cmp::Reverse(*id))).map(|(id, _)| id)
+}
+
+/// Tells the leader of a partition how far a follower has come, whose log is a prefix of ours.
+///
+/// Errors: `OFFSET_OUT_OF_RANGE` if it wants what is not in the log; `NOT_LEADER_OR_FOLLOWER` if it is a former life of the
+/// follower.
+fn note_follower(
+    partition: &mut Partition,
+    target: &FetchTarget,
+    reader: &Reader<'_>,
+) -> Result<(), ErrorCode> {
+    let Some(log) = partition.open_log() else { return Err(ErrorCode::KAFKA_STORAGE_ERROR) };
+    let offset = target.fetch_offset;
+    if offset < log.log_start_offset() || offset > log.log_end_offset() {
+        return Err(ErrorCode::OFFSET_OUT_OF_RANGE);
+    }
+    let fetch = FollowerFetch {
+        broker: BrokerId(reader.params.replica_id),
+        broker_epoch: BrokerEpoch(reader.params.replica_epoch),
+        offset,
+        log_start: target.follower_log_start_offset,
+    };
+    let Some(replicas) = &mut partition.replicas else { return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER) };
+    replicas.fetched(&fetch, reader.params.connection, reader.now.mono)?;
+    partition.advance_high_watermark(reader.now.mono);
+    Ok(())
+}
+
+/// Where the reader's log parts from ours, if it does. Errors: `OFFSET_OUT_OF_RANGE` if its epoch is none of ours.
+/// Source: KIP-595; Kafka `Partition.readRecords`.
+fn divergence(log: &Log, target: &FetchTarget) -> Result<Option<EpochEndOffset>, ErrorCode> {
+    if target.last_fetched_epoch.0 < 0 || has_bug(Bug::SkipTruncation) {
+        return Ok(None);
+    }
+    let end = log.end_offset_for_epoch(target.last_fetched_epoch).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
+    let parts = end.epoch < target.last_fetched_epoch || end.end_offset < target.fetch_offset;
+    Ok(parts.then_some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }))
+}
+
+fn aborted(
+    log: &mut Log,
+    isolation: Isolation,
+    from: Offset,
+    region: Option<&Region>,
+) -> Result<Option<Vec<AbortedTransaction>>, ErrorCode> {
+    let region = match (isolation, region) {
+        (Isolation::ReadUncommitted, _) => return Ok(None),
+        (Isolation::ReadCommitted, _) if has_bug(Bug::HideAborted) => return Ok(Some(Vec::new())),
+        (Isolation::ReadCommitted, None) => return Ok(Some(Vec::new())),
+        (Isolation::ReadCommitted, Some(region)) => region,
+    };
+    let aborted = log.aborted_transactions(from, region.end_offset).map_err(|error| {
+        tracing::error!(%error, "transaction index cannot be read");
+        ErrorCode::KAFKA_STORAGE_ERROR
+    })?;
+    let aborted = aborted.into_iter().map(|transaction| AbortedTransaction {
+        producer_id: transaction.producer_id.0,
+        first_offset: transaction.first_offset.0,
+    });
+    Ok(Some(aborted.collect()))
+}
+
+pub(super) fn failed(
+    cx: &ShardContext,
+    replicas: &ReplicaManager,
+    version: i16,
+    target: &FetchTarget,
+    error: ErrorCode,
+) -> Fetched {
+    let error = match error {
+        ErrorCode::KAFKA_STORAGE_ERROR if version <= 5 => ErrorCode::NOT_LEADER_OR_FOLLOWER,
+        other => other,
+    };
+    let is_unknown = matches!(error, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION | ErrorCode::UNKNOWN_TOPIC_ID);
+    let names_leader = matches!(error, ErrorCode::NOT_LEADER_OR_FOLLOWER | ErrorCode::FENCED_LEADER_EPOCH);
+    let leader = resolve(cx, replicas, target).ok().and_then(|id| cx.image.topics.partition(id));
+    let leader = leader.filter(|_| version >= 16 && names_leader);
+    // A hint that names the broker which has just denied being the leader would send the client back to it.
+    let leader =
+        leader.filter(|it| error != ErrorCode::NOT_LEADER_OR_FOLLOWER || it.leader != cx.identity.node_id);
+    let partition = PartitionData {
+        partition_index: target.partition,
+        error_code: error.into(),
+        high_watermark: -1,
+        current_leader: leader.map_or_else(LeaderIdAndEpoch::default, |registration| LeaderIdAndEpoch {
+            leader_id: registration.leader.0,
+            leader_epoch: registration.leader_epoch.0,
+        }),
+        // Kafka says null where it has tried to read.
+        aborted_transactions: is_unknown.then(Vec::new),
+        ..PartitionData::default()
+    };
+    Fetched { partition, end: Offset::UNKNOWN, ..Fetched::default() }
+}
+
+impl Fetched {
+    /// Whether this must be said at once, and always: an error or a divergence.
+    pub(super) fn is_special(&self) -> bool {
+        self.partition.error_code != 0
+            || self.partition.diverging_epoch != EpochEndOffset::default()
+            || self.partition.preferred_read_replica >= 0
+    }
+
+    /// What a session notes of this answer.
+    pub(crate) fn reported(&self) -> Reported {
+        Reported {
+            high_watermark: Offset(self.partition.high_watermark),
+            log_start_offset: Offset(self.partition.log_start_offset),
+            has_records: self.region.is_some(),
+            is_special: self.is_special(),
+        }
+    }
+}

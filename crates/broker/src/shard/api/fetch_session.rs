@@ -1,0 +1,514 @@
+//! Incremental fetch sessions (KIP-227): a client names its partitions once, and later only what changed.
+//!
+//! A session holds the partitions in fetch order. An incremental response leaves out partitions that have nothing new;
+//! those that returned data go to the end, so that all get their turn when a response is full.
+//! Source: Kafka `FetchSession`, `FetchSessionCache`.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::random::Random;
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::Offset;
+
+use crate::budget::{BrokerBudgets, Budget, Reservation};
+use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
+
+/// `SessionId` of a request or response without a session.
+pub const NO_SESSION: i32 = 0;
+/// `SessionEpoch` of a request that asks for a session.
+pub const INITIAL_EPOCH: i32 = 0;
+/// `SessionEpoch` of a full request that wants none.
+pub const FINAL_EPOCH: i32 = -1;
+/// A session that has not been used for this long may be evicted (`FetchSessionCache`'s 2 minutes).
+const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
+/// Most partitions of one session. Who reads more names them all in every request.
+const PARTITIONS_MAX: usize = 100_000;
+/// Bytes of a session's two maps for one partition, without the topic name.
+const BYTES_PER_PARTITION: usize = 256;
+
+/// What a partition's last answer in a session said.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Reported {
+    /// The high watermark.
+    pub high_watermark: Offset,
+    /// The log start offset.
+    pub log_start_offset: Offset,
+    /// Whether there were records.
+    pub has_records: bool,
+    /// Whether it carried an error, a divergence or a preferred replica, and so is always listed.
+    pub is_special: bool,
+}
+
+/// The session part of a request.
+#[derive(Debug)]
+pub struct SessionRequest {
+    /// `SessionId`.
+    pub session_id: i32,
+    /// `SessionEpoch`.
+    pub epoch: i32,
+    /// Whether topics come by id (version 13 and later).
+    pub uses_topic_ids: bool,
+    /// Whether a broker asks: its session is worth more than a consumer's.
+    pub is_follower: bool,
+    /// Partitions of the request, in its order.
+    pub targets: Vec<FetchTarget>,
+    /// `ForgottenTopicsData`.
+    pub forgotten: Vec<(TopicKey, i32)>,
+}
+
+/// How a request's response is to be made.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FetchContext {
+    /// All partitions of the request, no session.
+    Sessionless,
+    /// All partitions of the request, and this new session (or [`NO_SESSION`] if there was no room).
+    Full(i32),
+    /// The session's partitions that have news.
+    Incremental(i32),
+}
+
+impl FetchContext {
+    /// `SessionId` of the response.
+    #[must_use]
+    pub fn session_id(&self) -> i32 {
+        match self {
+            Self::Sessionless => NO_SESSION,
+            Self::Full(id) | Self::Incremental(id) => *id,
+        }
+    }
+}
+
+struct SessionPartition {
+    target: FetchTarget,
+    reported: Option<Reported>,
+}
+
+struct Session {
+    /// The epoch that the next request must carry.
+    epoch: i32,
+    uses_topic_ids: bool,
+    is_follower: bool,
+    created: Monotonic,
+    last_used: Monotonic,
+    /// Partitions by place in the fetch order.
+    order: BTreeMap<u64, SessionPartition>,
+    places: BTreeMap<(TopicKey, i32), u64>,
+    next_place: u64,
+    /// Sum of [`entry_bytes`] over the partitions.
+    bytes: usize,
+    /// Covers `bytes` between requests.
+    memory: Reservation,
+    _slot: Reservation,
+}
+
+/// The sessions of one shard. Their number and size count against budgets that all shards share.
+pub struct FetchSessions {
+    slots_max: usize,
+    bytes_max: usize,
+    slots: Budget,
+    bytes: Budget,
+    sessions: BTreeMap<i32, Session>,
+    random: Random,
+}
+
+impl FetchSessions {
+    /// An empty cache. The broker keeps at most `slots_max` sessions (`max.incremental.fetch.session.cache.slots`) of
+    /// `bytes_max` bytes in total. Ids are drawn from `seed`.
+    #[must_use]
+    pub fn new(slots_max: usize, bytes_max: usize, budgets: &BrokerBudgets, seed: u64) -> Self {
+        let (slots, bytes) = (budgets.fetch_sessions.clone(), budgets.session_bytes.clone());
+        Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: Random::new(seed | 1) }
+    }
+
+    /// Evicts idle sessions if a budget is more than half used. Another shard may need their share, and it can evict
+    /// only its own sessions.
+    pub fn evict_idle(&mut self, now: Monotonic) {
+        if self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2 {
+            self.sessions.retain(|_, session| now.since(session.last_used) <= EVICTABLE_AFTER);
+        }
+    }
+
+    /// Settles what a request means, and brings its session up to date. Returns the partitions to read, in order.
+    ///
+    /// Errors: `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
+    pub fn begin(
+        &mut self,
+        mut request: SessionRequest,
+        now: Monotonic,
+    ) -> Result<(FetchContext, Vec<FetchTarget>), ErrorCode> {
+        request.targets = distinct(request.targets);
+        if request.epoch == INITIAL_EPOCH || request.epoch == FINAL_EPOCH {
+            self.sessions.remove(&request.session_id);
+            if request.epoch == FINAL_EPOCH {
+                return Ok((FetchContext::Sessionless, request.targets));
+            }
+            let fits = (1..=PARTITIONS_MAX).contains(&request.targets.len());
+            let id = if fits { self.create(&request, now) } else { NO_SESSION };
+            return Ok((FetchContext::Full(id), request.targets));
+        }
+        let id = request.session_id;
+        let session = self.sessions.get_mut(&id).ok_or(ErrorCode::FETCH_SESSION_ID_NOT_FOUND)?;
+        if session.epoch != request.epoch {
+            return Err(ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        }
+        if session.uses_topic_ids != request.uses_topic_ids {
+            return Err(ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+        }
+        for target in &request.targets {
+            session.update(target.clone());
+        }
+        for forgotten in request.forgotten {
+            session.forget(&forgotten);
+        }
+        session.last_used = now;
+        session.epoch = next_epoch(session.epoch);
+        if session.order.is_empty() {
+            self.sessions.remove(&id);
+            return Ok((FetchContext::Sessionless, request.targets));
+        }
+        if session.order.len() > PARTITIONS_MAX || !session.memory.try_resize(session.bytes, self.bytes_max) {
+            self.sessions.remove(&id);
+            return Err(ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        }
+        let targets = session.order.values().map(|partition| partition.target.clone()).collect();
+        Ok((FetchContext::Incremental(id), targets))
+    }
+
+    /// Notes what a response says of a partition. Returns whether the response must list it at all.
+    pub fn report(
+        &mut self,
+        context: &FetchContext,
+        topic: &TopicKey,
+        partition: i32,
+        report: Reported,
+    ) -> bool {
+        let is_full = !matches!(context, FetchContext::Incremental(_));
+        let Some(session) = self.sessions.get_mut(&context.session_id()) else { return true };
+        // A session serves one client and small strings: the key is copied for the look-up only by reference count.
+        session.report(&(topic.clone(), partition), report, is_full) || is_full
+    }
+
+    /// How many sessions there are.
+    #[cfg(test)]
+    fn count(&self) -> usize {
+        self.sessions.len()
+    }
+
+    fn create(&mut self, request: &SessionRequest, now: Monotonic) -> i32 {
+        let bytes = request.targets.iter().map(|target| entry_bytes(&target.topic)).sum();
+        let (slot, memory) = loop {
+            let slot = self.slots.try_reserve(1, self.slots_max);
+            if let Some(reserved) = slot.zip(self.bytes.try_reserve(bytes, self.bytes_max)) {
+                break reserved;
+            }
+            if bytes > self.bytes_max || !self.evict_for(request, now) {
+                return NO_SESSION;
+            }
+        };
+        let id = self.draw_id();
+        let mut session = Session {
+            epoch: next_epoch(INITIAL_EPOCH),
+            uses_topic_ids: request.uses_topic_ids,
+            is_follower: request.is_follower,
+            created: now,
+            last_used: now,
+            order: BTreeMap::new(),
+            places: BTreeMap::new(),
+            next_place: 0,
+            bytes: 0,
+            memory,
+            _slot: slot,
+        };
+        for target in &request.targets {
+            session.update(target.clone());
+        }
+        self.sessions.insert(id, session);
+        id
+    }
+
+    /// Makes room for a new session, if one is idle or worth less. Source: Kafka `FetchSessionCacheShard.tryEvict`.
+    fn evict_for(&mut self, request: &SessionRequest, now: Monotonic) -> bool {
+        let idlest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
+        let Some((&idlest, session)) = idlest else { return false };
+        if now.since(session.last_used) > EVICTABLE_AFTER {
+            self.sessions.remove(&idlest);
+            return true;
+        }
+        let value = |session: &Session| (session.is_follower, session.order.len());
+        let evictable = |session: &Session| {
+            now.since(session.created) > EVICTABLE_AFTER || (request.is_follower && !session.is_follower)
+        };
+        let cheapest =
+            self.sessions.iter().filter(|(_, session)| evictable(session)).min_by_key(|(_, s)| value(s));
+        let Some((&cheapest, session)) = cheapest else { return false };
+        if value(session) >= (request.is_follower, request.targets.len()) {
+            return false;
+        }
+        self.sessions.remove(&cheapest);
+        true
+    }
+
+    /// A random id that is neither in use nor [`NO_SESSION`].
+    fn draw_id(&mut self) -> i32 {
+        loop {
+            let id = (self.random.next_u64() as i32) & i32::MAX;
+            if id != NO_SESSION && !self.sessions.contains_key(&id) {
+                return id;
+            }
+        }
+    }
+}
+
+impl Session {
+    fn update(&mut self, target: FetchTarget) {
+        let key = (target.topic.clone(), target.partition);
+        if let Some(partition) = self.places.get(&key).and_then(|place| self.order.get_mut(place)) {
+            partition.target = target;
+            return;
+        }
+        self.bytes += entry_bytes(&target.topic);
+        self.places.insert(key, self.next_place);
+        self.order.insert(self.next_place, SessionPartition { target, reported: None });
+        self.next_place += 1;
+    }
+
+    fn forget(&mut self, key: &(TopicKey, i32)) {
+        if let Some(place) = self.places.remove(key) {
+            self.order.remove(&place);
+            self.bytes -= entry_bytes(&key.0);
+        }
+    }
+
+    /// Notes a report. Returns whether it has news. The order of the first answer is the request's: nobody moves.
+    fn report(&mut self, key: &(TopicKey, i32), report: Reported, is_first: bool) -> bool {
+        let Some(place) = self.places.get_mut(key) else { return true };
+        let Some(partition) = self.order.get_mut(place) else { return true };
+        let had_news = partition.reported.is_none_or(|last| {
+            last.is_special
+                || last.high_watermark != report.high_watermark
+                || last.log_start_offset != report.log_start_offset
+        });
+        partition.reported = Some(report);
+        if report.has_records
+            && !is_first
+            && let Some(partition) = self.order.remove(place)
+        {
+            *place = self.next_place;
+            self.order.insert(self.next_place, partition);
+            self.next_place += 1;
+        }
+        had_news || report.has_records || report.is_special
+    }
+}
+
+/// Estimated bytes for one partition of a session. The name counts for every partition: each may have arrived with a
+/// copy of its own.
+pub(crate) fn entry_bytes(topic: &TopicKey) -> usize {
+    BYTES_PER_PARTITION + topic.name().len()
+}
+
+/// Every partition once: of one that is named twice, the first has the place and the last the offset.
+fn distinct(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
+    let mut keys: Vec<_> = targets.iter().map(|target| (&target.topic, target.partition)).collect();
+    keys.sort_unstable();
+    if keys.windows(2).all(|pair| pair[0] != pair[1]) {
+        return targets;
+    }
+    let mut places = BTreeMap::new();
+    let mut distinct = Vec::<FetchTarget>::with_capacity(targets.len());
+    for target in targets {
+        let place = *places.entry((target.topic.clone(), target.partition)).or_insert(distinct.len());
+        match distinct.get_mut(place) {
+            Some(named_before) => *named_before = target,
+            None => distinct.push(target),
+        }
+    }
+    distinct
+}
+
+/// The epoch after `epoch`: 1 follows the largest.
+fn next_epoch(epoch: i32) -> i32 {
+    epoch.checked_add(1).unwrap_or(1)
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::types::LeaderEpoch;
+
+    use super::*;
+
+    fn target(partition: i32, offset: i64) -> FetchTarget {
+        FetchTarget {
+            topic: TopicKey::Name("t".into()),
+            partition,
+            fetch_offset: Offset(offset),
+            max_bytes: 100,
+            current_leader_epoch: LeaderEpoch::UNKNOWN,
+            last_fetched_epoch: LeaderEpoch::UNKNOWN,
+            follower_log_start_offset: Offset::UNKNOWN,
+        }
+    }
+
+    fn request(session_id: i32, epoch: i32, targets: Vec<FetchTarget>) -> SessionRequest {
+        SessionRequest {
+            session_id,
+            epoch,
+            uses_topic_ids: false,
+            is_follower: false,
+            targets,
+            forgotten: Vec::new(),
+        }
+    }
+
+    fn report(high_watermark: i64, has_records: bool) -> Reported {
+        Reported {
+            high_watermark: Offset(high_watermark),
+            log_start_offset: Offset(0),
+            has_records,
+            is_special: false,
+        }
+    }
+
+    const AT: Monotonic = Monotonic(0);
+
+    fn cache(slots: usize) -> FetchSessions {
+        FetchSessions::new(slots, 32 << 20, &BrokerBudgets::default(), 7)
+    }
+
+    fn open(sessions: &mut FetchSessions, targets: Vec<FetchTarget>) -> i32 {
+        let (context, _) = sessions.begin(request(0, INITIAL_EPOCH, targets), AT).unwrap();
+        context.session_id()
+    }
+
+    #[test]
+    fn a_session_remembers_its_partitions_and_takes_changes() {
+        let mut sessions = cache(10);
+        let id = open(&mut sessions, vec![target(0, 5), target(1, 6)]);
+        assert_ne!(id, NO_SESSION);
+        let (context, targets) =
+            sessions.begin(request(id, 1, vec![target(1, 9), target(2, 0)]), AT).unwrap();
+        assert_eq!(context, FetchContext::Incremental(id));
+        assert_eq!(targets, [target(0, 5), target(1, 9), target(2, 0)]);
+        let mut forget = request(id, 2, vec![]);
+        forget.forgotten = vec![(TopicKey::Name("t".into()), 0)];
+        assert_eq!(sessions.begin(forget, AT).unwrap().1, [target(1, 9), target(2, 0)]);
+    }
+
+    #[test]
+    fn epochs_count_from_1_and_a_wrong_one_is_refused() {
+        let mut sessions = cache(10);
+        let id = open(&mut sessions, vec![target(0, 5)]);
+        let wrong = sessions.begin(request(id, 2, vec![]), AT).unwrap_err();
+        assert_eq!(wrong, ErrorCode::INVALID_FETCH_SESSION_EPOCH);
+        let unknown = sessions.begin(request(id ^ 1, 1, vec![]), AT).unwrap_err();
+        assert_eq!(unknown, ErrorCode::FETCH_SESSION_ID_NOT_FOUND);
+        let mut by_id = request(id, 1, vec![]);
+        by_id.uses_topic_ids = true;
+        assert_eq!(sessions.begin(by_id, AT).unwrap_err(), ErrorCode::FETCH_SESSION_TOPIC_ID_ERROR);
+        assert_eq!(next_epoch(i32::MAX), 1);
+    }
+
+    #[test]
+    fn only_partitions_with_news_are_listed() {
+        let mut sessions = cache(10);
+        let key = TopicKey::Name("t".into());
+        let id = open(&mut sessions, vec![target(0, 5)]);
+        assert!(
+            sessions.report(&FetchContext::Full(id), &key, 0, report(5, false)),
+            "a full answer lists all"
+        );
+        let context = FetchContext::Incremental(id);
+        assert!(!sessions.report(&context, &key, 0, report(5, false)), "nothing new");
+        assert!(sessions.report(&context, &key, 0, report(6, false)), "the high watermark moved");
+        assert!(sessions.report(&context, &key, 0, report(6, true)), "records");
+        let special = Reported { is_special: true, ..report(6, false) };
+        assert!(sessions.report(&context, &key, 0, special), "an error");
+        assert!(sessions.report(&context, &key, 0, report(6, false)), "once more after an error");
+        assert!(!sessions.report(&context, &key, 0, report(6, false)));
+    }
+
+    #[test]
+    fn a_partition_that_returned_data_goes_to_the_end() {
+        let mut sessions = cache(10);
+        let id = open(&mut sessions, vec![target(0, 5), target(1, 6)]);
+        let key = TopicKey::Name("t".into());
+        sessions.report(&FetchContext::Full(id), &key, 0, report(9, true));
+        let (context, targets) = sessions.begin(request(id, 1, vec![]), AT).unwrap();
+        assert_eq!(targets, [target(0, 5), target(1, 6)], "not in the answer that opens the session");
+        sessions.report(&context, &key, 0, report(9, true));
+        let (_, targets) = sessions.begin(request(id, 2, vec![]), AT).unwrap();
+        assert_eq!(targets, [target(1, 6), target(0, 5)]);
+    }
+
+    #[test]
+    fn a_partition_that_is_named_twice_is_read_once_at_its_last_offset() {
+        let mut sessions = cache(10);
+        let twice = vec![target(0, 5), target(1, 6), target(0, 7)];
+        let (_, targets) = sessions.begin(request(0, FINAL_EPOCH, twice), AT).unwrap();
+        assert_eq!(targets, [target(0, 7), target(1, 6)]);
+    }
+
+    #[test]
+    fn who_reads_too_many_partitions_has_no_session() {
+        let mut sessions = cache(10);
+        let many = |from: i32, count: usize| (from..).take(count).map(|at| target(at, 0)).collect::<Vec<_>>();
+        assert_eq!(open(&mut sessions, many(0, PARTITIONS_MAX + 1)), NO_SESSION);
+        let id = open(&mut sessions, many(0, PARTITIONS_MAX));
+        let error = sessions.begin(request(id, 1, vec![target(-1, 0)]), AT).unwrap_err();
+        assert_eq!((error, sessions.count()), (ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
+    }
+
+    #[test]
+    fn an_emptied_or_finally_closed_session_is_gone() {
+        let mut sessions = cache(10);
+        let id = open(&mut sessions, vec![target(0, 5)]);
+        let mut forget = request(id, 1, vec![]);
+        forget.forgotten = vec![(TopicKey::Name("t".into()), 0)];
+        assert_eq!(sessions.begin(forget, AT).unwrap(), (FetchContext::Sessionless, vec![]));
+        let id = open(&mut sessions, vec![target(0, 5)]);
+        sessions.begin(request(id, FINAL_EPOCH, vec![target(0, 5)]), AT).unwrap();
+        assert_eq!(sessions.count(), 0);
+    }
+
+    #[test]
+    fn without_room_there_is_no_session_until_one_is_idle_or_worth_less() {
+        let mut sessions = cache(1);
+        let first = open(&mut sessions, vec![target(0, 5)]);
+        assert_eq!(open(&mut sessions, vec![target(0, 5), target(1, 5)]), NO_SESSION);
+        let mut follower = request(0, INITIAL_EPOCH, vec![target(0, 5)]);
+        follower.is_follower = true;
+        let (context, _) = sessions.begin(follower, AT).unwrap();
+        assert_ne!(context.session_id(), NO_SESSION, "a follower's session is worth more");
+        assert_ne!(context.session_id(), first);
+        let later = AT + EVICTABLE_AFTER + Duration::from_nanos(1);
+        let (context, _) = sessions.begin(request(0, INITIAL_EPOCH, vec![target(3, 5)]), later).unwrap();
+        assert_ne!(context.session_id(), NO_SESSION, "the follower's was idle");
+    }
+
+    #[test]
+    fn shards_share_the_slots_and_idle_sessions_release_them() {
+        let budgets = BrokerBudgets::default();
+        let [mut first, mut second] = [1, 2].map(|seed| FetchSessions::new(1, 1 << 20, &budgets, seed));
+        assert_ne!(open(&mut first, vec![target(0, 5)]), NO_SESSION);
+        first.evict_idle(AT + EVICTABLE_AFTER);
+        assert_eq!(open(&mut second, vec![target(0, 5)]), NO_SESSION);
+        first.evict_idle(AT + 2 * EVICTABLE_AFTER);
+        assert_ne!(open(&mut second, vec![target(0, 5)]), NO_SESSION);
+    }
+
+    #[test]
+    fn sessions_of_all_shards_stay_within_the_byte_limit() {
+        let budgets = BrokerBudgets::default();
+        let limit = 3 * entry_bytes(&target(0, 0).topic);
+        let [mut first, mut second] = [1, 2].map(|seed| FetchSessions::new(10, limit, &budgets, seed));
+        let id = open(&mut first, vec![target(0, 5), target(1, 5)]);
+        assert_eq!(open(&mut second, vec![target(0, 5), target(1, 5)]), NO_SESSION);
+        let long_name = FetchTarget { topic: TopicKey::Name("longer".into()), ..target(0, 5) };
+        assert_eq!(open(&mut second, vec![long_name]), NO_SESSION);
+        assert!(first.begin(request(id, 1, vec![target(2, 0)]), AT).is_ok());
+        let error = first.begin(request(id, 2, vec![target(3, 0)]), AT).unwrap_err();
+        assert_eq!((error, budgets.session_bytes.used()), (ErrorCode::FETCH_SESSION_ID_NOT_FOUND, 0));
+    }
+}

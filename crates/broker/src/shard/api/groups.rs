@@ -1,0 +1,260 @@
+//! The APIs of groups and committed offsets: from requests to coordinators and back.
+//!
+//! What needs the metadata image is done here: topics get both their name and their id, and partitions that do not exist
+//! are taken out and answered beside. Source: Kafka `KafkaApis`, `GroupCoordinatorService`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_coordinator::group::{GroupRequest, GroupResponse, reduce_list_filters};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
+use ottla_protocol::messages::delete_groups_response::DeleteGroupsResponse;
+use ottla_protocol::messages::describe_groups_request::DescribeGroupsRequest;
+use ottla_protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
+use ottla_protocol::messages::heartbeat_request::HeartbeatRequest;
+use ottla_protocol::messages::join_group_request::JoinGroupRequest;
+use ottla_protocol::messages::leave_group_request::LeaveGroupRequest;
+use ottla_protocol::messages::list_groups_request::ListGroupsRequest;
+use ottla_protocol::messages::list_groups_response::ListGroupsResponse;
+use ottla_protocol::messages::sync_group_request::SyncGroupRequest;
+use ottla_protocol::time::Now;
+use ottla_protocol::wire::DecodeError;
+
+use super::share::offsets as share_offsets;
+use super::transactions::offsets::RefusedTxnCommits;
+use super::transactions::{markers, offsets as txn_offsets};
+use super::{Apis, coordinators, decode};
+use crate::config::internal_topics::CONSUMER_OFFSETS;
+use crate::request::RequestOrigin;
+use crate::request::response::{Answer, ResponseSink};
+use crate::security::operations;
+use crate::shard::context::ShardContext;
+use crate::shard::purgatory::ParkedId;
+use offsets::{RefusedCommits, RefusedDeletes, UnknownTopics};
+
+mod consumer;
+mod describing;
+mod offsets;
+mod share;
+mod streams;
+
+/// How the parts of an answer become the response.
+pub(crate) enum Gathered {
+    /// There is one part, and it is the response.
+    Single,
+    /// OffsetCommit: these partitions were taken out of the request.
+    OffsetCommit(RefusedCommits),
+    /// OffsetFetch: one part per group; topics of these ids do not exist.
+    OffsetFetch(Vec<UnknownTopics>),
+    /// OffsetDelete: these partitions were taken out of the request.
+    OffsetDelete(RefusedDeletes),
+    /// DescribeGroups: one part per partition; the order of the ids in the request.
+    Describe { order: Vec<String>, include_operations: bool },
+    /// ConsumerGroupDescribe: one part per partition; the order of the ids in the request.
+    ConsumerDescribe { order: Vec<String>, include_operations: bool },
+    /// StreamsGroupDescribe: one part per partition; the order of the ids in the request.
+    StreamsDescribe { order: Vec<String>, include_operations: bool, include_description: bool },
+    /// ListGroups: one part per partition.
+    List,
+    /// DeleteGroups: one part per partition; the order of the ids in the request.
+    Delete(Vec<String>),
+    /// TxnOffsetCommit: these partitions were taken out of the request.
+    TxnOffsetCommit(RefusedTxnCommits),
+    /// ShareGroupDescribe: one part per partition; the order of the ids in the request.
+    ShareDescribe { order: Vec<String>, include_operations: bool },
+    /// DescribeShareGroupOffsets: one part for each of these groups of a request that waits.
+    ShareOffsets { waiter: ParkedId, slots: Vec<usize> },
+    /// WriteTxnMarkers: one part for each of these slots of a request that waits.
+    Markers { waiter: ParkedId, slots: Vec<usize> },
+}
+
+/// Handles a request. Errors: its body cannot be read.
+pub(crate) fn handle(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    body: &[u8],
+    _sink: &mut ResponseSink,
+    now: Now,
+) -> Result<Answer, DecodeError> {
+    let version = origin.context.api_version;
+    match origin.context.api_key {
+        ApiKey::JoinGroup => {
+            let request: JoinGroupRequest = decode(body, version)?;
+            let group = request.group_id.clone();
+            ask_one(apis, origin, &group, GroupRequest::JoinGroup(request), now);
+        }
+        ApiKey::SyncGroup => {
+            let request: SyncGroupRequest = decode(body, version)?;
+            let group = request.group_id.clone();
+            ask_one(apis, origin, &group, GroupRequest::SyncGroup(request), now);
+        }
+        ApiKey::Heartbeat => {
+            let request: HeartbeatRequest = decode(body, version)?;
+            let group = request.group_id.clone();
+            ask_one(apis, origin, &group, GroupRequest::Heartbeat(request), now);
+        }
+        ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(apis, origin, decode(body, version)?, now),
+        ApiKey::ConsumerGroupDescribe => consumer::describe(apis, origin, decode(body, version)?, now),
+        ApiKey::StreamsGroupHeartbeat => streams::heartbeat(apis, origin, decode(body, version)?, now),
+        ApiKey::StreamsGroupDescribe => streams::describe(apis, origin, decode(body, version)?, now),
+        ApiKey::ShareGroupHeartbeat => share::heartbeat(apis, origin, decode(body, version)?, now),
+        ApiKey::ShareGroupDescribe => share::describe(apis, origin, decode(body, version)?, now),
+        ApiKey::AlterShareGroupOffsets => share::alter_offsets(apis, origin, decode(body, version)?, now),
+        ApiKey::DeleteShareGroupOffsets => share::delete_offsets(apis, origin, decode(body, version)?, now),
+        ApiKey::LeaveGroup => {
+            let request: LeaveGroupRequest = decode(body, version)?;
+            let group = request.group_id.clone();
+            ask_one(apis, origin, &group, GroupRequest::LeaveGroup(request), now);
+        }
+        ApiKey::OffsetDelete => offsets::delete(apis, origin, decode(body, version)?, now),
+        ApiKey::OffsetCommit => offsets::commit(apis, origin, decode(body, version)?, now),
+        ApiKey::OffsetFetch => offsets::fetch(apis, origin, decode(body, version)?, now),
+        ApiKey::DescribeGroups => describe(apis, origin, decode(body, version)?, now),
+        ApiKey::ListGroups => list(apis, origin, &decode(body, version)?, now),
+        ApiKey::DeleteGroups => delete(apis, origin, decode(body, version)?, now),
+        other => unreachable!("{other} is not an API of groups"),
+    }
+    Ok(Answer::Later)
+}
+
+fn ask_one(apis: &mut Apis<'_>, origin: RequestOrigin, group: &str, request: GroupRequest, now: Now) {
+    let partition = apis.cx.group_partition(group);
+    coordinators::send_to_groups(apis, origin, Gathered::Single, vec![(partition, request)], now);
+}
+
+/// Every id once, in the order in which they came: a client that names one many times is answered once.
+pub(super) fn distinct(groups: Vec<String>) -> Vec<String> {
+    let mut seen = BTreeSet::new();
+    let is_first: Vec<bool> = groups.iter().map(|group| seen.insert(group.as_str())).collect();
+    groups.into_iter().zip(is_first).filter_map(|(group, is_first)| is_first.then_some(group)).collect()
+}
+
+/// Takes ids apart by the partition of their group.
+fn by_partition(cx: &ShardContext, groups: &[String]) -> BTreeMap<Result<i32, ErrorCode>, Vec<String>> {
+    let mut parts = BTreeMap::<Result<i32, ErrorCode>, Vec<String>>::new();
+    for group in groups {
+        parts.entry(cx.group_partition(group)).or_default().push(group.clone());
+    }
+    parts
+}
+
+fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeGroupsRequest, now: Now) {
+    let order = distinct(request.groups);
+    let parts = by_partition(apis.cx, &order).into_iter();
+    let requests =
+        parts.map(|(partition, groups)| (partition, GroupRequest::DescribeGroups { groups })).collect();
+    let kind = Gathered::Describe { order, include_operations: request.include_authorized_operations };
+    coordinators::send_to_groups(apis, origin, kind, requests, now);
+}
+
+fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: &ListGroupsRequest, now: Now) {
+    let request = reduce_list_filters(request);
+    let partitions = apis.cx.led_partitions(CONSUMER_OFFSETS).into_iter();
+    let requests = partitions.map(|index| (Ok(index), GroupRequest::ListGroups(request.clone()))).collect();
+    coordinators::send_to_groups(apis, origin, Gathered::List, requests, now);
+}
+
+fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, request: DeleteGroupsRequest, now: Now) {
+    let order = distinct(request.groups_names);
+    let parts = by_partition(apis.cx, &order).into_iter();
+    let requests =
+        parts.map(|(partition, groups)| (partition, GroupRequest::DeleteGroups { groups })).collect();
+    coordinators::send_to_groups(apis, origin, Gathered::Delete(order), requests, now);
+}
+
+/// Makes the response of its parts and sends it.
+pub(crate) fn finish(apis: &mut Apis<'_>, origin: &RequestOrigin, kind: Gathered, parts: Vec<GroupResponse>) {
+    match kind {
+        Gathered::Single => finish_single(apis.cx, origin, parts),
+        Gathered::OffsetCommit(refused) => offsets::finish_commit(apis.cx, origin, refused, parts),
+        Gathered::OffsetFetch(unknown) => offsets::finish_fetch(apis.cx, origin, &unknown, parts),
+        Gathered::OffsetDelete(refused) => offsets::finish_delete(apis.cx, origin, refused, parts),
+        Gathered::Describe { order, include_operations } => {
+            finish_describe(apis.cx, origin, &order, include_operations, parts);
+        }
+        Gathered::TxnOffsetCommit(refused) => txn_offsets::finish(apis.cx, origin, refused, parts),
+        Gathered::Markers { waiter, slots } => markers::written_by_groups(apis, waiter, &slots, parts),
+        Gathered::ConsumerDescribe { order, include_operations } => {
+            consumer::respond(apis.cx, origin, describing::groups(&order, include_operations, parts));
+        }
+        Gathered::StreamsDescribe { order, include_operations, include_description } => {
+            let groups = describing::groups(&order, include_operations, parts);
+            streams::respond(apis.cx, origin, groups, include_description);
+        }
+        Gathered::ShareDescribe { order, include_operations } => {
+            share::respond(apis.cx, origin, describing::groups(&order, include_operations, parts));
+        }
+        Gathered::ShareOffsets { waiter, slots } => share_offsets::listed(apis, waiter, &slots, parts),
+        Gathered::List => apis.cx.respond_with(origin, &list_response(parts)),
+        Gathered::Delete(order) => {
+            let mut results = BTreeMap::new();
+            for part in parts {
+                if let GroupResponse::DeleteGroups(deleted) = part {
+                    results.extend(deleted.into_iter().map(|result| (result.group_id.clone(), result)));
+                }
+            }
+            let results = order.iter().filter_map(|id| results.remove(id)).collect();
+            apis.cx
+                .respond_with(origin, &DeleteGroupsResponse { results, ..DeleteGroupsResponse::default() });
+        }
+    }
+}
+
+fn finish_single(cx: &mut ShardContext, origin: &RequestOrigin, parts: Vec<GroupResponse>) {
+    for part in parts {
+        match part {
+            GroupResponse::JoinGroup(response) => cx.respond_with(origin, &response),
+            GroupResponse::SyncGroup(response) => cx.respond_with(origin, &response),
+            GroupResponse::Heartbeat(response) => cx.respond_with(origin, &response),
+            GroupResponse::ConsumerGroupHeartbeat(response) => cx.respond_with(origin, &response),
+            GroupResponse::StreamsGroupHeartbeat(heartbeat) => {
+                streams::finish_heartbeat(cx, origin, *heartbeat);
+            }
+            GroupResponse::ShareGroupHeartbeat(response) => cx.respond_with(origin, &response),
+            GroupResponse::AlterShareGroupOffsets(response) => cx.respond_with(origin, &response),
+            GroupResponse::DeleteShareGroupOffsets(response) => cx.respond_with(origin, &response),
+            GroupResponse::LeaveGroup(response) => cx.respond_with(origin, &response),
+            other => unreachable!("{other:?} is not a response of one part"),
+        }
+    }
+}
+
+fn finish_describe(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    order: &[String],
+    include_operations: bool,
+    parts: Vec<GroupResponse>,
+) {
+    let mut described = BTreeMap::<String, DescribedGroup>::new();
+    for part in parts {
+        if let GroupResponse::DescribeGroups(groups) = part {
+            described.extend(groups.into_iter().map(|group| (group.group_id.clone(), group)));
+        }
+    }
+    let groups = order.iter().filter_map(|id| described.remove(id)).map(|group| {
+        let shows_operations = include_operations && group.error_code == 0;
+        let authorized_operations =
+            if shows_operations { operations::GROUP } else { operations::NOT_REQUESTED };
+        DescribedGroup { authorized_operations, ..group }
+    });
+    let response = DescribeGroupsResponse { groups: groups.collect(), ..DescribeGroupsResponse::default() };
+    cx.respond_with(origin, &response);
+}
+
+/// A partition that is led elsewhere by now lists nothing; any other error is the error of the whole.
+fn list_response(parts: Vec<GroupResponse>) -> ListGroupsResponse {
+    let mut response = ListGroupsResponse::default();
+    for part in parts {
+        let GroupResponse::ListGroups(part) = part else { continue };
+        match ErrorCode::from(part.error_code) {
+            ErrorCode::NONE => response.groups.extend(part.groups),
+            ErrorCode::NOT_COORDINATOR => {}
+            error => {
+                return ListGroupsResponse { error_code: error.into(), ..ListGroupsResponse::default() };
+            }
+        }
+    }
+    response
+}

@@ -1,0 +1,64 @@
+//! ConsumerGroupHeartbeat and ConsumerGroupDescribe. Source: Kafka `KafkaApis.handleConsumerGroupHeartbeat`,
+//! `handleConsumerGroupDescribe`.
+
+use ottla_coordinator::group::GroupRequest;
+use ottla_metadata::features::GROUP_VERSION;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
+use ottla_protocol::messages::consumer_group_describe_response::{
+    ConsumerGroupDescribeResponse, DescribedGroup,
+};
+use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
+use ottla_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+use ottla_protocol::time::Now;
+
+use super::{Gathered, ask_one, describing, distinct};
+use crate::request::RequestOrigin;
+use crate::shard::api::Apis;
+use crate::shard::context::ShardContext;
+
+/// Whether groups of the consumer protocol are served: by the broker's config and the cluster's feature level.
+fn is_enabled(cx: &ShardContext) -> bool {
+    cx.config.consumer_groups.enable && cx.image.features.level(GROUP_VERSION) >= 1
+}
+
+pub(super) fn heartbeat(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: ConsumerGroupHeartbeatRequest,
+    now: Now,
+) {
+    if !is_enabled(apis.cx) {
+        let error = ErrorCode::UNSUPPORTED_VERSION;
+        let response = ConsumerGroupHeartbeatResponse {
+            error_code: error.into(),
+            error_message: Some(error.message().to_owned()),
+            ..ConsumerGroupHeartbeatResponse::default()
+        };
+        return apis.cx.respond_with(&origin, &response);
+    }
+    let group = request.group_id.clone();
+    ask_one(apis, origin, &group, GroupRequest::ConsumerGroupHeartbeat(Box::new(request)), now);
+}
+
+pub(super) fn describe(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: ConsumerGroupDescribeRequest,
+    now: Now,
+) {
+    let order = distinct(request.group_ids);
+    if !is_enabled(apis.cx) {
+        return respond(apis.cx, &origin, describing::unsupported(order));
+    }
+    let include_operations = request.include_authorized_operations;
+    let question = |groups| GroupRequest::ConsumerGroupDescribe { groups };
+    let kind = Gathered::ConsumerDescribe { order: order.clone(), include_operations };
+    describing::ask(apis, origin, &order, question, kind, now);
+}
+
+/// Sends the description of these groups.
+pub(super) fn respond(cx: &mut ShardContext, origin: &RequestOrigin, groups: Vec<DescribedGroup>) {
+    let response = ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() };
+    cx.respond_with(origin, &response);
+}

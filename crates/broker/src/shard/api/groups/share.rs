@@ -1,0 +1,107 @@
+//! The APIs of share groups: their members, and how an operator moves them.
+//! Source: Kafka `KafkaApis.handleShareGroupHeartbeat`, `handleShareGroupDescribe`, `handleAlterShareGroupOffsetsRequest`,
+//! `handleDeleteShareGroupOffsetsRequest`.
+
+use ottla_coordinator::group::GroupRequest;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
+use ottla_protocol::messages::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse;
+use ottla_protocol::messages::delete_share_group_offsets_request::DeleteShareGroupOffsetsRequest;
+use ottla_protocol::messages::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse;
+use ottla_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
+use ottla_protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
+use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use ottla_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
+use ottla_protocol::time::Now;
+
+use super::{Gathered, ask_one, describing, distinct};
+use crate::request::RequestOrigin;
+use crate::shard::api::Apis;
+use crate::shard::api::share::is_member_id;
+use crate::shard::context::ShardContext;
+
+pub(super) fn heartbeat(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: ShareGroupHeartbeatRequest,
+    now: Now,
+) {
+    let error = if !apis.cx.has_share_groups() {
+        let error = ErrorCode::UNSUPPORTED_VERSION;
+        Some((error, error.message()))
+    } else if !is_member_id(&request.member_id) {
+        Some((ErrorCode::INVALID_REQUEST, "Invalid member id in the request."))
+    } else {
+        None
+    };
+    if let Some((error, text)) = error {
+        let response = ShareGroupHeartbeatResponse {
+            error_code: error.into(),
+            error_message: Some(text.to_owned()),
+            ..ShareGroupHeartbeatResponse::default()
+        };
+        return apis.cx.respond_with(&origin, &response);
+    }
+    let group = request.group_id.clone();
+    ask_one(apis, origin, &group, GroupRequest::ShareGroupHeartbeat(Box::new(request)), now);
+}
+
+pub(super) fn alter_offsets(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: AlterShareGroupOffsetsRequest,
+    now: Now,
+) {
+    if !apis.cx.has_share_groups() {
+        let error = ErrorCode::UNSUPPORTED_VERSION;
+        let response = AlterShareGroupOffsetsResponse {
+            error_code: error.into(),
+            error_message: Some(error.message().to_owned()),
+            ..AlterShareGroupOffsetsResponse::default()
+        };
+        return apis.cx.respond_with(&origin, &response);
+    }
+    let group = request.group_id.clone();
+    ask_one(apis, origin, &group, GroupRequest::AlterShareGroupOffsets(request), now);
+}
+
+pub(super) fn delete_offsets(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: DeleteShareGroupOffsetsRequest,
+    now: Now,
+) {
+    if !apis.cx.has_share_groups() {
+        let error = ErrorCode::UNSUPPORTED_VERSION;
+        let response = DeleteShareGroupOffsetsResponse {
+            error_code: error.into(),
+            error_message: Some(error.message().to_owned()),
+            ..DeleteShareGroupOffsetsResponse::default()
+        };
+        return apis.cx.respond_with(&origin, &response);
+    }
+    let group = request.group_id.clone();
+    ask_one(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
+}
+
+pub(super) fn describe(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: ShareGroupDescribeRequest,
+    now: Now,
+) {
+    let order = distinct(request.group_ids);
+    if !apis.cx.has_share_groups() {
+        return respond(apis.cx, &origin, describing::unsupported(order));
+    }
+    let include_operations = request.include_authorized_operations;
+    let question = |groups| GroupRequest::ShareGroupDescribe { groups };
+    let kind = Gathered::ShareDescribe { order: order.clone(), include_operations };
+    describing::ask(apis, origin, &order, question, kind, now);
+}
+
+/// Sends the description of these groups.
+pub(super) fn respond(cx: &mut ShardContext, origin: &RequestOrigin, groups: Vec<DescribedGroup>) {
+    let response = ShareGroupDescribeResponse { groups, ..ShareGroupDescribeResponse::default() };
+    cx.respond_with(origin, &response);
+}

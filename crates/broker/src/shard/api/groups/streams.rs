@@ -1,0 +1,146 @@
+//! StreamsGroupHeartbeat and StreamsGroupDescribe. Source: Kafka `KafkaApis.handleStreamsGroupHeartbeat`,
+//! `handleStreamsGroupDescribe`, `DefaultAutoTopicCreationManager.createStreamsInternalTopics`.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use ottla_coordinator::group::{GroupRequest, StreamsHeartbeat};
+use ottla_metadata::features::STREAMS_VERSION;
+use ottla_metadata::topic_name;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
+use ottla_protocol::messages::streams_group_describe_response::{
+    DescribedGroup, StreamsGroupDescribeResponse,
+};
+use ottla_protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, Topology};
+use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
+use ottla_protocol::time::Now;
+
+use super::{Gathered, ask_one, describing, distinct};
+use crate::request::RequestOrigin;
+use crate::shard::api::Apis;
+use crate::shard::context::ShardContext;
+
+/// The status that says that internal topics are missing.
+const MISSING_INTERNAL_TOPICS: i8 = 3;
+/// Failures of creating topics that are told at most.
+const FAILURES_SHOWN: usize = 3;
+/// What StreamsGroupDescribe says of the application's own description of its topology: it is kept by a plugin of the
+/// broker, of which there is none. Source: KIP-1331.
+const DESCRIPTION_NOT_STORED: i8 = 1;
+
+/// Whether streams groups are served: by the broker's config and the cluster's feature level.
+fn is_enabled(cx: &ShardContext) -> bool {
+    cx.config.streams_groups.enable && cx.image.features.level(STREAMS_VERSION) >= 1
+}
+
+fn refusal(error: ErrorCode, message: String) -> StreamsGroupHeartbeatResponse {
+    StreamsGroupHeartbeatResponse {
+        error_code: error.into(),
+        error_message: Some(message),
+        ..StreamsGroupHeartbeatResponse::default()
+    }
+}
+
+pub(super) fn heartbeat(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: StreamsGroupHeartbeatRequest,
+    now: Now,
+) {
+    if !is_enabled(apis.cx) {
+        let error = ErrorCode::UNSUPPORTED_VERSION;
+        return apis.cx.respond_with(&origin, &refusal(error, error.message().to_owned()));
+    }
+    if let Some(message) = request.topology.as_ref().and_then(forbidden_topics) {
+        return apis.cx.respond_with(&origin, &refusal(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
+    }
+    let group = request.group_id.clone();
+    ask_one(apis, origin, &group, GroupRequest::StreamsGroupHeartbeat(Box::new(request)), now);
+}
+
+/// What is wrong with the names of a topology's topics.
+fn forbidden_topics(topology: &Topology) -> Option<String> {
+    let names: BTreeSet<&str> = topology
+        .subtopologies
+        .iter()
+        .flat_map(|subtopology| {
+            let named = subtopology.source_topics.iter().chain(&subtopology.repartition_sink_topics);
+            let internal =
+                subtopology.repartition_source_topics.iter().chain(&subtopology.state_changelog_topics);
+            named.chain(internal.map(|topic| &topic.name)).map(String::as_str)
+        })
+        .collect();
+    let those = |is_meant: fn(&str) -> bool| -> Vec<&str> {
+        names.iter().copied().filter(|name| is_meant(name)).collect()
+    };
+    let internal = those(topic_name::is_internal);
+    if !internal.is_empty() {
+        let internal = internal.join(",");
+        return Some(format!(
+            "Use of Kafka internal topics {internal} in a Kafka Streams topology is prohibited."
+        ));
+    }
+    let invalid = those(|name| topic_name::validate(name).is_err());
+    (!invalid.is_empty()).then(|| format!("Topic names {} are not valid topic names.", invalid.join(",")))
+}
+
+/// Sends the answer, and has missing internal topics created. Members ask again until they are there.
+pub(super) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, heartbeat: StreamsHeartbeat) {
+    let StreamsHeartbeat { mut response, missing_topics } = heartbeat;
+    if !missing_topics.is_empty() {
+        let remembered =
+            Duration::from_millis(u64::try_from(response.heartbeat_interval_ms).unwrap_or(0)) * 2;
+        let mut failures = Vec::new();
+        for topic in missing_topics {
+            match cx.topic_creation.failure(&topic.name) {
+                Some(failure) => failures.push(format!("{} ({failure})", topic.name)),
+                None => cx.create_topic(topic, Some(remembered)),
+            }
+        }
+        let status = response.status.iter_mut().flatten();
+        let status = status.into_iter().find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
+        if let Some(status) = status.filter(|_| !failures.is_empty()) {
+            let shown = failures[..failures.len().min(FAILURES_SHOWN)].join(", ");
+            let more = match failures.len().saturating_sub(FAILURES_SHOWN) {
+                0 => String::new(),
+                more => format!(" and {more} more"),
+            };
+            status.status_detail += &format!("; Creation failed: {shown}{more}.");
+        }
+    }
+    cx.respond_with(origin, &response);
+}
+
+pub(super) fn describe(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: StreamsGroupDescribeRequest,
+    now: Now,
+) {
+    let order = distinct(request.group_ids);
+    if !is_enabled(apis.cx) {
+        return respond(apis.cx, &origin, describing::unsupported(order), false);
+    }
+    let question = |groups| GroupRequest::StreamsGroupDescribe { groups };
+    let kind = Gathered::StreamsDescribe {
+        order: order.clone(),
+        include_operations: request.include_authorized_operations,
+        include_description: request.include_topology_description,
+    };
+    describing::ask(apis, origin, &order, question, kind, now);
+}
+
+/// Sends the description of these groups. Descriptions of their topologies are not kept.
+pub(super) fn respond(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    mut groups: Vec<DescribedGroup>,
+    include_description: bool,
+) {
+    for group in groups.iter_mut().filter(|group| include_description && group.error_code == 0) {
+        group.topology_description_status = DESCRIPTION_NOT_STORED;
+    }
+    let response = StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() };
+    cx.respond_with(origin, &response);
+}

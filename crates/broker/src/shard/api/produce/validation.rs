@@ -1,0 +1,192 @@
+//! Validation of batches that would occupy the shard for too long (docs/decisions/0032).
+//!
+//! A batch is validated on the shard if that takes time in proportion to its size. Otherwise it is queued for a job,
+//! and every later batch from the same connection is queued after it, so appends keep their order. Connections take
+//! turns, and a shard runs one job at a time.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::{BatchHeader, Compression};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
+use ottla_storage::validation::{BatchRejection, BatchRules};
+
+use super::append::{append, refused};
+use super::{Pending, respond_if_done, update_outcome};
+use crate::budget::Reservation;
+use crate::config::source::TopicSettings;
+use crate::request::ConnectionId;
+use crate::shard::api::verification::Verdict;
+use crate::shard::api::{Apis, request_memory};
+use crate::shard::job::Job;
+use crate::shard::job::validation::{Validated, Validation, ValidationJob, validate_within};
+use crate::shard::purgatory::ParkedId;
+use crate::shard::rpc::ShardEffect;
+use crate::shard::rpc::produce::{AppendParams, PeerBatch};
+
+/// Work that a shard spends on the validation of one request, in compressed bytes.
+pub(super) const INLINE_WORK_MAX: usize = 2 << 20;
+/// Highest compression ratio of a batch that is validated on the shard.
+const INLINE_RATIO_MAX: usize = 32;
+/// The work of formatting the error message for one rejected record, in compressed bytes.
+const WORK_PER_REJECTED_RECORD: usize = 64;
+/// Maximum number of batches in one job.
+const JOB_BATCHES_MAX: usize = 16;
+/// Other shards release memory without notifying this one, so a large batch polls for its reservation.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// The batches that wait for validation by a job on one shard.
+#[derive(Default)]
+pub(crate) struct ValidationQueue {
+    /// In arrival order. A batch stays here while its job runs. Invariant: no queue is empty.
+    batches: BTreeMap<ConnectionId, VecDeque<QueuedBatch>>,
+    /// The keys of `batches` in round-robin order, except the one whose job is running.
+    ready: VecDeque<ConnectionId>,
+    is_running: bool,
+    next_retry: Monotonic,
+}
+
+struct QueuedBatch {
+    waiter: ParkedId,
+    params: AppendParams,
+    batch: PeerBatch,
+    verdict: Verdict,
+    settings: Arc<TopicSettings>,
+    /// It failed to decompress within [`UNRESERVED_BYTES_MAX`].
+    is_large: bool,
+    _reservation: Reservation,
+}
+
+impl ValidationQueue {
+    /// The time of the next call to [`start_validation`].
+    pub fn next_deadline(&self) -> Monotonic {
+        if self.is_running || self.ready.is_empty() { Monotonic::NEVER } else { self.next_retry }
+    }
+
+    /// Validates a batch on the shard. Returns `None` if it must be queued instead.
+    pub(super) fn try_inline<'a>(
+        &self,
+        params: &mut AppendParams,
+        records: &'a [u8],
+        rules: &BatchRules,
+        now: Timestamp,
+    ) -> Option<Validation<'a>> {
+        let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
+        let is_recompressed =
+            rules.compression.zip(codec).is_some_and(|((target, _), codec)| target != codec);
+        if is_recompressed || self.batches.contains_key(&params.connection) {
+            return None;
+        }
+        let is_plain = codec == Some(Compression::None);
+        let work = if is_plain { records.len() / INLINE_RATIO_MAX } else { records.len() };
+        params.inline_work_left = params.inline_work_left.checked_sub(work)?;
+        let result = validate_within(records, rules, records.len() * INLINE_RATIO_MAX, now)?;
+        if let Err(BatchRejection::Records(rejected) | BatchRejection::Timestamps(rejected)) = &result {
+            let work = rejected.len() * WORK_PER_REJECTED_RECORD;
+            params.inline_work_left = params.inline_work_left.saturating_sub(work);
+        }
+        Some(result)
+    }
+}
+
+/// Queues batches of a parked request. Those that exceed the broker's budget get a retriable error.
+pub(super) fn enqueue(
+    apis: &mut Apis<'_>,
+    waiter: ParkedId,
+    params: AppendParams,
+    batches: Vec<(PeerBatch, Verdict)>,
+    now: Now,
+) {
+    if batches.is_empty() {
+        return;
+    }
+    let limit = apis.cx.budgets.process_memory.0 / 8;
+    for (batch, verdict) in batches {
+        let bytes = size_of::<QueuedBatch>() + batch.records.len();
+        let settings = apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.settings));
+        let reservation = apis.cx.budgets.validation_queue_bytes.try_reserve(bytes, limit);
+        let Some((settings, _reservation)) = settings.zip(reservation) else {
+            let response = refused(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
+            update_outcome(apis, waiter, batch.place, (response, Pending::Nothing));
+            continue;
+        };
+        let queue = &mut apis.state.validation_queue;
+        let batches = queue.batches.entry(params.connection).or_insert_with(|| {
+            queue.ready.push_back(params.connection);
+            VecDeque::new()
+        });
+        batches.push_back(QueuedBatch {
+            waiter,
+            params,
+            batch,
+            verdict,
+            settings,
+            is_large: false,
+            _reservation,
+        });
+    }
+    respond_if_done(apis, waiter);
+    start_validation(apis, now);
+}
+
+/// Starts a job for the next connection, unless one is running.
+pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
+    if apis.cx.is_stopping {
+        apis.state.validation_queue = ValidationQueue::default();
+    }
+    let memory_limit = request_memory::large_limit(apis.cx);
+    let request_bytes_max = apis.cx.budgets.process_memory.for_one_request();
+    let queue = &mut apis.state.validation_queue;
+    if queue.is_running {
+        return;
+    }
+    queue.next_retry = now.mono + RETRY_INTERVAL;
+    for index in 0..queue.ready.len() {
+        let connection = queue.ready[index];
+        let batches = &queue.batches[&connection];
+        let (count, reservation) = if batches[0].is_large {
+            // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt records.
+            let rules = &batches[0].settings.rules;
+            let copies = if rules.compression.is_some() { 5 } else { 2 };
+            let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
+            let Some(reservation) =
+                apis.cx.budgets.request_bytes.try_reserve(bytes_max * copies, memory_limit)
+            else {
+                continue;
+            };
+            (1, Some((reservation, bytes_max)))
+        } else {
+            (JOB_BATCHES_MAX, None)
+        };
+        let batches =
+            batches.iter().take(count).map(|it| (it.batch.records.clone(), Arc::clone(&it.settings)));
+        let job = ValidationJob { connection, batches: batches.collect(), reservation, now: now.wall };
+        queue.ready.remove(index);
+        queue.is_running = true;
+        return apis.cx.rpc.push(ShardEffect::Run(Job::Validate(job)));
+    }
+}
+
+/// Appends the batches that a job has validated, and starts the next job.
+pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
+    let Validated { connection, results, is_next_large } = validated;
+    apis.state.validation_queue.is_running = false;
+    let queued = apis.state.validation_queue.batches.remove(&connection);
+    // The logs of a stopping shard are closed, and its requests have been answered.
+    let Some(mut queued) = queued.filter(|_| !apis.cx.is_stopping) else { return };
+    let count = results.len();
+    for (result, it) in results.into_iter().zip(queued.drain(..count)) {
+        let QueuedBatch { waiter, mut params, batch, verdict, .. } = it;
+        let outcome = append(apis, batch.id, &mut params, &batch.records, verdict, Some(result), now);
+        update_outcome(apis, waiter, batch.place, outcome);
+        respond_if_done(apis, waiter);
+    }
+    if let Some(next) = queued.front_mut() {
+        next.is_large = is_next_large;
+        apis.state.validation_queue.batches.insert(connection, queued);
+        apis.state.validation_queue.ready.push_back(connection);
+    }
+    start_validation(apis, now);
+}

@@ -1,0 +1,89 @@
+//! The requests about log directories, taken apart: every shard has replicas in every directory.
+
+use std::collections::BTreeMap;
+
+use ottla_metadata::topic_name::NAME_LENGTH_MAX;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::alter_replica_log_dirs_request::{
+    AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
+};
+use ottla_protocol::messages::alter_replica_log_dirs_response::AlterReplicaLogDirsResponse;
+use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
+
+use super::topics::{self, by_name};
+use super::{Scatter, Shards};
+use crate::request::ShardId;
+use crate::shard::api::alter_replica_log_dirs;
+use crate::shard::log_manager::dirs::WISHES_MAX;
+
+impl Scatter for DescribeLogDirsRequest {
+    fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
+        let mut topics = self.topics.as_ref().map(|topics| topics::split(topics, shards));
+        let mut part =
+            |shard| Self { topics: topics.as_mut().map(|all| all.remove(&shard).unwrap_or_default()) };
+        shards.all().map(|shard| (shard, part(shard))).collect()
+    }
+
+    fn merge(&self, parts: Vec<DescribeLogDirsResponse>) -> DescribeLogDirsResponse {
+        let mut parts = parts.into_iter();
+        let mut whole = parts.next().unwrap_or_default();
+        for part in parts {
+            for (dir, part) in whole.results.iter_mut().zip(part.results) {
+                if part.error_code != 0 {
+                    *dir = part;
+                } else if dir.error_code == 0 {
+                    dir.topics.extend(part.topics);
+                }
+            }
+        }
+        for dir in &mut whole.results {
+            dir.topics = by_name(&dir.topics);
+        }
+        whole
+    }
+}
+
+impl Scatter for AlterReplicaLogDirsRequest {
+    /// Of a topic that does not exist yet, every shard may get partitions.
+    fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
+        let mut parts = BTreeMap::<ShardId, Self>::new();
+        // A shard keeps no more preferences than this, and copying the rest would multiply the request's memory.
+        let mut broadcasts_left = WISHES_MAX;
+        for dir in &self.dirs {
+            let mut topics = BTreeMap::<ShardId, Vec<AlterReplicaLogDirTopic>>::new();
+            for topic in &dir.topics {
+                let is_future = topic.name.len() <= NAME_LENGTH_MAX && !shards.knows(&topic.name);
+                let mut by_shard = BTreeMap::<ShardId, Vec<i32>>::new();
+                for index in &topic.partitions {
+                    let owners = if is_future && broadcasts_left > 0 {
+                        broadcasts_left -= 1;
+                        shards.all().collect()
+                    } else {
+                        vec![shards.owner(&topic.name, *index)]
+                    };
+                    owners.into_iter().for_each(|owner| by_shard.entry(owner).or_default().push(*index));
+                }
+                for (owner, partitions) in by_shard {
+                    let name = topic.name.clone();
+                    topics.entry(owner).or_default().push(AlterReplicaLogDirTopic { name, partitions });
+                }
+            }
+            for (owner, topics) in topics {
+                let path = dir.path.clone();
+                parts.entry(owner).or_default().dirs.push(AlterReplicaLogDir { path, topics });
+            }
+        }
+        parts
+    }
+
+    fn merge(&self, parts: Vec<AlterReplicaLogDirsResponse>) -> AlterReplicaLogDirsResponse {
+        let topics = parts.into_iter().flat_map(|part| part.results);
+        let verdicts = topics.flat_map(|topic| {
+            let name = topic.topic_name;
+            let verdict = move |index, code| ((name.clone(), index), ErrorCode(code));
+            topic.partitions.into_iter().map(move |it| verdict(it.partition_index, it.error_code))
+        });
+        alter_replica_log_dirs::response(verdicts.collect())
+    }
+}

@@ -1,0 +1,316 @@
+//! DescribeShareGroupOffsets: how far share groups are, and how much is left.
+//!
+//! Group coordinators know which partitions a group reads, share coordinators how far it is, and the logs where they end:
+//! they are asked one after the other, for all groups at once.
+//! Source: Kafka `GroupCoordinatorService.describeShareGroupOffsets`, `describeShareGroupAllOffsets`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_coordinator::group::{GroupRequest, GroupResponse};
+use ottla_coordinator::share_state::{
+    Operation, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateSummary,
+};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::describe_share_group_offsets_request::{
+    DescribeShareGroupOffsetsRequest, DescribeShareGroupOffsetsRequestTopic,
+};
+use ottla_protocol::messages::describe_share_group_offsets_response::{
+    DescribeShareGroupOffsetsResponse, DescribeShareGroupOffsetsResponseGroup,
+    DescribeShareGroupOffsetsResponsePartition, DescribeShareGroupOffsetsResponseTopic,
+};
+use ottla_protocol::messages::list_offsets_request::{
+    ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
+};
+use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId, Uuid};
+
+use crate::peer::{PeerBody, PeerChannel};
+use crate::request::RequestOrigin;
+use crate::shard::api::delayed::Waiting;
+use crate::shard::api::groups::Gathered;
+use crate::shard::api::{Apis, coordinators};
+use crate::shard::context::ShardContext;
+use crate::shard::purgatory::ParkedId;
+use crate::shard::rpc::outbound::OutboundRequestKind;
+
+/// `ListOffsetsRequest.LATEST_TIMESTAMP`.
+const LATEST: i64 = -1;
+
+/// A request whose answer is being put together.
+pub(crate) struct Parked {
+    origin: RequestOrigin,
+    groups: Vec<Group>,
+    /// Brokers that are asked where logs end.
+    missing: usize,
+}
+
+#[derive(Default)]
+struct Group {
+    id: String,
+    error: ErrorCode,
+    topics: Vec<Topic>,
+}
+
+struct Topic {
+    name: String,
+    /// Zero if there is no such topic.
+    id: Uuid,
+    partitions: Vec<Partition>,
+}
+
+#[derive(Default)]
+struct Partition {
+    index: i32,
+    /// `None` if nothing is known.
+    summary: Option<StateSummary>,
+    /// Where the log ends, if that was asked.
+    end: Option<Result<i64, ErrorCode>>,
+}
+
+impl Topic {
+    fn new(name: String, id: Uuid, partitions: impl IntoIterator<Item = i32>) -> Self {
+        let partitions = partitions.into_iter().map(|index| Partition { index, ..Partition::default() });
+        Self { name, id, partitions: partitions.collect() }
+    }
+}
+
+impl Partition {
+    /// Whether there is anything from which to tell what is left.
+    fn has_lag(&self) -> bool {
+        self.summary.is_some_and(|it| it.start_offset.0 != -1 && it.delivery_complete_count != -1)
+    }
+
+    fn response(&self) -> DescribeShareGroupOffsetsResponsePartition {
+        let response = DescribeShareGroupOffsetsResponsePartition {
+            partition_index: self.index,
+            start_offset: -1,
+            lag: -1,
+            ..DescribeShareGroupOffsetsResponsePartition::default()
+        };
+        let Some(summary) = self.summary else { return response };
+        let (start_offset, leader_epoch) = (summary.start_offset.0, summary.leader_epoch.0);
+        match self.end {
+            Some(Err(error)) => DescribeShareGroupOffsetsResponsePartition {
+                start_offset: 0,
+                error_code: error.into(),
+                error_message: Some(error.message().to_owned()),
+                ..response
+            },
+            Some(Ok(end)) => {
+                let lag = end.saturating_sub(start_offset);
+                let lag = lag.saturating_sub(summary.delivery_complete_count.into());
+                DescribeShareGroupOffsetsResponsePartition { start_offset, leader_epoch, lag, ..response }
+            }
+            None => DescribeShareGroupOffsetsResponsePartition { start_offset, leader_epoch, ..response },
+        }
+    }
+}
+
+pub(super) fn describe(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    request: DescribeShareGroupOffsetsRequest,
+    now: Now,
+) {
+    let is_served = apis.cx.has_share_groups();
+    let mut groups = Vec::new();
+    // The groups of which every partition is wanted.
+    let (mut slots, mut questions) = (Vec::new(), Vec::new());
+    // A group that is named more than once is described once.
+    let mut seen = BTreeSet::new();
+    for wanted in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
+        let mut group = Group { id: wanted.group_id, ..Group::default() };
+        match wanted.topics {
+            _ if !is_served => group.error = ErrorCode::UNSUPPORTED_VERSION,
+            Some(topics) => group.topics = topics.into_iter().map(|topic| named(apis.cx, topic)).collect(),
+            None => {
+                slots.push(groups.len());
+                let question = GroupRequest::SharePartitions { group: group.id.clone() };
+                questions.push((apis.cx.group_partition(&group.id), question));
+            }
+        }
+        groups.push(group);
+    }
+    let connection = Some(origin.request.connection);
+    let parked = Waiting::ShareOffsets(Box::new(Parked { origin: origin.clone(), groups, missing: 0 }));
+    let waiter =
+        apis.state.purgatory.park(parked, now.mono + apis.cx.config.inter_node.request_timeout, connection);
+    if questions.is_empty() {
+        return read_summaries(apis, waiter);
+    }
+    coordinators::send_to_groups(apis, origin, Gathered::ShareOffsets { waiter, slots }, questions, now);
+}
+
+fn named(cx: &ShardContext, topic: DescribeShareGroupOffsetsRequestTopic) -> Topic {
+    let id = cx.image.topics.by_name(&topic.topic_name).map_or(Uuid::ZERO, |topic| topic.id.0);
+    Topic::new(topic.topic_name, id, topic.partitions)
+}
+
+/// It is known what the groups read: now how far they are.
+pub(crate) fn listed(apis: &mut Apis<'_>, waiter: ParkedId, slots: &[usize], parts: Vec<GroupResponse>) {
+    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    for (slot, part) in slots.iter().zip(parts) {
+        let GroupResponse::SharePartitions(partitions) = part else { continue };
+        let group = &mut parked.groups[*slot];
+        match partitions {
+            Err(error) => group.error = error,
+            Ok(topics) => {
+                let topics = topics.into_iter().filter_map(|(id, partitions)| {
+                    let topic = apis.cx.image.topics.by_id(id)?;
+                    Some(Topic::new(topic.name.to_string(), id.0, partitions))
+                });
+                group.topics = topics.collect();
+            }
+        }
+    }
+    read_summaries(apis, waiter);
+}
+
+fn read_summaries(apis: &mut Apis<'_>, waiter: ParkedId) {
+    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let mut requests = Vec::new();
+    for group in &parked.groups {
+        let id: std::sync::Arc<str> = group.id.as_str().into();
+        for topic in group.topics.iter().filter(|topic| topic.id != Uuid::ZERO) {
+            requests.extend(topic.partitions.iter().map(|partition| ShareStateRequest {
+                key: SharePartitionKey {
+                    group: id.clone(),
+                    topic_id: TopicId(topic.id),
+                    partition: partition.index,
+                },
+                operation: Operation::ReadSummary,
+            }));
+        }
+    }
+    if requests.is_empty() {
+        return respond(apis, waiter);
+    }
+    apis.share.read_summaries(apis.cx, waiter, requests);
+}
+
+/// It is known how far the groups are: now where the logs end.
+pub(crate) fn summarized(
+    apis: &mut Apis<'_>,
+    waiter: ParkedId,
+    answers: Vec<(ShareStateRequest, ShareStateResponse)>,
+) {
+    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    // In the order in which it was asked.
+    let mut answers = answers.into_iter().map(|(_, answer)| answer);
+    let mut ends = BTreeMap::<Option<BrokerId>, BTreeMap<&str, BTreeSet<i32>>>::new();
+    for topic in parked.groups.iter_mut().flat_map(|group| &mut group.topics) {
+        if topic.id == Uuid::ZERO {
+            continue;
+        }
+        for partition in &mut topic.partitions {
+            if let Some(ShareStateResponse::Summary(summary)) = answers.next() {
+                partition.summary = Some(summary);
+            }
+            if partition.has_lag() {
+                let registration = apis.cx.image.topics.by_id(TopicId(topic.id));
+                let registration = registration.and_then(|topic| topic.partition(partition.index));
+                let leader = registration.map(|registration| registration.leader);
+                let leader = leader.filter(|leader| leader.0 >= 0 && *leader != apis.cx.identity.node_id);
+                ends.entry(leader).or_default().entry(&topic.name).or_default().insert(partition.index);
+            }
+        }
+    }
+    let requests = ends.into_iter().map(|(leader, topics)| (leader, ends_of(topics)));
+    let requests: Vec<_> = requests.collect();
+    parked.missing = requests.len();
+    if requests.is_empty() {
+        return respond(apis, waiter);
+    }
+    for (leader, request) in requests {
+        match leader {
+            Some(leader) => {
+                let (channel, purpose) = (PeerChannel::ShareState, OutboundRequestKind::ShareEnds(waiter));
+                apis.cx.send_to_broker(leader, channel, PeerBody::new(request), purpose);
+            }
+            // Whoever leads nothing says so himself.
+            None => apis.cx.rpc.send_internal(&request, OutboundRequestKind::ShareEnds(waiter)),
+        }
+    }
+}
+
+fn ends_of(topics: BTreeMap<&str, BTreeSet<i32>>) -> ListOffsetsRequest {
+    let topics = topics.into_iter().map(|(name, partitions)| ListOffsetsTopic {
+        name: name.to_owned(),
+        partitions: partitions.into_iter().map(end_of).collect(),
+    });
+    ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..ListOffsetsRequest::default() }
+}
+
+fn end_of(partition_index: i32) -> ListOffsetsPartition {
+    ListOffsetsPartition { partition_index, current_leader_epoch: LeaderEpoch::UNKNOWN.0, timestamp: LATEST }
+}
+
+/// A broker has told where the logs end that it leads, or cannot.
+pub(crate) fn ends_found(apis: &mut Apis<'_>, waiter: ParkedId, answer: Option<&ListOffsetsResponse>) {
+    let mut ends = BTreeMap::new();
+    for topic in answer.iter().flat_map(|answer| &answer.topics) {
+        for partition in &topic.partitions {
+            let end = match ErrorCode::from(partition.error_code) {
+                ErrorCode::NONE => Ok(partition.offset),
+                error => Err(error),
+            };
+            ends.insert((topic.name.as_str(), partition.partition_index), end);
+        }
+    }
+    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    parked.missing -= 1;
+    let is_last = parked.missing == 0;
+    for topic in parked.groups.iter_mut().flat_map(|group| &mut group.topics) {
+        for partition in topic.partitions.iter_mut().filter(|partition| partition.has_lag()) {
+            let end = ends.get(&(topic.name.as_str(), partition.index)).copied();
+            partition.end = end.or(partition.end);
+            if is_last {
+                partition.end.get_or_insert(Err(ErrorCode::UNKNOWN_SERVER_ERROR));
+            }
+        }
+    }
+    if is_last {
+        respond(apis, waiter);
+    }
+}
+
+fn respond(apis: &mut Apis<'_>, waiter: ParkedId) {
+    if let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.take(waiter) {
+        send(apis.cx, *parked);
+    }
+}
+
+/// The time of a request is up.
+pub(crate) fn expire(cx: &mut ShardContext, mut parked: Parked) {
+    for group in parked.groups.iter_mut().filter(|group| group.error == ErrorCode::NONE) {
+        group.error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
+        group.topics.clear();
+    }
+    send(cx, parked);
+}
+
+fn send(cx: &mut ShardContext, parked: Parked) {
+    let groups = parked.groups.into_iter().map(|group| {
+        let has_failed = group.error != ErrorCode::NONE;
+        // Topics that do not exist come last.
+        let (known, unknown): (Vec<_>, Vec<_>) =
+            group.topics.into_iter().partition(|topic| topic.id != Uuid::ZERO);
+        let topics = known.into_iter().chain(unknown).map(|topic| DescribeShareGroupOffsetsResponseTopic {
+            topic_name: topic.name,
+            topic_id: topic.id,
+            partitions: topic.partitions.iter().map(Partition::response).collect(),
+        });
+        DescribeShareGroupOffsetsResponseGroup {
+            group_id: group.id,
+            topics: topics.collect(),
+            error_code: group.error.into(),
+            error_message: has_failed.then(|| group.error.message().to_owned()),
+        }
+    });
+    let response = DescribeShareGroupOffsetsResponse {
+        groups: groups.collect(),
+        ..DescribeShareGroupOffsetsResponse::default()
+    };
+    cx.respond_with(&parked.origin, &response);
+}

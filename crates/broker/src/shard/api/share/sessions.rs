@@ -1,0 +1,265 @@
+//! Share sessions: which partitions a member fetches over its connection.
+//!
+//! A member has one session on a broker, which is bound to its connection: when that closes, others get what the member
+//! had. Whoever begins anew, over whatever connection, keeps what he holds, and the end of the connection before means
+//! nothing any more. Source: KIP-932; Kafka `ShareSessionCache`, `SharePartitionManager.newContext`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::types::PartitionId;
+
+use crate::budget::{BrokerBudgets, Budget, Reservation};
+use crate::request::ConnectionId;
+use crate::shard::rpc::share::Member;
+
+/// `ShareSessionEpoch` of a request that opens a session.
+pub(crate) const INITIAL_EPOCH: i32 = 0;
+/// `ShareSessionEpoch` of a request that closes one.
+pub(crate) const FINAL_EPOCH: i32 = -1;
+/// Most partitions of one session.
+const PARTITIONS_MAX: usize = 100_000;
+/// Bytes of a session's list and set for one partition.
+const BYTES_PER_PARTITION: usize = 96;
+
+struct Session {
+    /// The epoch that the next request must carry.
+    epoch: i32,
+    connection: ConnectionId,
+    /// In the order in which they were added.
+    partitions: Vec<PartitionId>,
+    known: BTreeSet<PartitionId>,
+    memory: Reservation,
+    _slot: Reservation,
+}
+
+/// The sessions of the members on one shard's connections. Their number and size count against budgets that all
+/// shards share.
+pub(crate) struct ShareSessions {
+    sessions: BTreeMap<Member, Session>,
+    bytes_max: usize,
+    slots: Budget,
+    bytes: Budget,
+}
+
+/// The session part of a ShareFetch.
+pub(crate) struct SessionRequest {
+    pub member: Member,
+    pub epoch: i32,
+    pub connection: ConnectionId,
+    /// Partitions to fetch from here on.
+    pub added: Vec<PartitionId>,
+    /// Partitions not to fetch any more.
+    pub forgotten: Vec<PartitionId>,
+    /// Whether it brings acknowledgements.
+    pub has_acknowledgements: bool,
+}
+
+impl ShareSessions {
+    /// An empty cache. The broker's sessions may take `bytes_max` bytes in total.
+    pub fn new(bytes_max: usize, budgets: &BrokerBudgets) -> Self {
+        let (slots, bytes) = (budgets.share_sessions.clone(), budgets.session_bytes.clone());
+        Self { sessions: BTreeMap::new(), bytes_max, slots, bytes }
+    }
+
+    /// Brings the session of a ShareFetch up to date. Returns the partitions to fetch: none if that was the session's last
+    /// request.
+    ///
+    /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for acknowledgements before there
+    /// is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has `sessions_max` already, or no memory for this
+    /// one.
+    pub fn fetch(
+        &mut self,
+        request: SessionRequest,
+        sessions_max: usize,
+    ) -> Result<Vec<PartitionId>, ErrorCode> {
+        if request.epoch == FINAL_EPOCH {
+            return self.close(&request.member).map(|()| Vec::new());
+        }
+        if request.epoch != INITIAL_EPOCH {
+            let bytes_max = self.bytes_max;
+            let session = self.at_epoch(&request.member, request.epoch)?;
+            session.add(request.added);
+            session.forget(request.forgotten);
+            if !session.reserve(&request.member, bytes_max) {
+                // The client opens a new session after this error. Until then the empty entry remains, so that closing
+                // the connection still releases the member's records.
+                session.forget(session.partitions.clone());
+                session.epoch = INITIAL_EPOCH;
+                session.reserve(&request.member, bytes_max);
+                return Err(ErrorCode::SHARE_SESSION_NOT_FOUND);
+            }
+            return Ok(session.partitions.clone());
+        }
+        if request.has_acknowledgements {
+            return Err(ErrorCode::INVALID_REQUEST);
+        }
+        self.sessions.remove(&request.member);
+        let slot = self.slots.try_reserve(1, sessions_max).ok_or(ErrorCode::SHARE_SESSION_LIMIT_REACHED)?;
+        let mut session = Session {
+            epoch: INITIAL_EPOCH + 1,
+            connection: request.connection,
+            partitions: Vec::new(),
+            known: BTreeSet::new(),
+            memory: self.bytes.reserve(0),
+            _slot: slot,
+        };
+        session.add(request.added);
+        if !session.reserve(&request.member, self.bytes_max) {
+            return Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        }
+        let partitions = session.partitions.clone();
+        self.sessions.insert(request.member, session);
+        Ok(partitions)
+    }
+
+    /// Brings the session of a ShareAcknowledge up to date.
+    ///
+    /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.
+    pub fn acknowledge(&mut self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
+        match epoch {
+            INITIAL_EPOCH => Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH),
+            FINAL_EPOCH => self.close(member),
+            _ => self.at_epoch(member, epoch).map(drop),
+        }
+    }
+
+    /// The session, if this is its epoch: the next request must carry the one after.
+    fn at_epoch(&mut self, member: &Member, epoch: i32) -> Result<&mut Session, ErrorCode> {
+        let session = self.sessions.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
+        if session.epoch != epoch {
+            return Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH);
+        }
+        session.epoch = epoch.checked_add(1).unwrap_or(INITIAL_EPOCH + 1);
+        Ok(session)
+    }
+
+    fn close(&mut self, member: &Member) -> Result<(), ErrorCode> {
+        self.sessions.remove(member).map(drop).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)
+    }
+
+    /// The member has begun a session on another shard.
+    pub fn forget(&mut self, member: &Member) {
+        self.sessions.remove(member);
+    }
+
+    /// A connection is gone: so are its sessions, whose members are returned.
+    pub fn disconnected(&mut self, connection: ConnectionId) -> Vec<Member> {
+        let closed = self.sessions.extract_if(.., |_, session| session.connection == connection);
+        closed.map(|(member, _)| member).collect()
+    }
+}
+
+impl Session {
+    /// Resizes the reservation to the session's size. Returns `false` if the budget is exhausted.
+    fn reserve(&mut self, member: &Member, bytes_max: usize) -> bool {
+        self.partitions.shrink_to(2 * self.partitions.len());
+        self.memory.try_resize(member.group.len() + self.partitions.len() * BYTES_PER_PARTITION, bytes_max)
+    }
+
+    fn add(&mut self, partitions: Vec<PartitionId>) {
+        for added in partitions {
+            if self.partitions.len() < PARTITIONS_MAX && self.known.insert(added) {
+                self.partitions.push(added);
+            }
+        }
+    }
+
+    fn forget(&mut self, partitions: Vec<PartitionId>) {
+        for partition in partitions {
+            self.known.remove(&partition);
+        }
+        self.partitions.retain(|partition| self.known.contains(partition));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ottla_protocol::types::{TopicId, Uuid};
+
+    use super::*;
+
+    fn partition(index: i32) -> PartitionId {
+        PartitionId { topic_id: TopicId(Uuid::from_u128(1)), partition: index }
+    }
+
+    fn member(id: &str) -> Member {
+        Member { group: "g".into(), id: id.into() }
+    }
+
+    fn request(id: &str, epoch: i32, added: &[i32]) -> SessionRequest {
+        SessionRequest {
+            member: member(id),
+            epoch,
+            connection: ConnectionId(1),
+            added: added.iter().map(|index| partition(*index)).collect(),
+            forgotten: Vec::new(),
+            has_acknowledgements: false,
+        }
+    }
+
+    fn fetch(sessions: &mut ShareSessions, request: SessionRequest) -> Result<Vec<i32>, ErrorCode> {
+        let partitions = sessions.fetch(request, 2)?;
+        Ok(partitions.iter().map(|partition| partition.partition).collect())
+    }
+
+    #[test]
+    fn a_session_remembers_its_partitions() {
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
+        assert_eq!(fetch(&mut sessions, request("m", 0, &[0, 1, 0])), Ok(vec![0, 1]));
+        assert_eq!(fetch(&mut sessions, request("m", 1, &[2])), Ok(vec![0, 1, 2]));
+        let forgets = SessionRequest { forgotten: vec![partition(1)], ..request("m", 2, &[]) };
+        assert_eq!(fetch(&mut sessions, forgets), Ok(vec![0, 2]));
+        assert_eq!(fetch(&mut sessions, request("m", 2, &[])), Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
+        assert_eq!(fetch(&mut sessions, request("x", 1, &[])), Err(ErrorCode::SHARE_SESSION_NOT_FOUND));
+    }
+
+    #[test]
+    fn acknowledgements_take_part_in_the_count() {
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
+        fetch(&mut sessions, request("m", 0, &[0])).unwrap();
+        let begins = sessions.acknowledge(&member("m"), 0);
+        assert_eq!(begins, Err(ErrorCode::INVALID_SHARE_SESSION_EPOCH));
+        assert_eq!(sessions.acknowledge(&member("m"), 1), Ok(()));
+        assert_eq!(fetch(&mut sessions, request("m", 2, &[])), Ok(vec![0]));
+        let early = SessionRequest { has_acknowledgements: true, ..request("m", 0, &[0]) };
+        assert_eq!(fetch(&mut sessions, early), Err(ErrorCode::INVALID_REQUEST));
+    }
+
+    #[test]
+    fn the_connection_counts_over_which_the_session_was_begun_last() {
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
+        fetch(&mut sessions, request("m", 0, &[0])).unwrap();
+        let again = SessionRequest { connection: ConnectionId(2), ..request("m", 0, &[0]) };
+        fetch(&mut sessions, again).unwrap();
+        assert_eq!(sessions.disconnected(ConnectionId(1)), []);
+        assert_eq!(sessions.disconnected(ConnectionId(2)), [member("m")]);
+        fetch(&mut sessions, request("m", 0, &[0])).unwrap();
+        sessions.forget(&member("m"));
+        assert_eq!(sessions.disconnected(ConnectionId(1)), [], "it has begun anew elsewhere");
+    }
+
+    #[test]
+    fn there_are_only_so_many() {
+        let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
+        fetch(&mut sessions, request("a", 0, &[0])).unwrap();
+        fetch(&mut sessions, request("b", 0, &[0])).unwrap();
+        let full = fetch(&mut sessions, request("c", 0, &[0]));
+        assert_eq!(full, Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED));
+        assert_eq!(fetch(&mut sessions, request("a", FINAL_EPOCH, &[])), Ok(vec![]));
+        assert!(fetch(&mut sessions, request("c", 0, &[0])).is_ok());
+    }
+
+    #[test]
+    fn shards_share_the_limits_on_number_and_size() {
+        let budgets = BrokerBudgets::default();
+        let [mut first, mut second] = [(); 2].map(|()| ShareSessions::new(4 * BYTES_PER_PARTITION, &budgets));
+        let full = Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);
+        fetch(&mut first, request("a", 0, &[0, 1])).unwrap();
+        assert_eq!(fetch(&mut second, request("b", 0, &[0, 1])), full, "too large");
+        fetch(&mut second, request("b", 0, &[0])).unwrap();
+        assert_eq!(fetch(&mut second, request("c", 0, &[])), full, "too many");
+        assert_eq!(fetch(&mut second, request("b", 1, &[1])), Err(ErrorCode::SHARE_SESSION_NOT_FOUND));
+        assert_eq!(fetch(&mut second, request("b", 0, &[1])), Ok(vec![1]));
+    }
+}

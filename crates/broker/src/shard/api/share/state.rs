@@ -1,0 +1,216 @@
+//! What share coordinators are asked from the wire: by other brokers, and by whoever has the right.
+//! Source: KIP-932; Kafka `ShareCoordinatorService`.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use ottla_coordinator::share_state::{
+    Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateBatch,
+    StateSummary, StateWrite,
+};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::{
+    delete_share_group_state_request as delete_request, delete_share_group_state_response as delete_response,
+    initialize_share_group_state_request as initialize_request,
+    initialize_share_group_state_response as initialize_response,
+    read_share_group_state_request as read_request, read_share_group_state_response as read_response,
+    read_share_group_state_summary_request as summary_request,
+    read_share_group_state_summary_response as summary_response,
+    write_share_group_state_request as write_request, write_share_group_state_response as write_response,
+};
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
+use ottla_protocol::wire::DecodeError;
+
+use crate::config::internal_topics::SHARE_GROUP_STATE;
+use crate::request::RequestOrigin;
+use crate::shard::api::{Apis, cluster_action, coordinators, decode};
+use crate::shard::context::ShardContext;
+
+/// The partitions of a request by topic, in its order: the response has the same.
+pub(crate) struct Asked(Vec<(Uuid, Vec<i32>)>);
+
+/// What a request asks of each partition.
+struct Questions {
+    group: String,
+    topics: Vec<(Uuid, Vec<(i32, Operation)>)>,
+}
+
+/// Errors: the body cannot be read.
+pub(super) fn handle(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    body: &[u8],
+    now: Now,
+) -> Result<(), DecodeError> {
+    let Questions { group, topics } = read(origin.context.api_key, body, origin.context.api_version)?;
+    // Without a group there is nobody to ask for: Kafka answers with nothing.
+    let topics = if group.is_empty() { Vec::new() } else { topics };
+    let authorized = cluster_action::authorize(apis.cx, &origin.context);
+    if authorized.is_ok() && apis.cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
+        apis.cx.create_missing_topic(SHARE_GROUP_STATE);
+    }
+    let group: Arc<str> = group.into();
+    let (mut asked, mut requests, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    for (topic_id, partitions) in topics {
+        asked.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
+        for (partition, operation) in partitions {
+            let key = SharePartitionKey { group: Arc::clone(&group), topic_id: TopicId(topic_id), partition };
+            // Each operation may copy the partition's whole state, so a request may have only one for each partition.
+            let is_first = seen.insert((topic_id, partition));
+            let coordinator = authorized.and_then(|()| {
+                if is_first { apis.cx.share_state_partition(&key) } else { Err(ErrorCode::INVALID_REQUEST) }
+            });
+            requests.push((coordinator, ShareStateRequest { key, operation }));
+        }
+    }
+    coordinators::send_to_share_states(apis, origin, Asked(asked), requests, now);
+    Ok(())
+}
+
+fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Questions, DecodeError> {
+    /// Decodes, and makes an operation of each partition.
+    macro_rules! questions {
+        ($request:ty, |$partition:ident| $operation:expr) => {{
+            let request: $request = decode(body, version)?;
+            let topics = request.topics.into_iter().map(|topic| {
+                let partitions = topic.partitions.into_iter();
+                (topic.topic_id, partitions.map(|$partition| ($partition.partition, $operation)).collect())
+            });
+            Questions { group: request.group_id, topics: topics.collect() }
+        }};
+    }
+    Ok(match api {
+        ApiKey::InitializeShareGroupState => {
+            questions!(initialize_request::InitializeShareGroupStateRequest, |partition| {
+                Operation::Initialize {
+                    state_epoch: partition.state_epoch,
+                    start_offset: Offset(partition.start_offset),
+                }
+            })
+        }
+        ApiKey::ReadShareGroupState => {
+            questions!(read_request::ReadShareGroupStateRequest, |partition| Operation::Read {
+                leader_epoch: LeaderEpoch(partition.leader_epoch),
+            })
+        }
+        ApiKey::WriteShareGroupState => {
+            questions!(write_request::WriteShareGroupStateRequest, |partition| Operation::Write(written(
+                &partition
+            )))
+        }
+        ApiKey::DeleteShareGroupState => {
+            questions!(delete_request::DeleteShareGroupStateRequest, |partition| Operation::Delete)
+        }
+        ApiKey::ReadShareGroupStateSummary => {
+            questions!(summary_request::ReadShareGroupStateSummaryRequest, |partition| Operation::ReadSummary)
+        }
+        other => unreachable!("{other} is not asked of share coordinators"),
+    })
+}
+
+fn written(partition: &write_request::PartitionData) -> StateWrite {
+    let batches = partition.state_batches.iter().map(|batch| StateBatch {
+        first_offset: Offset(batch.first_offset),
+        last_offset: Offset(batch.last_offset),
+        delivery_state: batch.delivery_state,
+        delivery_count: batch.delivery_count,
+    });
+    StateWrite {
+        state_epoch: partition.state_epoch,
+        leader_epoch: LeaderEpoch(partition.leader_epoch),
+        start_offset: Offset(partition.start_offset),
+        delivery_complete_count: partition.delivery_complete_count,
+        batches: batches.collect(),
+    }
+}
+
+/// All partitions are answered.
+pub(crate) fn respond(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    Asked(topics): Asked,
+    parts: Vec<ShareStateResponse>,
+) {
+    let mut parts = parts.into_iter();
+    /// Sends a response whose partitions have a number and an error, and what the last expression fills in.
+    macro_rules! respond {
+        ($module:ident::{$response:ident, $result:ident} $(, |$data:ident, $part:ident| $fill:expr)?) => {{
+            let results = topics.into_iter().map(|(topic_id, partitions)| {
+                let partitions = partitions.into_iter().zip(parts.by_ref()).map(|(partition, part)| {
+                    let (error_code, error_message) = error(&part);
+                    let data = $module::PartitionResult {
+                        partition,
+                        error_code,
+                        error_message
+                        $(, ..{ let $data = $module::PartitionResult::default(); $data })?
+                    };
+                    $(
+                        let (mut $data, $part) = (data, part);
+                        $fill;
+                        let data = $data;
+                    )?
+                    data
+                });
+                $module::$result { topic_id, partitions: partitions.collect() }
+            });
+            let response = $module::$response { results: results.collect() };
+            cx.respond_with(origin, &response);
+        }};
+    }
+    match origin.context.api_key {
+        ApiKey::ReadShareGroupState => {
+            respond!(read_response::{ReadShareGroupStateResponse, ReadStateResult}, |data, part| {
+                if let ShareStateResponse::State(state) = part {
+                    fill_state(&mut data, &state);
+                }
+            });
+        }
+        ApiKey::ReadShareGroupStateSummary => {
+            respond!(
+                summary_response::{ReadShareGroupStateSummaryResponse, ReadStateSummaryResult},
+                |data, part| {
+                    if let ShareStateResponse::Summary(summary) = part {
+                        fill_summary(&mut data, summary);
+                    }
+                }
+            );
+        }
+        ApiKey::InitializeShareGroupState => {
+            respond!(initialize_response::{InitializeShareGroupStateResponse, InitializeStateResult});
+        }
+        ApiKey::WriteShareGroupState => {
+            respond!(write_response::{WriteShareGroupStateResponse, WriteStateResult});
+        }
+        _ => {
+            respond!(delete_response::{DeleteShareGroupStateResponse, DeleteStateResult});
+        }
+    }
+}
+
+fn error(part: &ShareStateResponse) -> (i16, Option<String>) {
+    match part {
+        ShareStateResponse::Refused(error, text) => ((*error).into(), Some(text.clone())),
+        _ => (0, None),
+    }
+}
+
+fn fill_state(data: &mut read_response::PartitionResult, state: &PartitionState) {
+    let batches = state.batches.iter().map(|batch| read_response::StateBatch {
+        first_offset: batch.first_offset.0,
+        last_offset: batch.last_offset.0,
+        delivery_state: batch.delivery_state,
+        delivery_count: batch.delivery_count,
+    });
+    data.state_epoch = state.state_epoch;
+    data.start_offset = state.start_offset.0;
+    data.state_batches = batches.collect();
+}
+
+fn fill_summary(data: &mut summary_response::PartitionResult, summary: StateSummary) {
+    data.state_epoch = summary.state_epoch;
+    data.leader_epoch = summary.leader_epoch.0;
+    data.start_offset = summary.start_offset.0;
+    data.delivery_complete_count = summary.delivery_complete_count;
+}

@@ -1,0 +1,163 @@
+//! The APIs of transactions: from requests to coordinators and back.
+//!
+//! What needs the metadata image is done here: partitions that do not exist are found out before a coordinator is asked.
+//! Source: Kafka `KafkaApis`, `TransactionCoordinator`.
+
+use std::collections::BTreeMap;
+
+use ottla_coordinator::partitioner::partition_for;
+use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, TxnPartitions};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
+use ottla_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
+use ottla_protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
+use ottla_protocol::messages::describe_transactions_response::DescribeTransactionsResponse;
+use ottla_protocol::messages::end_txn_request::EndTxnRequest;
+use ottla_protocol::messages::init_producer_id_request::InitProducerIdRequest;
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{ProducerEpoch, ProducerId};
+use ottla_protocol::wire::DecodeError;
+
+use super::groups::distinct;
+use super::{Apis, coordinators, decode};
+use crate::config::internal_topics::CONSUMER_OFFSETS;
+use crate::request::RequestOrigin;
+use crate::request::response::Answer;
+use crate::shard::context::ShardContext;
+use adding::Adding;
+
+mod adding;
+mod listing;
+pub(crate) mod markers;
+pub(crate) mod offsets;
+
+/// How the parts of an answer become the response.
+pub(crate) enum Gathered {
+    /// There is one part, and it is the response.
+    Single,
+    /// AddOffsetsToTxn: one part.
+    AddOffsets,
+    /// AddPartitionsToTxn: one part for each transaction that a coordinator was asked about.
+    AddPartitions(Vec<Adding>),
+    /// DescribeTransactions: one part per partition; the order of the ids in the request.
+    Describe(Vec<String>),
+    /// ListTransactions: one part per partition.
+    List(listing::Filters),
+}
+
+/// Handles a request. Errors: its body cannot be read.
+pub(crate) fn handle(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    body: &[u8],
+    now: Now,
+) -> Result<Answer, DecodeError> {
+    let version = origin.context.api_version;
+    match origin.context.api_key {
+        ApiKey::AddPartitionsToTxn => adding::add_partitions(apis, origin, decode(body, version)?, now),
+        ApiKey::AddOffsetsToTxn => add_offsets(apis, origin, decode(body, version)?, now),
+        ApiKey::EndTxn => {
+            let request: EndTxnRequest = decode(body, version)?;
+            let partition = apis.cx.transaction_partition(&request.transactional_id);
+            let requests = vec![(partition, TransactionRequest::EndTxn(request))];
+            coordinators::send_to_transactions(apis, origin, Gathered::Single, requests, now);
+        }
+        ApiKey::WriteTxnMarkers => markers::write(apis, origin, &decode(body, version)?, now),
+        ApiKey::TxnOffsetCommit => offsets::commit(apis, origin, body, decode(body, version)?, now),
+        ApiKey::DescribeTransactions => describe(apis, origin, decode(body, version)?, now),
+        ApiKey::ListTransactions => listing::list(apis, origin, decode(body, version)?, now),
+        other => unreachable!("{other} is not an API of transactions"),
+    }
+    Ok(Answer::Later)
+}
+
+/// InitProducerId of a producer with a transactional id.
+pub(super) fn init(
+    apis: &mut Apis<'_>,
+    origin: RequestOrigin,
+    transactional_id: &str,
+    request: &InitProducerIdRequest,
+    now: Now,
+) {
+    let partition = apis.cx.transaction_partition(transactional_id);
+    let requests = vec![(partition, TransactionRequest::InitProducerId(request.clone()))];
+    coordinators::send_to_transactions(apis, origin, Gathered::Single, requests, now);
+}
+
+/// The group's partition of `__consumer_offsets` becomes part of the transaction.
+fn add_offsets(apis: &mut Apis<'_>, origin: RequestOrigin, request: AddOffsetsToTxnRequest, now: Now) {
+    // Where the topic does not exist yet, this is the partition that the group will have.
+    let count = apis.cx.config.groups.offsets_topic_partitions.max(1);
+    let offsets = apis
+        .cx
+        .group_partition(&request.group_id)
+        .unwrap_or_else(|_| partition_for(&request.group_id, count));
+    let partition = apis.cx.transaction_partition(&request.transactional_id);
+    let request = TransactionRequest::AddPartitions {
+        partitions: TxnPartitions {
+            transactional_id: request.transactional_id,
+            producer_id: ProducerId(request.producer_id),
+            producer_epoch: ProducerEpoch(request.producer_epoch),
+            partitions: vec![adding::partition(CONSUMER_OFFSETS, offsets)],
+        },
+        client_transaction_version: 0,
+    };
+    coordinators::send_to_transactions(apis, origin, Gathered::AddOffsets, vec![(partition, request)], now);
+}
+
+fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeTransactionsRequest, now: Now) {
+    let order = distinct(request.transactional_ids);
+    let mut parts = BTreeMap::<Result<i32, ErrorCode>, Vec<String>>::new();
+    for id in &order {
+        parts.entry(apis.cx.transaction_partition(id)).or_default().push(id.clone());
+    }
+    let requests = parts.into_iter().map(|(partition, transactional_ids)| {
+        (partition, TransactionRequest::DescribeTransactions { transactional_ids })
+    });
+    let requests = requests.collect();
+    coordinators::send_to_transactions(apis, origin, Gathered::Describe(order), requests, now);
+}
+
+/// Makes the response of its parts and sends it.
+pub(crate) fn finish(
+    cx: &mut ShardContext,
+    origin: &RequestOrigin,
+    kind: Gathered,
+    parts: Vec<TransactionResponse>,
+) {
+    match kind {
+        Gathered::Single => finish_single(cx, origin, parts),
+        Gathered::AddOffsets => {
+            for part in parts {
+                if let TransactionResponse::AddPartitions(error) = part {
+                    let response = AddOffsetsToTxnResponse { error_code: error.into(), ..Default::default() };
+                    cx.respond_with(origin, &response);
+                }
+            }
+        }
+        Gathered::AddPartitions(transactions) => adding::finish(cx, origin, transactions, parts),
+        Gathered::Describe(order) => {
+            let mut described = BTreeMap::new();
+            for part in parts {
+                if let TransactionResponse::DescribeTransactions(states) = part {
+                    described.extend(states.into_iter().map(|state| (state.transactional_id.clone(), state)));
+                }
+            }
+            let transaction_states = order.iter().filter_map(|id| described.remove(id)).collect();
+            let response = DescribeTransactionsResponse { transaction_states, ..Default::default() };
+            cx.respond_with(origin, &response);
+        }
+        Gathered::List(filters) => listing::finish(cx, origin, filters, parts),
+    }
+}
+
+fn finish_single(cx: &mut ShardContext, origin: &RequestOrigin, parts: Vec<TransactionResponse>) {
+    for part in parts {
+        match part {
+            TransactionResponse::InitProducerId(response) => cx.respond_with(origin, &response),
+            TransactionResponse::EndTxn(response) => cx.respond_with(origin, &response),
+            other => unreachable!("{other:?} is not a response of one part"),
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! Automatic creation of topics: those that clients request, internal topics, and the topics of streams groups.
+//!
+//! Source: Kafka `DefaultAutoTopicCreationManager`.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use ottla_protocol::messages::create_topics_response::CreateTopicsResponse;
+use ottla_protocol::time::Monotonic;
+
+use super::ShardContext;
+use crate::config::internal_topics;
+use crate::shard::rpc::outbound::{Creation, OutboundRequestKind};
+
+/// Maximum number of creations in flight.
+const CREATIONS_MAX: usize = 100;
+/// Maximum number of cached failures.
+const FAILURES_MAX: usize = 1_000;
+
+/// The creations in flight, and a cache of recent failures.
+#[derive(Default)]
+pub(crate) struct TopicCreation {
+    in_flight: BTreeSet<String>,
+    /// Expiry and error message, by topic name.
+    failures: BTreeMap<String, (Monotonic, String)>,
+}
+
+impl TopicCreation {
+    /// Returns the error message of a recent failure to create `topic`.
+    pub fn failure(&self, topic: &str) -> Option<&str> {
+        self.failures.get(topic).map(|(_, failure)| failure.as_str())
+    }
+
+    /// Returns the time at which the next cached failure expires.
+    pub fn next_deadline(&self) -> Monotonic {
+        self.failures.values().map(|(until, _)| *until).min().unwrap_or(Monotonic::NEVER)
+    }
+
+    pub fn expire_failures(&mut self, now: Monotonic) {
+        self.failures.retain(|_, (until, _)| *until > now);
+    }
+
+    /// Handles the controller's response. `TOPIC_ALREADY_EXISTS` counts as success.
+    pub fn on_response(
+        &mut self,
+        creation: Creation,
+        response: Option<CreateTopicsResponse>,
+        now: Monotonic,
+    ) {
+        self.in_flight.remove(&creation.topic);
+        let result = response.and_then(|response| response.topics.into_iter().next());
+        let (Some(ttl), Some(result)) = (creation.failure_ttl, result) else { return };
+        let error = ErrorCode::from(result.error_code);
+        if matches!(error, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS) {
+            return;
+        }
+        self.expire_failures(now);
+        if self.failures.len() < FAILURES_MAX {
+            let message = result.error_message.filter(|text| !text.is_empty());
+            let message = message.unwrap_or_else(|| error.message().to_owned());
+            self.failures.insert(creation.topic, (now + ttl, message));
+        }
+    }
+
+    /// Returns `false` if the creation is already in flight, or too many others are. The client retries then.
+    fn may_create(&self, name: &str) -> bool {
+        self.in_flight.len() < CREATIONS_MAX && !self.in_flight.contains(name)
+    }
+}
+
+impl ShardContext {
+    /// Requests the creation of a topic with the configured defaults, or with those of an internal topic.
+    pub fn create_missing_topic(&mut self, name: &str) {
+        if !self.topic_creation.may_create(name) {
+            return;
+        }
+        let mut topic = match name {
+            internal_topics::CONSUMER_OFFSETS => internal_topics::consumer_offsets(&self.config),
+            internal_topics::TRANSACTION_STATE => internal_topics::transaction_state(&self.config),
+            internal_topics::SHARE_GROUP_STATE => internal_topics::share_group_state(&self.config),
+            _ => internal_topics::auto_created(name, &self.config),
+        };
+        let internal = internal_topics::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
+        if internal.is_some_and(|index| self.config.topics.is_replicated_by_size[index]) {
+            topic.replication_factor = -1;
+        }
+        self.create_topic(topic, None);
+    }
+
+    /// Requests the creation of `topic`. A failure is cached for `failure_ttl`.
+    pub fn create_topic(&mut self, topic: CreatableTopic, failure_ttl: Option<Duration>) {
+        if !self.topic_creation.may_create(&topic.name) {
+            return;
+        }
+        self.topic_creation.in_flight.insert(topic.name.clone());
+        let kind = OutboundRequestKind::CreateTopic(Creation { topic: topic.name.clone(), failure_ttl });
+        let timeout_ms =
+            i32::try_from(self.config.inter_node.request_timeout.as_millis()).unwrap_or(i32::MAX);
+        let request =
+            CreateTopicsRequest { topics: vec![topic], timeout_ms, ..CreateTopicsRequest::default() };
+        self.rpc.send_to_controller(&request, kind);
+    }
+}

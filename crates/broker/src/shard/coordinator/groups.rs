@@ -1,0 +1,185 @@
+//! Group coordinators on the partitions of `__consumer_offsets`.
+
+use std::sync::Arc;
+
+use ottla_coordinator::group::{
+    AppendToken, Effect, GroupConfig, GroupCoordinator, GroupRequest, GroupResponse, Input, LoadedBatch,
+    RequestContext, RequestToken,
+};
+use ottla_metadata::config::BrokerConfig;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::Compression;
+use ottla_protocol::record::control::TransactionResult;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
+
+use super::loading::ReplayError;
+use super::producer_ids::ProducerIds;
+use super::{
+    Coordinator, CoordinatorEvent, CoordinatorRuntime, Host, Question, batch, consumer_groups, streams_groups,
+};
+use crate::config::internal_topics::CONSUMER_OFFSETS;
+use crate::shard::context::ShardContext;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::Partition;
+use crate::shard::rpc::fan_out::SubResponse;
+
+impl Coordinator for GroupCoordinator {
+    const TOPIC: &'static str = CONSUMER_OFFSETS;
+    const IS_LOADED_WHEN_SYNCED: bool = false;
+    const IS_LOADED_IN_EACH_EPOCH: bool = false;
+    type Request = GroupRequest;
+    type Response = GroupResponse;
+    type Context = RequestContext;
+    type Effect = Effect;
+
+    fn host(runtime: &mut CoordinatorRuntime) -> (&mut Host<Self>, &mut ProducerIds) {
+        (&mut runtime.groups, &mut runtime.producer_ids)
+    }
+
+    fn into_sub_response(response: GroupResponse) -> SubResponse {
+        SubResponse::Group(response)
+    }
+
+    fn refuse(request: &GroupRequest, error: ErrorCode, context: &RequestContext) -> GroupResponse {
+        request.error_response(error, context.api_version)
+    }
+
+    fn hold(
+        runtime: &mut CoordinatorRuntime,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        question: Question<Self>,
+        now: Now,
+    ) -> Option<Question<Self>> {
+        runtime.hold_unconfirmed(cx, replicas, question, now)
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.has_oversized_decision()
+    }
+
+    fn response_size(&self, request: &GroupRequest) -> usize {
+        self.response_size(request)
+    }
+
+    fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.set_limits(batch_size_max, memory_size_max);
+    }
+
+    fn request(
+        &mut self,
+        token: RequestToken,
+        context: RequestContext,
+        request: GroupRequest,
+        now: Now,
+        _producer_ids: &mut ProducerIds,
+    ) {
+        self.handle(Input::Request { token, context, request }, now);
+    }
+
+    fn new(runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
+        let seed = runtime.seed ^ u64::from(partition.id.partition.cast_unsigned());
+        let mut coordinator = Self::with_memory(
+            group_config(&cx.config, partition),
+            seed,
+            CoordinatorRuntime::coordinator_memory(cx),
+        );
+        let image = Arc::clone(&cx.image);
+        coordinator.handle(Input::Metadata { image, changes: None }, Now::default());
+        coordinator
+    }
+
+    fn load(
+        &mut self,
+        offset: Offset,
+        producer_id: ProducerId,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), ReplayError> {
+        Ok(self.load(offset, LoadedBatch { producer_id }, key, value)?)
+    }
+
+    fn load_marker(&mut self, producer_id: ProducerId, result: TransactionResult) {
+        self.load_marker(producer_id, result);
+    }
+
+    fn loaded(&mut self, now: Now) {
+        self.loaded(now);
+    }
+
+    fn unload(&mut self) {
+        self.unload();
+    }
+
+    fn appended(&mut self, batch: AppendToken, result: Result<Offset, ErrorCode>, now: Now) {
+        self.handle(Input::Appended { batch, result }, now);
+    }
+
+    fn committed(&mut self, end_offset: Offset, now: Now) {
+        self.handle(Input::Committed { end_offset }, now);
+    }
+
+    fn topics_deleted(&mut self, topics: Vec<(String, TopicId)>, now: Now) {
+        self.handle(Input::TopicsDeleted { topics }, now);
+    }
+
+    fn timer(&mut self, now: Now, _producer_ids: &mut ProducerIds) {
+        self.handle(Input::Timer, now);
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect> {
+        self.poll_effect()
+    }
+
+    fn poll_deadline(&self) -> Monotonic {
+        self.poll_deadline()
+    }
+
+    fn perform(
+        runtime: &mut CoordinatorRuntime,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        partition: PartitionId,
+        effect: Effect,
+        now: Now,
+    ) {
+        match effect {
+            Effect::Append { batch, timestamp, contents } => {
+                let built = batch::build(timestamp, contents, CoordinatorRuntime::offsets_compression(cx));
+                runtime.append_for::<Self>(cx, replicas, partition, batch, built, now);
+            }
+            Effect::ResolveRegexes(regexes) => runtime.resolve_regexes(cx, partition, regexes),
+            Effect::ShareState(job) => {
+                runtime.events.push_back(CoordinatorEvent::ShareStateJob { partition, job })
+            }
+            Effect::Respond { token, response } => runtime.answered::<Self>(cx, token, response),
+        }
+    }
+}
+
+/// The config of a partition's coordinator.
+fn group_config(config: &BrokerConfig, partition: &Partition) -> GroupConfig {
+    let groups = &config.groups;
+    GroupConfig {
+        session_timeout_ms_min: groups.session_timeout_ms_min,
+        session_timeout_ms_max: groups.session_timeout_ms_max,
+        initial_rebalance_delay_ms: groups.initial_rebalance_delay_ms,
+        size_max: usize::try_from(groups.size_max).unwrap_or(usize::MAX),
+        offset_metadata_size_max: usize::try_from(groups.offset_metadata_bytes_max).unwrap_or(0),
+        offsets_retention_ms: i64::from(groups.offsets_retention_minutes) * 60_000,
+        offsets_retention_check_interval_ms: groups.offsets_retention_check_interval_ms,
+        offsets_commit_timeout_ms: groups.offsets_commit_timeout_ms,
+        consumer: consumer_groups::config(config),
+        streams: streams_groups::config(config),
+        share: consumer_groups::share_config(config),
+        batch_size_max: partition.settings.rules.batch_bytes_max as usize,
+    }
+}
+
+impl CoordinatorRuntime {
+    fn offsets_compression(cx: &ShardContext) -> Compression {
+        let code = u8::try_from(cx.config.groups.offsets_topic_compression_codec);
+        code.ok().and_then(|code| Compression::from_code(code).ok()).unwrap_or(Compression::None)
+    }
+}

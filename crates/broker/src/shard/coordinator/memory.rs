@@ -1,0 +1,57 @@
+//! The broker-wide memory limits of coordinators (docs/decisions/0031).
+
+use std::time::Duration;
+
+use ottla_coordinator::group::GroupCoordinator;
+use ottla_coordinator::memory::MemoryBudget;
+use ottla_coordinator::share_state::ShareStateCoordinator;
+use ottla_coordinator::transaction::TransactionCoordinator;
+use ottla_protocol::time::Now;
+
+use super::{Coordinator, CoordinatorRuntime};
+use crate::shard::context::ShardContext;
+use crate::shard::replica::ReplicaManager;
+
+/// Minimum time between two warnings of one shard about the memory budget.
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
+
+impl CoordinatorRuntime {
+    /// The budget for the state of a new coordinator.
+    pub(super) fn coordinator_memory(cx: &ShardContext) -> MemoryBudget {
+        let usage = cx.budgets.coordinator_state.clone();
+        MemoryBudget { usage, limit: cx.coordinator_memory_max() }
+    }
+
+    /// Passes the current memory limit and `max.message.bytes` to every coordinator of this shard.
+    pub(super) fn update_coordinator_limits(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager) {
+        self.update_limits_of::<GroupCoordinator>(cx, replicas);
+        self.update_limits_of::<TransactionCoordinator>(cx, replicas);
+        self.update_limits_of::<ShareStateCoordinator>(cx, replicas);
+    }
+
+    fn update_limits_of<C: Coordinator>(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager) {
+        // All partitions of a topic have the same settings.
+        let ids: Vec<_> = C::host(self).0.hosted.values().map(|hosted| hosted.partition).collect();
+        let Some(partition) = ids.iter().find_map(|id| replicas.partition(*id)) else { return };
+        let batch_size_max = partition.settings.rules.batch_bytes_max as usize;
+        let memory_size_max = cx.coordinator_memory_max();
+        for hosted in C::host(self).0.hosted.values_mut() {
+            hosted.coordinator.set_limits(batch_size_max, memory_size_max);
+        }
+    }
+
+    /// Logs a warning from time to time while the state is near its limit: most responses cannot carry the reason for a
+    /// rejection.
+    pub(super) fn maybe_warn_of_coordinator_memory(&mut self, cx: &mut ShardContext, now: Now) {
+        let (used, limit) = (cx.budgets.coordinator_state.used(), cx.coordinator_memory_max());
+        if used > limit - limit / 10 && self.next_memory_warning <= now.mono {
+            self.next_memory_warning = now.mono + WARNING_INTERVAL;
+            tracing::warn!(
+                used,
+                limit,
+                "coordinator state is near or above ottla.coordinator.memory.max.bytes; at the limit, new groups, members \
+                 and transactional ids are rejected"
+            );
+        }
+    }
+}

@@ -1,0 +1,268 @@
+//! Transaction coordinators on the partitions of `__transaction_state`.
+
+use std::collections::BTreeMap;
+
+use ottla_coordinator::transaction::{
+    AppendToken, Effect, Input, MarkerOutcome, MarkerToken, Markers, RequestToken, TopicPartition,
+    TransactionConfig, TransactionCoordinator, TransactionRequest, TransactionResponse,
+};
+use ottla_metadata::config::BrokerConfig;
+use ottla_metadata::features::TRANSACTION_VERSION;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
+use ottla_protocol::messages::write_txn_markers_response::WriteTxnMarkersResponse;
+use ottla_protocol::record::control::TransactionResult;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
+
+use super::loading::ReplayError;
+use super::producer_ids::ProducerIds;
+use super::{Coordinator, CoordinatorRuntime, Host, batch};
+use crate::config::internal_topics::TRANSACTION_STATE;
+use crate::peer::{PeerBody, PeerChannel};
+use crate::shard::context::ShardContext;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::replica::partition::Partition;
+use crate::shard::rpc::fan_out::SubResponse;
+use crate::shard::rpc::outbound::{MarkerPart, OutboundRequestKind};
+
+impl Coordinator for TransactionCoordinator {
+    const TOPIC: &'static str = TRANSACTION_STATE;
+    // Markers must not be written for an end that a power cut may take back.
+    const IS_LOADED_WHEN_SYNCED: bool = true;
+    // Markers carry the epoch.
+    const IS_LOADED_IN_EACH_EPOCH: bool = true;
+    type Request = TransactionRequest;
+    type Response = TransactionResponse;
+    /// Version of the request.
+    type Context = i16;
+    type Effect = Effect;
+
+    fn host(runtime: &mut CoordinatorRuntime) -> (&mut Host<Self>, &mut ProducerIds) {
+        (&mut runtime.transactions, &mut runtime.producer_ids)
+    }
+
+    fn into_sub_response(response: TransactionResponse) -> SubResponse {
+        SubResponse::Transaction(response)
+    }
+
+    fn refuse(request: &TransactionRequest, error: ErrorCode, api_version: &i16) -> TransactionResponse {
+        request.error_response(error, *api_version)
+    }
+
+    fn request(
+        &mut self,
+        token: RequestToken,
+        api_version: i16,
+        request: TransactionRequest,
+        now: Now,
+        producer_ids: &mut ProducerIds,
+    ) {
+        self.handle(Input::Request { token, api_version, request }, now, producer_ids);
+    }
+
+    fn is_urgent(&self) -> bool {
+        self.has_oversized_decision()
+    }
+
+    fn response_size(&self, request: &TransactionRequest) -> usize {
+        self.response_size(request)
+    }
+
+    fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize) {
+        self.set_limits(batch_size_max, memory_size_max);
+    }
+
+    fn new(_runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self {
+        let level = cx.image.features.level(TRANSACTION_VERSION);
+        let config = transaction_config(&cx.config, level, partition);
+        Self::with_memory(config, partition.leader_epoch, CoordinatorRuntime::coordinator_memory(cx))
+    }
+
+    fn load(
+        &mut self,
+        offset: Offset,
+        _producer_id: ProducerId,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(), ReplayError> {
+        Ok(self.load(offset, key, value)?)
+    }
+
+    /// There are no transactions in the log of transactions.
+    fn load_marker(&mut self, _producer_id: ProducerId, _result: TransactionResult) {}
+
+    fn loaded(&mut self, now: Now) {
+        self.loaded(now);
+    }
+
+    fn unload(&mut self) {
+        self.unload();
+    }
+
+    fn appended(&mut self, batch: AppendToken, result: Result<Offset, ErrorCode>, now: Now) {
+        self.handle(Input::Appended { batch, result }, now, &mut ProducerIds::default());
+    }
+
+    fn committed(&mut self, end_offset: Offset, now: Now) {
+        self.handle(Input::Committed { end_offset }, now, &mut ProducerIds::default());
+    }
+
+    /// A transaction's partitions are told of its end, and found to be gone then.
+    fn topics_deleted(&mut self, _topics: Vec<(String, TopicId)>, _now: Now) {}
+
+    fn timer(&mut self, now: Now, producer_ids: &mut ProducerIds) {
+        self.handle(Input::Timer, now, producer_ids);
+    }
+
+    fn poll_effect(&mut self) -> Option<Effect> {
+        self.poll_effect()
+    }
+
+    fn poll_deadline(&self) -> Monotonic {
+        self.poll_deadline()
+    }
+
+    fn perform(
+        runtime: &mut CoordinatorRuntime,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        partition: PartitionId,
+        effect: Effect,
+        now: Now,
+    ) {
+        match effect {
+            Effect::Append { batch, timestamp, records } => {
+                let built = batch::build_transactions(timestamp, &records);
+                runtime.append_for::<Self>(cx, replicas, partition, batch, built, now);
+            }
+            Effect::Respond { token, response } => runtime.answered::<Self>(cx, token, response),
+            Effect::WriteMarkers { token, markers } => {
+                runtime.write_markers(cx, partition, token, &markers, now)
+            }
+        }
+    }
+}
+
+/// The config of a partition's coordinator.
+fn transaction_config(config: &BrokerConfig, level: i16, partition: &Partition) -> TransactionConfig {
+    let transactions = &config.transactions;
+    TransactionConfig {
+        timeout_ms_max: transactions.timeout_ms_max,
+        abort_timed_out_interval_ms: transactions.abort_timed_out_interval_ms,
+        id_expiration_ms: transactions.transactional_id_expiration_ms,
+        remove_expired_interval_ms: transactions.remove_expired_interval_ms,
+        is_two_phase_commit_enabled: transactions.is_two_phase_commit_enabled,
+        transaction_version: level,
+        add_hold_ms: transactions.add_partitions_retry_backoff_ms_max,
+        batch_size_max: partition.settings.rules.batch_bytes_max as usize,
+        ..TransactionConfig::default()
+    }
+}
+
+impl CoordinatorRuntime {
+    /// The cluster's transaction version may be another.
+    pub(super) fn tell_transaction_version(&mut self, cx: &mut ShardContext, now: Now) {
+        let level = cx.image.features.level(TRANSACTION_VERSION);
+        for coordinator in self.transactions.coordinators() {
+            coordinator.handle(Input::TransactionVersion(level), now, &mut self.producer_ids);
+        }
+    }
+
+    /// Has the markers of a coordinator written: by a request of this shard's own where this broker leads, and by the same
+    /// request to every other leader. A partition that nobody leads for a moment is not gone (KAFKA-20734): it is told later.
+    fn write_markers(
+        &mut self,
+        cx: &mut ShardContext,
+        coordinator: PartitionId,
+        token: MarkerToken,
+        markers: &Markers,
+        now: Now,
+    ) {
+        let mut outcomes = Vec::new();
+        let mut by_leader = BTreeMap::<BrokerId, Vec<TopicPartition>>::new();
+        for partition in &markers.partitions {
+            let topic = cx.image.topics.by_name(&partition.topic);
+            match topic.and_then(|topic| topic.partition(partition.partition)) {
+                None => outcomes.push((partition.clone(), MarkerOutcome::Gone)),
+                Some(registration) if !registration.has_leader() => {
+                    outcomes.push((partition.clone(), MarkerOutcome::Unanswered));
+                }
+                Some(registration) => {
+                    by_leader.entry(registration.leader).or_default().push(partition.clone());
+                }
+            }
+        }
+        if !outcomes.is_empty() {
+            self.tell_of_markers(coordinator, token, outcomes, now);
+        }
+        for (leader, partitions) in by_leader {
+            let request = markers_request(markers, &partitions);
+            let part = MarkerPart { coordinator, token, partitions };
+            if leader == cx.identity.node_id {
+                cx.rpc.send_internal(&request, OutboundRequestKind::WriteMarkers(part));
+            } else {
+                let purpose = OutboundRequestKind::WriteMarkers(part);
+                cx.send_to_broker(leader, PeerChannel::Markers, PeerBody::new(request), purpose);
+            }
+        }
+    }
+
+    /// A leader has written markers that a coordinator wanted, or not. Without an answer none of them is.
+    pub(crate) fn markers_written(
+        &mut self,
+        part: MarkerPart,
+        answer: Option<&WriteTxnMarkersResponse>,
+        now: Now,
+    ) {
+        let mut errors = BTreeMap::new();
+        for topic in answer.iter().flat_map(|answer| &answer.markers).flat_map(|marker| &marker.topics) {
+            let partitions = topic.partitions.iter();
+            errors.extend(
+                partitions.map(|partition| ((&*topic.name, partition.partition_index), partition.error_code)),
+            );
+        }
+        let outcome = |partition: TopicPartition| {
+            let error = errors.get(&(&*partition.topic, partition.partition));
+            let outcome =
+                error.map_or(MarkerOutcome::Unanswered, |error| MarkerOutcome::Answered((*error).into()));
+            (partition, outcome)
+        };
+        let outcomes = part.partitions.into_iter().map(outcome).collect();
+        self.tell_of_markers(part.coordinator, part.token, outcomes, now);
+    }
+
+    /// Tells a coordinator what became of markers that it wanted written.
+    fn tell_of_markers(
+        &mut self,
+        coordinator: PartitionId,
+        markers: MarkerToken,
+        outcomes: Vec<(TopicPartition, MarkerOutcome)>,
+        now: Now,
+    ) {
+        if let Some(coordinator) = self.transactions.coordinator_of(coordinator) {
+            coordinator.handle(Input::MarkersWritten { markers, outcomes }, now, &mut self.producer_ids);
+        }
+    }
+}
+
+fn markers_request(markers: &Markers, partitions: &[TopicPartition]) -> WriteTxnMarkersRequest {
+    let mut topics = BTreeMap::<&str, Vec<i32>>::new();
+    for partition in partitions {
+        topics.entry(&partition.topic).or_default().push(partition.partition);
+    }
+    let topics = topics
+        .into_iter()
+        .map(|(name, partition_indexes)| WritableTxnMarkerTopic { name: name.to_owned(), partition_indexes });
+    let marker = WritableTxnMarker {
+        producer_id: markers.producer_id.0,
+        producer_epoch: markers.producer_epoch.0,
+        transaction_result: markers.result == TransactionResult::Commit,
+        topics: topics.collect(),
+        coordinator_epoch: markers.coordinator_epoch.0,
+        transaction_version: i8::try_from(markers.transaction_version).unwrap_or(i8::MAX),
+    };
+    WriteTxnMarkersRequest { markers: vec![marker] }
+}

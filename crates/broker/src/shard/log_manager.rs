@@ -1,0 +1,136 @@
+//! `LogManager`: the log directories of a shard, and the disk work on its logs: flushes, retention and compaction.
+//!
+//! The logs themselves belong to the partitions of the `ReplicaManager`, so that a request finds a partition and its log
+//! with one lookup. This module sees them through [`ManagedLog`], and reports to their owner with [`LogEvent`]s.
+//!
+//! Source: Kafka `LogManager`.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+
+use ottla_metadata::config::LogManagerConfig;
+use ottla_protocol::time::{ClockWatch, Monotonic, Now};
+use ottla_protocol::types::{Offset, PartitionId};
+use ottla_storage::io::StorageError;
+use ottla_storage::log::{FlushTicket, Log};
+use rustc_hash::FxHashMap;
+
+use crate::config::source::TopicSettings;
+use crate::shard::context::{ShardContext, millis};
+use crate::shard::job::Job;
+use crate::shard::rpc::ShardEffect;
+use cleaner::LogCleaner;
+use dirs::LogDirs;
+use flush_limiter::SyncTurns;
+use free_space::Room;
+use retention::Removals;
+
+mod cleaner;
+pub(crate) mod dirs;
+pub(crate) mod flush_limiter;
+mod free_space;
+mod retention;
+
+/// A replica's log, as the [`LogManager`] sees it.
+pub(crate) trait ManagedLog {
+    fn topic(&self) -> &str;
+    /// Topic and partition index, for log messages.
+    fn name(&self) -> String;
+    /// Index of the log directory in [`LogDirs`].
+    fn log_dir(&self) -> usize;
+    fn settings(&self) -> &TopicSettings;
+    fn high_watermark(&self) -> Offset;
+    /// Returns the log if it is open.
+    fn open_log(&mut self) -> Option<&mut Log>;
+    /// Returns `true` if a flush is required and none is in flight.
+    fn wants_sync(&self) -> bool;
+    /// Begins a flush of everything that is written; `None` if there is nothing to flush.
+    fn start_sync(&mut self) -> Result<Option<FlushTicket>, StorageError>;
+}
+
+/// The logs of a shard.
+pub(crate) type Logs<L> = FxHashMap<PartitionId, L>;
+
+/// A result of the [`LogManager`]'s work that the owner of the log must handle.
+pub(crate) enum LogEvent {
+    /// An operation on the partition's log failed, which may take its directory offline.
+    Failed { id: PartitionId, error: StorageError },
+    /// The cleaner has rolled a segment. It can be compacted once the log is flushed up to `end`.
+    Rolled { id: PartitionId, end: Offset },
+}
+
+/// The log directories of one shard, and the background work on them.
+pub(crate) struct LogManager {
+    log_dirs: LogDirs,
+    /// Cached free space, by index in `log_dirs`.
+    rooms: Vec<Room>,
+    sync_turns: SyncTurns,
+    cleaner: LogCleaner,
+    /// Files that are removed once their readers have had time to close them.
+    removals: Removals,
+    next_retention: Monotonic,
+    /// Both clocks at the last retention check.
+    retention_clock: ClockWatch,
+    /// Number of jobs in flight that flush closed logs.
+    closing: usize,
+    events: VecDeque<LogEvent>,
+}
+
+impl LogManager {
+    pub fn new(log_dirs: LogDirs, config: &LogManagerConfig, now: Now) -> Self {
+        Self {
+            log_dirs,
+            rooms: Vec::new(),
+            sync_turns: SyncTurns::default(),
+            cleaner: LogCleaner::new(now.mono, config),
+            removals: Removals::default(),
+            next_retention: now.mono + millis(config.initial_task_delay_ms),
+            retention_clock: ClockWatch::new(now),
+            closing: 0,
+            events: VecDeque::new(),
+        }
+    }
+
+    pub fn dirs(&self) -> &LogDirs {
+        &self.log_dirs
+    }
+
+    pub fn dirs_mut(&mut self) -> &mut LogDirs {
+        &mut self.log_dirs
+    }
+
+    pub fn cleaner(&mut self) -> &mut LogCleaner {
+        &mut self.cleaner
+    }
+
+    pub fn flush_limiter(&mut self) -> &mut SyncTurns {
+        &mut self.sync_turns
+    }
+
+    pub fn poll_event(&mut self) -> Option<LogEvent> {
+        self.events.pop_front()
+    }
+
+    /// Returns the time of the next retention check, compaction step or file removal.
+    pub fn next_deadline(&self) -> Monotonic {
+        let removal = self.removals.first_due().unwrap_or(Monotonic::NEVER);
+        self.next_retention.min(self.cleaner.next_deadline()).min(removal)
+    }
+
+    /// Starts the job that flushes closed logs in the directory at index `at`.
+    pub fn flush_closed(&mut self, cx: &mut ShardContext, at: usize, tickets: Vec<FlushTicket>) {
+        let (disk, path) = (Arc::clone(&cx.disk), self.log_dirs.get(at).path.clone());
+        self.closing += 1;
+        cx.rpc.push(ShardEffect::Run(Job::Close { disk, path, tickets }));
+    }
+
+    /// Records the end of a job of [`Self::flush_closed`].
+    pub fn on_closed_flushed(&mut self) {
+        self.closing -= 1;
+    }
+
+    /// Returns `true` if a job is in flight that a shutdown must wait for.
+    pub fn is_busy(&self) -> bool {
+        self.closing > 0 || self.cleaner.is_running()
+    }
+}

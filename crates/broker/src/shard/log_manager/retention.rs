@@ -1,0 +1,97 @@
+//! Retention, and the delayed removal of files that no log uses any more.
+
+use std::sync::Arc;
+
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::PartitionId;
+use ottla_storage::log::Unlink;
+
+use super::{LogEvent, LogManager, Logs, ManagedLog};
+use crate::shard::context::{ShardContext, millis};
+use crate::shard::job::Job;
+use crate::shard::rpc::ShardEffect;
+
+/// Files to remove when their time has come.
+pub(crate) struct Removal {
+    pub at: Monotonic,
+    pub unlink: Unlink,
+}
+
+/// Removals by time.
+#[derive(Default)]
+pub(crate) struct Removals(Vec<Removal>);
+
+impl Removals {
+    pub fn push(&mut self, removal: Removal) {
+        let place = self.0.partition_point(|other| other.at > removal.at);
+        self.0.insert(place, removal);
+    }
+
+    /// When the first is due.
+    pub fn first_due(&self) -> Option<Monotonic> {
+        self.0.last().map(|removal| removal.at)
+    }
+
+    pub fn pop(&mut self) -> Option<Removal> {
+        self.0.pop()
+    }
+}
+
+impl LogManager {
+    /// Returns `true` if retention must be applied now, and schedules the next check.
+    ///
+    /// After a jump of the wall clock, segments may only appear to be old. The new time must then last for a whole
+    /// interval before anything is deleted because of it.
+    pub(crate) fn is_retention_due(&mut self, cx: &mut ShardContext, now: Now) -> bool {
+        if self.next_retention > now.mono {
+            return false;
+        }
+        self.next_retention = now.mono + millis(cx.config.log_manager.retention_check_interval_ms);
+        let jump_ms = self.retention_clock.jump_ms(now);
+        if let Some(jump_ms) = jump_ms {
+            tracing::warn!(jump_ms, "wall clock jumped; skipping retention until the next check");
+        }
+        jump_ms.is_none()
+    }
+
+    /// Applies retention to every open log.
+    pub(crate) fn retain(&mut self, logs: &mut Logs<impl ManagedLog>, now: Now) {
+        let ids: Vec<PartitionId> = logs.keys().copied().collect();
+        for id in ids {
+            let is_stalled = logs.get(&id).is_some_and(|it| self.log_dirs.get(it.log_dir()).is_stalled);
+            if self.cleaner.is_cleaning(id) || is_stalled {
+                continue;
+            }
+            let Some(partition) = logs.get_mut(&id) else { continue };
+            let high_watermark = partition.high_watermark();
+            let delay = partition.settings().log.file_delete_delay;
+
+            let Some(log) = partition.open_log() else { continue };
+            log.expire_producers(now.wall);
+            let restored = log.restore_transaction_indexes();
+            match restored.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
+                Ok(retained) if retained.dropped.is_empty() => {}
+                Ok(retained) => {
+                    tracing::info!(partition = partition.name(), dropped = ?retained.dropped, "segments deleted");
+                    self.remove_later(retained.unlink, now.mono + delay);
+                }
+                Err(error) => self.events.push_back(LogEvent::Failed { id, error }),
+            }
+        }
+    }
+
+    pub(crate) fn remove_later(&mut self, unlink: Unlink, at: Monotonic) {
+        if !unlink.is_empty() {
+            self.removals.push(Removal { at, unlink });
+        }
+    }
+
+    pub(crate) fn run_removals(&mut self, cx: &mut ShardContext, now: Monotonic) {
+        while self.removals.first_due().is_some_and(|at| at <= now) {
+            if let Some(removal) = self.removals.pop() {
+                let disk = Arc::clone(&cx.disk);
+                cx.rpc.push(ShardEffect::Run(Job::Remove { disk, unlink: removal.unlink }));
+            }
+        }
+    }
+}

@@ -1,0 +1,261 @@
+//! `ReplicaManager`: the replicas of a shard. It applies the controller's decisions, leads and follows partitions,
+//! moves replicas between log directories, and handles disk failures.
+//!
+//! Changes that concern delayed requests, coordinators or share partitions are returned as [`ReplicaEvent`]s. Appends
+//! and flushes only mark a partition as changed; `Shard::end_round` then visits each changed partition once.
+//!
+//! Source: Kafka `ReplicaManager`.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::Arc;
+
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::PartitionId;
+use ottla_storage::compaction::{CleanError, CleaningStep};
+
+use crate::message::PartitionCheckpoint;
+use crate::shard::context::ShardContext;
+use crate::shard::log_manager::dirs::LogDirs;
+use crate::shard::log_manager::{LogEvent, LogManager, Logs};
+use crate::shard::rpc::outbound::FetcherKey;
+use checkpoints::{DeletedLogs, checkpoint_interval};
+use fetcher::Fetcher;
+use future_replicas::ReplicaMoves;
+use leader::IsrChanges;
+use partition::{Partition, PartitionWaiters};
+use producer_limit::ProducerEntries;
+
+mod checkpoints;
+mod configs;
+mod fetcher;
+mod flush;
+mod follower;
+pub(crate) mod future_replicas;
+mod leader;
+mod log_failure;
+mod metadata;
+pub(crate) mod partition;
+mod producer_limit;
+mod recovery;
+mod reports;
+mod resignation;
+mod shutdown;
+pub(crate) mod status;
+mod tiered;
+pub(crate) mod verification;
+
+/// Number of logs that are opened in the background per tick.
+const OPEN_SLICE: usize = 16;
+
+/// A change of a replica that other components must handle.
+pub(crate) enum ReplicaEvent {
+    /// The partition is deleted, offline or led elsewhere: its delayed requests complete, writes with `error`.
+    WaitersReleased { id: PartitionId, waiters: PartitionWaiters, error: ErrorCode },
+    /// The log is deleted or offline: a coordinator on it must be unloaded.
+    LogClosed(PartitionId),
+    /// The leader epoch that share partitions were loaded in has ended.
+    LeadershipEnded(PartitionId),
+    /// A log of `__share_group_state` is online again: its coordinator can be loaded.
+    ShareStateLogReopened,
+}
+
+/// The replicas of one shard.
+pub(crate) struct ReplicaManager {
+    partitions: Logs<Partition>,
+    logs: LogManager,
+    /// Partitions that were appended to, flushed or reconfigured in this round.
+    touched: Vec<PartitionId>,
+    events: VecDeque<ReplicaEvent>,
+    /// The fetchers of the partitions that other brokers lead.
+    fetchers: BTreeMap<FetcherKey, Fetcher>,
+    isr_changes: IsrChanges,
+    /// Replicas that are moving to another log directory.
+    moves: ReplicaMoves,
+    producer_entries: ProducerEntries,
+    /// Partitions whose log has not been opened yet.
+    unopened: VecDeque<PartitionId>,
+    /// Set until every log that a crash has left behind is recovered.
+    is_recovering: bool,
+    /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
+    unconfirmed: BTreeSet<PartitionId>,
+    /// The [`Partition::flush_deadline`] of every partition that has one.
+    flush_deadlines: BTreeSet<(Monotonic, PartitionId)>,
+    next_checkpoint: Monotonic,
+    deleted_logs: DeletedLogs,
+    /// Names of the most recently deleted topics, oldest first.
+    deleted_topic_names: VecDeque<Arc<str>>,
+    /// The checkpoint entries at the time of the shutdown.
+    last_report: Vec<PartitionCheckpoint>,
+    /// Cleared if a log could not be closed cleanly, so that the next start runs recovery.
+    is_close_clean: bool,
+}
+
+impl ReplicaManager {
+    /// Creates a manager without replicas. [`Self::adopt`] adds those of the first metadata image.
+    pub fn new(cx: &ShardContext, log_dirs: LogDirs, now: Now) -> Self {
+        Self {
+            partitions: Logs::default(),
+            logs: LogManager::new(log_dirs, &cx.config.log_manager, now),
+            touched: Vec::new(),
+            events: VecDeque::new(),
+            fetchers: BTreeMap::new(),
+            isr_changes: IsrChanges::new(),
+            moves: ReplicaMoves::default(),
+            producer_entries: ProducerEntries::new(&cx.budgets),
+            unopened: VecDeque::new(),
+            is_recovering: false,
+            unconfirmed: BTreeSet::new(),
+            flush_deadlines: BTreeSet::new(),
+            next_checkpoint: now.mono + checkpoint_interval(&cx.config),
+            deleted_logs: DeletedLogs::default(),
+            deleted_topic_names: VecDeque::new(),
+            last_report: Vec::new(),
+            is_close_clean: true,
+        }
+    }
+
+    pub fn partition(&self, id: PartitionId) -> Option<&Partition> {
+        self.partitions.get(&id)
+    }
+
+    pub fn partition_mut(&mut self, id: PartitionId) -> Option<&mut Partition> {
+        self.partitions.get_mut(&id)
+    }
+
+    pub fn partitions(&self) -> impl Iterator<Item = &Partition> {
+        self.partitions.values()
+    }
+
+    pub fn partitions_mut(&mut self) -> impl Iterator<Item = &mut Partition> {
+        self.partitions.values_mut()
+    }
+
+    pub fn log_dirs(&self) -> &LogDirs {
+        self.logs.dirs()
+    }
+
+    /// Records the log directory for a replica that does not exist yet (AlterReplicaLogDirs).
+    pub fn prefer_log_dir(&mut self, topic: &str, partition: i32, at: usize) {
+        self.logs.dirs_mut().prefer(topic, partition, at);
+    }
+
+    /// Returns `true` if `size` bytes of a client's records may be appended in the log directory at index `at`.
+    pub fn has_free_space(&mut self, cx: &mut ShardContext, at: usize, size: usize, now: Monotonic) -> bool {
+        self.logs.has_room(cx, at, size, now)
+    }
+
+    /// Returns `true` if a topic of this name was deleted recently.
+    pub fn was_deleted(&self, topic: &Arc<str>) -> bool {
+        self.deleted_topic_names.contains(topic)
+    }
+
+    /// Marks a partition as changed in this round.
+    pub fn touch(&mut self, id: PartitionId) {
+        if self.touched.last() != Some(&id) {
+            self.touched.push(id);
+        }
+    }
+
+    /// Takes the next changed partition. The caller passes it to [`Self::advance`].
+    pub fn pop_touched(&mut self) -> Option<PartitionId> {
+        self.touched.pop()
+    }
+
+    /// Returns the next event, after handling those of the [`LogManager`].
+    pub fn poll_event(&mut self, cx: &mut ShardContext) -> Option<ReplicaEvent> {
+        while let Some(event) = self.logs.poll_event() {
+            match event {
+                LogEvent::Failed { id, error } => self.fail_directory(cx, id, &error),
+                LogEvent::Rolled { id, end } => self.request_sync(id, end),
+            }
+        }
+        self.events.pop_front()
+    }
+
+    /// Returns the time of the next call to [`Self::tick`].
+    pub fn next_deadline(&self, cx: &ShardContext) -> Monotonic {
+        let opening = if self.unopened.is_empty() { Monotonic::NEVER } else { Monotonic(0) };
+        let replication =
+            self.isr_changes.deadline().min(self.next_fetch(cx)).min(self.moves.next_deadline());
+        opening
+            .min(replication)
+            .min(self.next_checkpoint)
+            .min(self.next_flush())
+            .min(self.logs.next_deadline())
+    }
+
+    /// Advances a changed partition: its move, its high watermark, its flush and its ISR.
+    pub(crate) fn advance(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        self.go_on_moving(cx, id, now);
+        self.apply_flush_policy(id, now);
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if partition.is_leader && partition.replicas.is_some() {
+            partition.advance_high_watermark(now.mono);
+        }
+        if partition.wants_sync() {
+            self.logs.sync_in_turn(cx, &mut self.partitions, id);
+        }
+        self.maybe_resume_fetching(id);
+        let Some(partition) = self.partitions.get_mut(&id) else { return };
+        if partition.replicas.as_ref().is_some_and(|replicas| replicas.wants_change()) {
+            self.isr_changes.want(id);
+        }
+    }
+
+    /// Starts the work that the changes of a round share: AlterPartition, fetches and coordinator flushes.
+    pub(crate) fn end_round(&mut self, cx: &mut ShardContext, now: Now) {
+        self.logs.release_cleaner_threads(cx);
+        self.ask_isr_changes(cx, now);
+        self.run_fetchers(cx, now);
+        self.logs.start_turns(cx, &mut self.partitions);
+    }
+
+    /// Runs the periodic tasks that are due. Returns `true` if the checkpoint interval has elapsed.
+    pub(crate) fn tick(&mut self, cx: &mut ShardContext, now: Now) -> bool {
+        self.open_some(cx, OPEN_SLICE, now);
+        self.note_recovered(cx);
+        let is_checkpoint_due = self.next_checkpoint <= now.mono;
+        if is_checkpoint_due {
+            self.next_checkpoint = now.mono + checkpoint_interval(&cx.config);
+            // A stopping shard has sent its last report and closed its logs.
+            if !cx.is_stopping {
+                self.limit_producer_entries(cx);
+                self.fail_unopened(cx);
+                self.report_damaged_replicas(cx);
+                self.retry_syncs();
+                self.report_checkpoints(cx);
+            }
+        }
+        if self.logs.is_retention_due(cx, now) {
+            for partition in self.partitions.values_mut() {
+                partition.verifications.expire(now.wall, partition.settings.log.producer_id_expiration_ms);
+            }
+            self.logs.retain(&mut self.partitions, now);
+        }
+        self.flush_expired(now);
+        let moves = &self.moves;
+        self.logs.tick_cleaner(cx, &mut self.partitions, &|id| moves.is_moving(id), now);
+        self.tick_moves(cx, now);
+        self.logs.run_removals(cx, now.mono);
+        self.check_lag(cx, now);
+        is_checkpoint_due
+    }
+
+    /// Makes the next tick look for a log to compact.
+    pub(crate) fn wake_cleaner(&mut self) {
+        self.logs.cleaner().wake();
+    }
+
+    /// Handles the result of a compaction job; `None` if the round was abandoned.
+    pub(crate) fn on_cleaned(
+        &mut self,
+        cx: &mut ShardContext,
+        id: PartitionId,
+        bytes: u64,
+        result: Option<Result<CleaningStep, CleanError>>,
+        now: Now,
+    ) {
+        self.logs.cleaning_done(cx, &mut self.partitions, id, bytes, result, now);
+    }
+}

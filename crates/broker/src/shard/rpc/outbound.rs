@@ -1,0 +1,177 @@
+//! The table of requests that a shard sends as a client: to other brokers, to the controller, or to its own broker.
+//!
+//! Every request ends with one [`RpcEvent::Response`]. Requests to the own broker use the same APIs as those to other
+//! brokers, so a sender does not depend on where a partition is led.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_coordinator::transaction::{MarkerToken, TopicPartition};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::frame::{self, FRAME_LENGTH_SIZE};
+use ottla_protocol::message::Request;
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerId};
+use ottla_protocol::wire::Reader;
+
+use super::share::{CallPart, PlaceKey};
+use super::{Rpc, RpcEvent, ShardEffect};
+use crate::config::internal_topics;
+use crate::message::{NodeMessage, NodeRequest};
+use crate::peer::{PeerAddress, PeerAnswer, PeerBody, PeerChannel, PeerRequest, PeerResponse};
+use crate::request::RequestOrigin;
+use crate::shard::purgatory::ParkedId;
+
+/// The purpose of an outbound request, which selects the handler of its response.
+#[derive(Debug)]
+pub(crate) enum OutboundRequestKind {
+    /// Fetch: a replica fetcher's request, with its number.
+    Fetch(FetcherKey, u64),
+    /// ListOffsets: the start or end of a leader's log.
+    Bounds(BoundsQuestion),
+    /// AlterPartition: ISR changes of this shard's leaders.
+    AlterPartition,
+    /// CreateTopics: automatic creation of a topic.
+    CreateTopic(Creation),
+    /// WriteTxnMarkers: a transaction coordinator of this shard ends a transaction.
+    WriteMarkers(MarkerPart),
+    /// OffsetForLeaderEpoch: a group coordinator checks that a replica knows no newer leader.
+    ConfirmLeadership { partition: PartitionId, is_in_sync: bool },
+    /// AddPartitionsToTxn: verification of a transactional write.
+    Verify(ProducerId),
+    /// A share state API: one broker's part of a call of the persister.
+    ShareStates(CallPart),
+    /// ListOffsets: the start offset of a share partition, by timestamp.
+    ShareStart(PlaceKey),
+    /// ListOffsets: log end offsets for the lag in DescribeShareGroupOffsets.
+    ShareEnds(ParkedId),
+}
+
+/// An outbound request in flight.
+pub(super) struct Outbound {
+    kind: OutboundRequestKind,
+    api_key: ApiKey,
+}
+
+impl Rpc {
+    /// Sends a request to another broker. It fails at the next tick if `to` is `None`.
+    pub fn send_to_peer(
+        &mut self,
+        to: Option<PeerAddress>,
+        channel: PeerChannel,
+        body: PeerBody,
+        timeout: Duration,
+        kind: OutboundRequestKind,
+    ) {
+        let id = self.register(body.api_key(), kind);
+        match to {
+            Some(to) => self.push(ShardEffect::SendToPeer(PeerRequest { to, channel, id, body, timeout })),
+            None => self.unsent.push(id),
+        }
+    }
+
+    /// Sends a request to the controller, through the control plane. Returns its sequence number.
+    pub fn send_to_controller<R: Request>(&mut self, request: &R, kind: OutboundRequestKind) -> u64 {
+        let (RequestOrigin { request, context }, body) = self.register_internal(request, kind);
+        let forwarded = NodeRequest { shard: self.shard, request, context, body, envelope: None };
+        self.push(ShardEffect::ToNode(NodeMessage::Request(forwarded)));
+        request.sequence
+    }
+
+    /// Sends a request to this shard's own broker.
+    pub fn send_internal<R: Request>(&mut self, request: &R, kind: OutboundRequestKind) {
+        let (origin, body) = self.register_internal(request, kind);
+        self.events.push_back(RpcEvent::InternalRequest { origin, body });
+    }
+
+    /// Forgets a request, so that a late response is ignored.
+    pub fn cancel(&mut self, sequence: u64) {
+        self.outbound.remove(&sequence);
+    }
+
+    /// Fails the requests that could not be sent.
+    pub fn fail_unsent(&mut self) {
+        while let Some(sequence) = self.unsent.pop() {
+            self.complete(sequence, None);
+        }
+    }
+
+    /// Handles the result of a request to another broker.
+    pub fn on_peer_response(&mut self, response: PeerResponse) {
+        let result = response.result.inspect_err(|error| {
+            tracing::debug!(channel = ?response.channel, %error, "inter-broker request failed");
+        });
+        self.complete(response.id, result.ok());
+    }
+
+    /// Handles the response frame of a request to the controller or to the own broker; `None` if there is none.
+    pub fn complete_with_frame(&mut self, sequence: u64, frame: Option<Vec<u8>>) {
+        let Some(&Outbound { api_key, .. }) = self.outbound.get(&sequence) else { return };
+        self.complete(sequence, frame.and_then(|frame| strip_header(api_key, &frame.into())));
+    }
+
+    fn complete(&mut self, sequence: u64, response: Option<PeerAnswer>) {
+        if let Some(Outbound { kind, .. }) = self.outbound.remove(&sequence) {
+            self.events.push_back(RpcEvent::Response { kind, response });
+        }
+    }
+
+    fn register(&mut self, api_key: ApiKey, kind: OutboundRequestKind) -> u64 {
+        let sequence = self.allocate(1);
+        self.outbound.insert(sequence, Outbound { kind, api_key });
+        sequence
+    }
+
+    fn register_internal<R: Request>(
+        &mut self,
+        request: &R,
+        kind: OutboundRequestKind,
+    ) -> (RequestOrigin, Bytes) {
+        let context = internal_topics::own_context(R::API_KEY);
+        let body = request.to_vec(context.api_version).into();
+        let sequence = self.register(R::API_KEY, kind);
+        (RequestOrigin { request: self.request_id(sequence), context }, body)
+    }
+}
+
+/// Decodes the response to a request of type `R`. Returns `None` if there is none, or if it is malformed.
+pub(crate) fn decode_response<R: Request>(response: Option<&PeerAnswer>) -> Option<R::Response> {
+    response?.decode::<R>().ok()
+}
+
+/// Extracts the body from the response frame of an internal request, which has the API's newest version.
+fn strip_header(api_key: ApiKey, frame: &Bytes) -> Option<PeerAnswer> {
+    let version = api_key.max_version();
+    let mut reader = Reader::new(frame.get(FRAME_LENGTH_SIZE..)?);
+    frame::decode_response_head(&mut reader, api_key, version).ok()?;
+    Some(PeerAnswer { api_key, version, body: frame.slice(frame.len() - reader.remaining()..) })
+}
+
+/// A fetcher: its leader, and which of several.
+pub(crate) type FetcherKey = (BrokerId, u16);
+
+/// A partition whose leader is asked where its log begins and ends.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct BoundsQuestion {
+    pub fetcher: FetcherKey,
+    pub partition: PartitionId,
+    pub leader_epoch: LeaderEpoch,
+    /// The leader's end, once it has said so.
+    pub leader_end: Option<Offset>,
+}
+
+/// Markers that a coordinator of this shard wants, and one broker was asked for.
+#[derive(Debug)]
+pub(crate) struct MarkerPart {
+    /// The coordinator's partition.
+    pub coordinator: PartitionId,
+    pub token: MarkerToken,
+    pub partitions: Vec<TopicPartition>,
+}
+
+/// An automatic topic creation in flight.
+#[derive(Debug)]
+pub(crate) struct Creation {
+    pub topic: String,
+    /// Time for which a failure is cached; `None` if it is not.
+    pub failure_ttl: Option<Duration>,
+}

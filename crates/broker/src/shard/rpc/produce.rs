@@ -1,0 +1,38 @@
+//! The parts of a Produce that pass between shards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use ottla_protocol::types::PartitionId;
+
+use crate::request::ConnectionId;
+use crate::shard::purgatory::ParkedId;
+
+/// The parameters of a request that apply to each of its batches.
+#[derive(Clone, Copy)]
+pub(crate) struct AppendParams {
+    pub connection: ConnectionId,
+    pub version: i16,
+    pub acks: i16,
+    /// Maximum number of rejected records that the response lists for one partition.
+    pub record_errors_max: usize,
+    /// Validation work that the shard may still do itself, in compressed bytes.
+    pub inline_work_left: usize,
+}
+
+/// Batches for partitions of another shard.
+pub(crate) struct PeerAppend {
+    pub waiter: ParkedId,
+    pub params: AppendParams,
+    pub timeout: Duration,
+    /// Of the request, if it has batches of a transaction.
+    pub transactional_id: Option<Arc<str>>,
+    pub batches: Vec<PeerBatch>,
+}
+
+pub(crate) struct PeerBatch {
+    pub place: usize,
+    pub id: PartitionId,
+    pub records: Bytes,
+}

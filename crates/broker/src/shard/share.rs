@@ -1,0 +1,186 @@
+//! Share groups on this broker: what members fetch and acknowledge, partition by partition.
+//!
+//! ```text
+//! connection's shard                          partition's shard                      share coordinator's shard
+//!   ShareFetch ─► session ─► Acknowledge ───►   share partition ─► written? ──────►    __share_group_state
+//!                        └──► Read       ───►   reads the log, acquires                   (persister)
+//!   one response           ◄── ReadDone, Acknowledged
+//!   nothing yet? waits     ◄── News: records came, or somebody gave some back
+//! ```
+//! Source: Kafka `SharePartitionManager`, `DelayedShareFetch`.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use ottla_coordinator::group::{ShareJob, ShareJobToken};
+use ottla_coordinator::share_state::{ShareStateRequest, ShareStateResponse};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{PartitionId, TopicId};
+
+use crate::peer::PeerAnswer;
+use crate::request::RequestId;
+use crate::shard::context::ShardContext;
+use crate::shard::purgatory::{ParkedId, Purgatory};
+use crate::shard::replica::ReplicaManager;
+use crate::shard::rpc::fan_out::SubResponse;
+use crate::shard::rpc::share::{Acknowledge, CallPart, Member, PlaceKey, Reading};
+use partitions::SharePartitions;
+use persister::{Call, Calls, Purpose};
+
+mod partitions;
+mod persister;
+mod reading;
+mod remote;
+pub(crate) mod settings;
+
+/// An operation of the [`SharePartitionManager`] that waits.
+enum Delayed {
+    /// A read, for the disk.
+    Read(RequestId, Box<Reading>),
+    /// A call to share coordinators, for its next attempt.
+    Call(Box<Call>),
+}
+
+/// The result of a call to share coordinators that another component has started.
+pub(crate) enum ShareEvent {
+    /// The job of the group coordinator on `partition` has ended, with an error code for each share partition.
+    JobDone { partition: PartitionId, job: ShareJobToken, outcomes: BTreeMap<(TopicId, i32), ErrorCode> },
+    /// The state summaries for a DescribeShareGroupOffsets, in the order of its requests.
+    Summaries { waiter: ParkedId, summaries: Vec<(ShareStateRequest, ShareStateResponse)> },
+}
+
+/// The share partitions of one shard, and the persister of their state.
+#[derive(Default)]
+pub(crate) struct SharePartitionManager {
+    share_partitions: SharePartitions,
+    calls: Calls,
+    delayed: Purgatory<Delayed>,
+    events: VecDeque<ShareEvent>,
+}
+
+impl SharePartitionManager {
+    pub fn poll_event(&mut self) -> Option<ShareEvent> {
+        self.events.pop_front()
+    }
+
+    /// Returns the time of the next call to [`Self::tick`].
+    pub fn next_deadline(&self) -> Monotonic {
+        self.share_partitions.deadline.min(self.delayed.next_deadline().unwrap_or(Monotonic::NEVER))
+    }
+
+    /// Reads and acquires records for a member. The result is sent to `reply_to`.
+    pub(crate) fn read_records(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        reply_to: RequestId,
+        reading: Reading,
+        now: Now,
+    ) {
+        reading::begin(self, cx, replicas, reply_to, reading, now);
+    }
+
+    /// Applies a member's acknowledgements. The result is sent to `reply_to` once it is durable.
+    pub(crate) fn acknowledge(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        reply_to: RequestId,
+        request: Acknowledge,
+        now: Now,
+    ) {
+        partitions::acknowledge(self, cx, replicas, reply_to, request, now);
+    }
+
+    /// Releases the records of a member whose session has ended.
+    pub(crate) fn release_member(&mut self, cx: &mut ShardContext, member: &Member) {
+        partitions::end_session(self, cx, member);
+    }
+
+    /// Runs a group coordinator's job. [`ShareEvent::JobDone`] brings the result.
+    pub(crate) fn run_job(&mut self, cx: &mut ShardContext, coordinator: PartitionId, job: ShareJob) {
+        persister::run_job(self, cx, coordinator, job);
+    }
+
+    /// Reads state summaries from the share coordinators. [`ShareEvent::Summaries`] brings the result.
+    pub(crate) fn read_summaries(
+        &mut self,
+        cx: &mut ShardContext,
+        waiter: ParkedId,
+        requests: Vec<ShareStateRequest>,
+    ) {
+        persister::call(self, cx, Purpose::Summaries(waiter), requests);
+    }
+
+    /// Handles the responses of this broker's share coordinators to their part of a call.
+    pub(crate) fn on_local_states(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        part: CallPart,
+        responses: Vec<SubResponse>,
+        now: Now,
+    ) {
+        let responses = responses.into_iter().filter_map(SubResponse::into_share_state).collect();
+        if let Some(call) = self.calls.answered(part, responses) {
+            persister::finished(self, cx, replicas, call, now);
+        }
+    }
+
+    /// Handles another broker's response to its part of a call; `None` if the request failed.
+    pub(crate) fn on_remote_states(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        part: CallPart,
+        response: Option<&PeerAnswer>,
+        now: Now,
+    ) {
+        persister::answered(self, cx, replicas, part, response, now);
+    }
+
+    /// Handles the response to the search for a share partition's start offset.
+    pub(crate) fn on_start_offset(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        key: &PlaceKey,
+        response: Option<&ListOffsetsResponse>,
+    ) {
+        partitions::start_found(self, cx, replicas, key, response);
+    }
+
+    /// Resumes a delayed operation. For a read, `is_read` is `true` if a job has brought its records into the page cache.
+    pub(crate) fn resume(
+        &mut self,
+        cx: &mut ShardContext,
+        replicas: &mut ReplicaManager,
+        waiter: ParkedId,
+        is_read: bool,
+        now: Now,
+    ) {
+        match self.delayed.take(waiter) {
+            Some(Delayed::Read(reply_to, reading)) => {
+                reading::warmed(self, cx, replicas, reply_to, *reading, is_read, now)
+            }
+            Some(Delayed::Call(call)) => persister::ask(self, cx, call),
+            None => {}
+        }
+    }
+
+    /// Resumes the delayed operations that are due, and expires acquisition locks.
+    pub(crate) fn tick(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        while let Some(waiter) = self.delayed.first_due(now.mono) {
+            self.resume(cx, replicas, waiter, false, now);
+        }
+        self.tick_share_partitions(cx, now);
+    }
+
+    /// Resumes every delayed operation, because the shard stops.
+    pub(crate) fn stop(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        for waiter in self.delayed.ids_where(|_| true) {
+            self.resume(cx, replicas, waiter, false, now);
+        }
+    }
+}

@@ -1,0 +1,113 @@
+//! What the config of a share group says to those who serve its members.
+
+use std::time::Duration;
+
+use ottla_coordinator::share_partition::Limits;
+use ottla_metadata::config::Bounded;
+use ottla_metadata::features::SHARE_VERSION;
+use ottla_metadata::image::ConfigResource;
+
+use crate::shard::context::ShardContext;
+
+/// Where a group begins in a partition of which it knows nothing. Source: Kafka `ShareGroupAutoOffsetResetStrategy`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum OffsetReset {
+    /// With what comes next.
+    Latest,
+    /// With the log's first record.
+    Earliest,
+    /// With what is not older than this.
+    ByDuration(Duration),
+}
+
+impl ShardContext {
+    /// Whether the cluster has share groups.
+    pub(crate) fn has_share_groups(&self) -> bool {
+        self.image.features.level(SHARE_VERSION) >= 1
+    }
+
+    fn share_setting(&self, group: &str, key: &str) -> Option<String> {
+        let own = self.image.configs.get(&ConfigResource::group(group))?;
+        own.get(key).map(|value| value.trim().to_owned())
+    }
+
+    /// What holds for the deliveries of a group. A value out of bounds counts as the bound.
+    pub(crate) fn share_limits(&self, group: &str) -> Limits {
+        let config = &self.config.share_groups;
+        let setting = |key: &str, bounds: Bounded| {
+            let own = self.share_setting(group, key).and_then(|value| value.parse::<i32>().ok());
+            // Not `clamp`: nothing says that the bounds are in order.
+            own.map_or(bounds.default, |value| value.max(bounds.min).min(bounds.max))
+        };
+        let lock_ms = setting("share.record.lock.duration.ms", config.record_lock_duration_ms);
+        let delivery_count_max = setting("share.delivery.count.limit", config.delivery_count_limit);
+        let renew = self.share_setting(group, "share.renew.acknowledge.enable");
+        Limits {
+            delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),
+            lock_duration: Duration::from_millis(u64::try_from(lock_ms).unwrap_or(0)),
+            in_flight_max: setting("share.partition.max.record.locks", config.partition_record_locks).into(),
+            is_renew_enabled: renew.is_none_or(|value| !value.eq_ignore_ascii_case("false")),
+        }
+    }
+
+    /// Whether a group reads committed records alone.
+    pub(crate) fn reads_share_committed(&self, group: &str) -> bool {
+        let level = self.share_setting(group, "share.isolation.level");
+        level.is_some_and(|level| level.eq_ignore_ascii_case("read_committed"))
+    }
+
+    /// Where a group begins.
+    pub(crate) fn share_offset_reset(&self, group: &str) -> OffsetReset {
+        let reset = self.share_setting(group, "share.auto.offset.reset").unwrap_or_default();
+        if reset.eq_ignore_ascii_case("earliest") {
+            return OffsetReset::Earliest;
+        }
+        let duration = reset.split_once(':').filter(|(kind, _)| kind.eq_ignore_ascii_case("by_duration"));
+        let duration = duration.and_then(|(_, duration)| iso_duration(duration));
+        duration.map_or(OffsetReset::Latest, OffsetReset::ByDuration)
+    }
+}
+
+/// Reads a duration like `P2DT3H4M5.006S`. Source: Java `Duration.parse`, which the config names.
+fn iso_duration(text: &str) -> Option<Duration> {
+    let text = text.trim().to_ascii_uppercase();
+    let (days, time) = text.strip_prefix('P')?.split_once('T').unwrap_or((&text[1..], ""));
+    let mut seconds = match days {
+        "" => 0.0,
+        days => days.strip_suffix('D')?.parse::<f64>().ok()? * 86_400.0,
+    };
+    let mut number = String::new();
+    for character in time.chars() {
+        let unit = match character {
+            'H' => 3_600.0,
+            'M' => 60.0,
+            'S' => 1.0,
+            digit => {
+                number.push(digit);
+                continue;
+            }
+        };
+        seconds += number.parse::<f64>().ok()? * unit;
+        number.clear();
+    }
+    if !number.is_empty() {
+        return None;
+    }
+    Duration::try_from_secs_f64(seconds).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn durations_are_read_as_java_reads_them() {
+        let seconds = |text| iso_duration(text).map(|duration| duration.as_secs_f64());
+        assert_eq!(seconds("PT1H"), Some(3_600.0));
+        assert_eq!(seconds("P2DT3H4M5.5S"), Some(183_845.5));
+        assert_eq!(seconds("p1d"), Some(86_400.0));
+        for broken in ["", "P", "1H", "PT1", "PT1X", "PT-5S", "P1H"] {
+            assert!(seconds(broken).is_none_or(|seconds| seconds == 0.0), "{broken}");
+        }
+    }
+}
