@@ -14,7 +14,6 @@ mod layers;
 mod listeners;
 pub mod markdown;
 mod placeholder;
-mod properties;
 mod static_config;
 pub mod support;
 mod table;
@@ -30,8 +29,8 @@ pub use broker::{
 pub use definition::{ConfigDef, ConfigType, DefaultValue, EmptyList, Status, UpdateMode, Validator};
 pub use layers::{ConfigLayers, ConfigSource, Resolved};
 pub use listeners::{Listener, parse_listeners};
+pub use ottla_protocol::properties::{PropertiesError, parse_properties, properties_text};
 pub use placeholder::{Placeholder, placeholders};
-pub use properties::{PropertiesError, parse_properties, properties_text};
 pub use static_config::{StaticConfig, StaticConfigError};
 pub use topic::{AckDurability, CleanupPolicy, StoredCompression, TimestampType, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};

@@ -15,6 +15,7 @@ pub mod messages;
 pub mod planted;
 pub mod produce_response;
 pub mod produce_view;
+pub mod properties;
 pub mod random;
 pub mod record;
 pub mod share_fetch_response;
