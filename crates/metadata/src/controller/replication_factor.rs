@@ -7,8 +7,8 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::types::BrokerId;
 
 use super::Controller;
+use super::periodic_tasks::ELECTIONS_PER_ROUND_MAX;
 use super::placement::UsableBroker;
-use super::upkeep::ELECTIONS_PER_ROUND_MAX;
 use crate::config::{ConfigLayers, ConfigValue, broker_def};
 use crate::image::TopicImage;
 use crate::topic_name::INTERNAL_TOPICS;
