@@ -1,48 +1,50 @@
-//! A refusal as responses carry it: an error code and a text.
+//! The error code and message that a response carries for a rejected request.
 
 use ottla_protocol::error::ErrorCode;
 
-/// Why a request, or a part of it, is refused. Source: Kafka `ApiError`.
+/// An error for a request, or for one item of it.
+///
+/// Source: Kafka `ApiError`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} ({})", .message.as_deref().unwrap_or(.code.message()), .code.name())]
 pub struct ApiError {
-    /// The code, never [`ErrorCode::NONE`].
+    /// The error code, never [`ErrorCode::NONE`].
     pub code: ErrorCode,
-    /// The text; `None` stands for the code's own.
+    /// The error message, or `None` to use the default message of `code`.
     pub message: Option<String>,
 }
 
 impl ApiError {
-    /// A refusal with a text of its own.
+    /// Creates an error with a custom message.
     pub fn new(code: ErrorCode, message: impl Into<String>) -> Self {
         Self { code, message: Some(message.into()) }
     }
 
-    /// The text to send: the refusal's own, or the code's.
+    /// Returns the message to send: the custom one, or else the default message of the code.
     #[must_use]
     pub fn text(&self) -> &str {
         self.message.as_deref().unwrap_or(self.code.message())
     }
 
-    /// `INVALID_REQUEST` with a text.
+    /// Creates an `INVALID_REQUEST` error with a custom message.
     pub fn invalid_request(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::INVALID_REQUEST, message)
     }
 
-    /// `INVALID_CONFIG` with a text.
+    /// Creates an `INVALID_CONFIG` error with a custom message.
     pub fn invalid_config(message: impl Into<String>) -> Self {
         Self::new(ErrorCode::INVALID_CONFIG, message)
     }
 }
 
 impl From<ErrorCode> for ApiError {
-    /// A refusal with the code's own text.
+    /// Creates an error with the default message of `code`.
     fn from(code: ErrorCode) -> Self {
         Self { code, message: None }
     }
 }
 
-/// Code and text of a result, as response fields take them.
+/// Converts a result into the `error_code` and `error_message` fields of a response.
 #[must_use]
 pub fn code_and_message(result: &Result<(), ApiError>) -> (i16, Option<String>) {
     match result {

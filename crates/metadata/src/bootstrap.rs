@@ -1,5 +1,6 @@
-//! The first records of a cluster. Source: Kafka `StorageTool`, `Formatter`, `BootstrapMetadata`,
-//! `ActivationRecordsGenerator`.
+//! Bootstrap metadata: the first records of a new cluster's metadata log.
+//!
+//! Source: Kafka `StorageTool`, `Formatter`, `BootstrapMetadata`, `ActivationRecordsGenerator`.
 
 use std::collections::BTreeMap;
 
@@ -19,35 +20,36 @@ use crate::features::{
 use crate::image::ConfigResourceType;
 use crate::snapshot::{self, Snapshot, SnapshotError};
 
-/// Name of the transaction that holds the first records.
+/// Name of the metadata transaction that wraps the bootstrap records.
 const BOOTSTRAP_TRANSACTION: &str = "Bootstrap records";
 
-/// What a new cluster begins with.
+/// The initial metadata of a new cluster, as stored in `bootstrap.checkpoint`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BootstrapMetadata {
-    /// The records, the metadata version first.
+    /// The bootstrap records. The first one sets `metadata.version`.
     pub records: Vec<MetadataRecord>,
 }
 
-/// Feature levels that a new cluster cannot have.
+/// An invalid choice of feature levels for a new cluster.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BootstrapError {
-    /// A feature that is not known.
+    /// The feature name is unknown.
     #[error("Unsupported feature: {0}. Supported features are: {1}")]
     UnknownFeature(String, String),
-    /// A level that the feature does not have.
+    /// The level is outside the feature's range.
     #[error("No feature:{0} with feature level {1}")]
     UnknownLevel(String, i16),
-    /// A feature that needs another one.
+    /// The level requires a higher `metadata.version`.
     #[error("{0}")]
     UnmetDependency(String),
 }
 
 impl BootstrapMetadata {
-    /// The records of a new cluster: `metadata_version`, and every other feature at its default level for it, or at the
-    /// level in `features`. `kraft.version` has no record and must not be among them.
+    /// Builds the bootstrap records for `metadata_version`. Every other feature gets its level in `features`,
+    /// or else its default level for that version. `features` must not contain `kraft.version`, which has no
+    /// metadata record.
     ///
-    /// Errors: an unknown feature or level, or a level whose dependencies do not hold.
+    /// Errors: a feature or level is unknown, or a level has an unmet dependency.
     pub fn new(
         metadata_version: MetadataVersion,
         features: &BTreeMap<String, i16>,
@@ -78,18 +80,19 @@ impl BootstrapMetadata {
         Ok(Self { records: records.collect() })
     }
 
-    /// What stands for a missing `bootstrap.checkpoint`: the latest metadata version and no other feature.
+    /// Returns the fallback for a missing `bootstrap.checkpoint`: the latest metadata version and no other
+    /// feature.
     #[must_use]
     pub fn missing() -> Self {
         Self { records: vec![feature_level(METADATA_VERSION, MetadataVersion::LATEST_PRODUCTION.level())] }
     }
 
-    /// Reads a `bootstrap.checkpoint`.
+    /// Decodes the contents of a `bootstrap.checkpoint` file.
     pub fn decode(bytes: &[u8]) -> Result<Self, SnapshotError> {
         Ok(Self { records: snapshot::decode(bytes)?.records })
     }
 
-    /// The bytes of `bootstrap.checkpoint`, where `now` is the time of writing.
+    /// Encodes the contents of a `bootstrap.checkpoint` file, with `now` as the timestamp of its batches.
     #[must_use]
     pub fn encode(&self, now: Timestamp) -> Vec<u8> {
         let snapshot = Snapshot {
@@ -100,7 +103,7 @@ impl BootstrapMetadata {
         snapshot::encode(&snapshot, LeaderEpoch(0), now)
     }
 
-    /// The level of a feature in these records; 0 if it has none.
+    /// Returns the level that these records set for a feature, or 0 if they set none.
     #[must_use]
     pub fn level(&self, name: &str) -> i16 {
         let level = |record: &MetadataRecord| match record {
@@ -110,10 +113,11 @@ impl BootstrapMetadata {
         self.records.iter().rev().find_map(level).unwrap_or(0)
     }
 
-    /// What the first active controller writes into an empty log: the records in one transaction, if the metadata version
-    /// knows transactions, with the cluster-wide `min.insync.replicas` that eligible leader replicas need.
+    /// Returns the records that the first active controller writes to an empty log: the bootstrap records
+    /// and, if ELR is enabled, the cluster-wide `min.insync.replicas` that it requires. They are wrapped in a
+    /// metadata transaction if the metadata version supports transactions.
     ///
-    /// `min_insync_replicas` is the controller's static value.
+    /// `min_insync_replicas` is the value in the controller's static config.
     #[must_use]
     pub fn activation_records(&self, min_insync_replicas: i32) -> Vec<MetadataRecord> {
         let version =
@@ -134,13 +138,14 @@ impl BootstrapMetadata {
     }
 }
 
-/// What an active controller writes into a log that ends inside a transaction.
+/// Returns the record that a new active controller writes if the log ends inside a metadata transaction.
 #[must_use]
 pub fn abort_transaction(reason: &str) -> MetadataRecord {
     AbortTransactionRecord { reason: Some(reason.to_string()) }.into()
 }
 
-/// The cluster-wide `min.insync.replicas` that must stand in the log while eligible leader replicas are on.
+/// Returns the record that sets the cluster-wide `min.insync.replicas`, which must be set while ELR is
+/// enabled.
 #[must_use]
 pub(crate) fn cluster_min_insync_replicas(count: i32) -> MetadataRecord {
     let record = ConfigRecord {
@@ -174,7 +179,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_has_the_default_features_of_its_version() {
+    fn new_cluster_gets_default_features_of_its_metadata_version() {
         let pair = |name: &str, level| (name.to_string(), level);
         assert_eq!(
             levels(&bootstrap("4.3", &[]).unwrap()),
@@ -195,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn impossible_features_are_refused() {
+    fn invalid_feature_levels_are_rejected() {
         assert!(matches!(bootstrap("4.3", &[("nope", 1)]), Err(BootstrapError::UnknownFeature(..))));
         assert!(matches!(bootstrap("4.3", &[("group.version", 2)]), Err(BootstrapError::UnknownLevel(..))));
         let elr = bootstrap("3.9", &[("eligible.leader.replicas.version", 1)]);
@@ -203,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn the_first_records_are_one_transaction_with_the_cluster_wide_min_isr() {
+    fn activation_records_form_one_transaction_with_cluster_wide_min_isr() {
         let records = bootstrap("4.3", &[]).unwrap().activation_records(2);
         assert!(matches!(records.first(), Some(MetadataRecord::BeginTransaction(_))));
         assert_eq!(records[records.len() - 2], cluster_min_insync_replicas(2));

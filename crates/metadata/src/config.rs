@@ -1,11 +1,12 @@
-//! Configuration: THE table of keys, values from a file and from the metadata log, and the typed result.
+//! Configuration: the table of config keys, static and dynamic values, and the typed configs resolved from
+//! them.
 //!
-//! * [`ConfigDef`] is a row of the table; [`broker_def`], [`topic_def`], ... find it.
-//! * [`StaticConfig`] is what the configuration file and the command line say.
-//! * [`ConfigLayers`] puts the dynamic broker configs of the image over it.
+//! * [`ConfigDef`] is a row of the table. Look one up with [`broker_def`], [`topic_def`] and the like.
+//! * [`StaticConfig`] holds the values from the configuration file and the command line.
+//! * [`ConfigLayers`] overlays those with the dynamic broker configs of the metadata image.
 //! * [`BrokerConfig`] and [`TopicConfig`] are the typed results that the rest of the program uses.
 //! * [`support`] rejects, or warns about, the settings that Ottla cannot honor.
-//! * [`describe`] answers DescribeConfigs; [`markdown`] writes the reference documentation.
+//! * [`describe`] builds DescribeConfigs responses; [`markdown`] generates the reference documentation.
 
 mod broker;
 mod definition;
@@ -35,9 +36,9 @@ pub use static_config::{StaticConfig, StaticConfigError};
 pub use topic::{AckDurability, CleanupPolicy, StoredCompression, TimestampType, TopicConfig};
 pub use value::{ConfigValue, InvalidConfig, double_text};
 
-/// Checks that a node can start with these layers, beyond the validity of each single value.
+/// Runs the startup checks that go beyond the validation of individual values.
 ///
-/// Errors: a setting that Ottla rejects, or static settings that violate a rule across keys.
+/// Errors: a setting is unsupported, or the static settings violate a rule that spans several keys.
 pub fn check_startup(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
     support::check(layers)?;
     let static_layers = ConfigLayers::of_static(layers.static_config().clone());
@@ -45,7 +46,7 @@ pub fn check_startup(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
     error.map_or(Ok(()), |error| Err(StaticConfigError::Conflict(error)))
 }
 
-/// The row of a broker key: Kafka's, Kafka's dynamic-only ones, and Ottla's own.
+/// Returns the definition of a broker key, including dynamic-only and Ottla-specific keys.
 #[must_use]
 pub fn broker_def(name: &str) -> Option<&'static ConfigDef> {
     find(&table::BROKER_CONFIGS, name)
@@ -53,45 +54,45 @@ pub fn broker_def(name: &str) -> Option<&'static ConfigDef> {
         .or_else(|| find(&table::OTTLA_BROKER_CONFIGS, name))
 }
 
-/// The row of a topic key.
+/// Returns the definition of a topic key.
 #[must_use]
 pub fn topic_def(name: &str) -> Option<&'static ConfigDef> {
     find(&table::TOPIC_CONFIGS, name).or_else(|| find(&table::OTTLA_TOPIC_CONFIGS, name))
 }
 
-/// The row of a group key.
+/// Returns the definition of a group key.
 #[must_use]
 pub fn group_def(name: &str) -> Option<&'static ConfigDef> {
     find(&table::GROUP_CONFIGS, name)
 }
 
-/// The row of a key of a client metrics subscription.
+/// Returns the definition of a client metrics subscription key.
 #[must_use]
 pub fn client_metrics_def(name: &str) -> Option<&'static ConfigDef> {
     find(&table::CLIENT_METRICS_CONFIGS, name)
 }
 
-/// Kafka's broker keys, then Ottla's own; each in name order. Without the dynamic-only ones.
+/// Returns Kafka's broker keys followed by Ottla's, each sorted by name. Dynamic-only keys are excluded.
 pub fn broker_defs() -> impl Iterator<Item = &'static ConfigDef> {
     table::BROKER_CONFIGS.iter().chain(&table::OTTLA_BROKER_CONFIGS)
 }
 
-/// Kafka's topic keys, then Ottla's own; each in name order.
+/// Returns Kafka's topic keys followed by Ottla's, each sorted by name.
 pub fn topic_defs() -> impl Iterator<Item = &'static ConfigDef> {
     table::TOPIC_CONFIGS.iter().chain(&table::OTTLA_TOPIC_CONFIGS)
 }
 
-/// The group keys in name order.
+/// Returns the group keys, sorted by name.
 pub fn group_defs() -> impl Iterator<Item = &'static ConfigDef> {
     table::GROUP_CONFIGS.iter()
 }
 
-/// The keys of client metrics subscriptions in name order.
+/// Returns the client metrics subscription keys, sorted by name.
 pub fn client_metrics_defs() -> impl Iterator<Item = &'static ConfigDef> {
     table::CLIENT_METRICS_CONFIGS.iter()
 }
 
-/// Every row of the table.
+/// Returns every definition in the config table.
 pub fn all_defs() -> impl Iterator<Item = &'static ConfigDef> {
     broker_defs()
         .chain(&table::DYNAMIC_ONLY_BROKER_CONFIGS)
@@ -110,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn tables_are_in_name_order_without_repetition() {
+    fn tables_are_sorted_by_name_without_duplicates() {
         let tables: [&[ConfigDef]; 7] = [
             &table::BROKER_CONFIGS,
             &table::DYNAMIC_ONLY_BROKER_CONFIGS,
@@ -126,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn synonyms_name_rows_of_the_table() {
+    fn synonyms_refer_to_defined_keys() {
         for synonyms in &table::TOPIC_SYNONYMS {
             assert!(topic_def(synonyms.topic_key).is_some(), "{}", synonyms.topic_key);
             for (broker_key, _) in synonyms.broker_keys {
@@ -143,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn every_row_says_what_it_means() {
+    fn every_key_is_documented() {
         for def in all_defs() {
             assert!(!def.doc.is_empty(), "{}", def.name);
         }

@@ -1,9 +1,10 @@
-//! Who may change the cluster's state, and into what.
+//! The active controller: validates requests and turns them into metadata records.
 //!
-//! Every request has a `decide` half, a method that reads the latest state and gives an [`Outcome`]: records to append
-//! and the response to send once they are committed. [`Controller::replay`] is the only writer of state; it sees each
-//! record right after it is appended, so that the next decision builds on it, committed or not. A controller that loses
-//! its office is dropped; the next one begins with [`Controller::new`] on the committed image.
+//! Each request has a handler that *decides*: it reads the latest state and returns an [`Outcome`], the
+//! records to append and the response to send once they are committed. [`Controller::replay`] is the only
+//! writer of logged state. It receives each record as soon as it is appended, so the next decision builds on
+//! that record even before it is committed. A controller is dropped when it resigns; the next active
+//! controller starts with [`Controller::new`] from the committed image.
 
 mod access;
 mod acls;
@@ -30,7 +31,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use access::{AllowAll, MutationQuota, QuotaExceeded, TopicAccess, Unlimited};
-pub use acls::{describe_acls, refuse_create_acls, refuse_delete_acls};
+pub use acls::{describe_acls, reject_create_acls, reject_delete_acls};
 pub use configs::check_broker_changes;
 pub use features::KRaftFeature;
 use heartbeats::Heartbeats;
@@ -39,7 +40,7 @@ use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, TopicId};
 pub use periodic_tasks::ELECTIONS_PER_ROUND_MAX;
-use periodic_tasks::Rounds;
+use periodic_tasks::PeriodicTasks;
 pub use producer_ids::PRODUCER_ID_BLOCK_SIZE;
 pub use quotas::describe_client_quotas;
 pub use reassignments::list_partition_reassignments;
@@ -52,21 +53,25 @@ use crate::features::MetadataVersion;
 use crate::image::{ConfigMap, ConfigResource, MetadataImage, Provenance};
 use crate::topic_name;
 
-/// Most records that one request of a user may make. Source: Kafka `QuorumController.MAX_RECORDS_PER_USER_OP`.
+/// Maximum number of records that one user request may generate.
+///
+/// Source: Kafka `QuorumController.MAX_RECORDS_PER_USER_OP`.
 pub const RECORDS_PER_REQUEST_MAX: usize = 10_000;
 
-/// What a decision came to.
+/// The result of a controller operation: records to append and a response.
+///
+/// Source: Kafka `ControllerResult`.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome<R> {
     /// Records to append, in this order.
     pub records: Vec<MetadataRecord>,
-    /// The response to send once the records are committed; at once if there are none.
+    /// The response. Send it once the records are committed, or immediately if there are none.
     pub response: R,
-    /// Whether the records must be appended in one batch, so that all or none of them count.
+    /// Whether the records must be appended in one batch, so that either all or none of them are committed.
     pub atomic: bool,
 }
 
-/// Refuses a request of a user that would make too many records for one batch.
+/// Rejects a user request that would generate more records than [`RECORDS_PER_REQUEST_MAX`].
 fn check_record_count<T>(records: &[T]) -> Result<(), ApiError> {
     if records.len() <= RECORDS_PER_REQUEST_MAX {
         return Ok(());
@@ -88,28 +93,29 @@ impl<R> Outcome<R> {
     }
 }
 
-/// What a decision needs beside the request.
+/// The inputs that a request handler needs besides the request body.
 pub struct RequestContext<'a> {
-    /// When the request is decided.
+    /// The current time.
     pub now: Now,
-    /// Seed for topic ids and replica placement: another one for each request.
+    /// Random seed for topic ids and replica placement. It must differ for each request.
     pub seed: u64,
-    /// Version of the request.
+    /// API version of the request.
     pub api_version: i16,
-    /// Whether a broker has checked and forwarded the request, as opposed to a client that talks to the controller.
+    /// `true` if a broker validated and forwarded the request, `false` if the client sent it directly to the
+    /// controller.
     pub is_forwarded: bool,
-    /// What the principal may do with topics.
+    /// The principal's topic permissions.
     pub access: &'a dyn TopicAccess,
-    /// The principal's budget of partition mutations.
+    /// The principal's partition mutation quota.
     pub quota: &'a mut dyn MutationQuota,
 }
 
-/// What a controller is started with.
+/// The fixed configuration of a controller.
 #[derive(Clone, Debug)]
 pub struct ControllerConfig {
-    /// This node.
+    /// Id of this node.
     pub node_id: BrokerId,
-    /// The cluster's id, which registrations must name.
+    /// The cluster id. Broker registrations must match it.
     pub cluster_id: String,
     /// The node's static configuration.
     pub static_config: Arc<StaticConfig>,
@@ -121,20 +127,22 @@ pub struct ControllerConfig {
 #[derive(Clone, Debug)]
 pub struct Controller {
     config: ControllerConfig,
-    /// Everything replayed, an open transaction included.
+    /// The image with all replayed records, including those of an open transaction.
     latest: MetadataImage,
-    /// The state before the open transaction.
+    /// The image to restore if the open transaction is aborted.
     before_transaction: Option<MetadataImage>,
-    /// Names of topics by what metrics make of them, for names that have `.` or `_`.
+    /// Topic names that contain `.` or `_`, keyed by [`topic_name::unify_collision_chars`].
     colliding_names: BTreeMap<String, BTreeSet<Arc<str>>>,
     heartbeats: Heartbeats,
-    /// Offsets of the brokers' registrations. Brokers from a snapshot are absent: their epoch stands for it.
+    /// Offset of each broker's `RegisterBrokerRecord`. Brokers loaded from a snapshot are absent; their
+    /// broker epoch is used instead.
     register_offsets: BTreeMap<BrokerId, Offset>,
-    rounds: Rounds,
+    tasks: PeriodicTasks,
 }
 
 impl Controller {
-    /// A controller that takes office with this state. Every unfenced broker gets a whole session from `now` on.
+    /// Creates an active controller from `image`. Every unfenced broker gets a full session starting at
+    /// `now`.
     #[must_use]
     pub fn new(config: ControllerConfig, image: &MetadataImage, now: Now) -> Self {
         let mut controller = Self {
@@ -144,45 +152,46 @@ impl Controller {
             colliding_names: BTreeMap::new(),
             heartbeats: Heartbeats::default(),
             register_offsets: BTreeMap::new(),
-            rounds: Rounds::NONE,
+            tasks: PeriodicTasks::NONE,
         };
         controller.index_names();
         controller.begin_sessions(now.mono);
-        controller.begin_rounds(now.mono);
+        controller.schedule_periodic_tasks(now.mono);
         controller
     }
 
-    /// Gives every unfenced broker a whole session from `now` on: those that were replayed since [`Self::new`] have none, and would be
-    /// fenced at once.
+    /// Starts a full session at `now` for every unfenced broker. Brokers replayed since [`Self::new`] have no
+    /// session, and would otherwise be fenced immediately.
     pub fn begin_sessions(&mut self, now: Monotonic) {
         for broker in self.latest.cluster.unfenced_brokers() {
             self.heartbeats.register(broker.id, broker.epoch, now);
         }
     }
 
-    /// Everything replayed, committed or not.
+    /// Returns the image with all replayed records, committed or not.
     #[must_use]
     pub fn image(&self) -> &MetadataImage {
         &self.latest
     }
 
-    /// Whether a metadata transaction is open.
+    /// Returns `true` if a metadata transaction is open.
     #[must_use]
     pub fn in_transaction(&self) -> bool {
         self.before_transaction.is_some()
     }
 
-    /// The metadata version in force.
+    /// Returns the current metadata version.
     #[must_use]
     pub fn metadata_version(&self) -> MetadataVersion {
         self.latest.features.metadata_version_or_minimum()
     }
 
-    /// What to append on taking office: the bootstrap records into an empty log; the end of a transaction that a former
-    /// controller left open; nothing otherwise.
+    /// Returns the records to append on becoming the active controller: an abort of any transaction that the
+    /// previous controller left open, then the bootstrap records if the log is empty.
     #[must_use]
     pub fn activate(&self, bootstrap: &BootstrapMetadata) -> Outcome<()> {
-        // Before the bootstrap records are committed there is no metadata version; an open transaction may have set one.
+        // The log is empty if it has no metadata version. Ignore the open transaction, which may have set one
+        // but is about to be aborted.
         let before = self.before_transaction.as_ref().unwrap_or(&self.latest);
         let is_empty = before.features.metadata_version.is_none();
         let mut records = Vec::new();
@@ -195,9 +204,10 @@ impl Controller {
         Outcome::in_order(records, ())
     }
 
-    /// Replays a record that was appended, or read from the log, where `at` is its offset, epoch and append time.
+    /// Replays a record that was just appended or was read from the log. `at` is its offset, epoch and append
+    /// time.
     ///
-    /// Errors: the record does not fit the state; the controller must not be used further then.
+    /// Errors: the record is inconsistent with the current state. The controller must then be discarded.
     pub fn replay(&mut self, at: Provenance, record: &MetadataRecord) -> Result<(), DeltaError> {
         match record {
             MetadataRecord::BeginTransaction(_) => {
@@ -223,7 +233,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Offset of the record that will be appended next, if nothing else is appended before it.
+    /// Returns the offset that follows the last replayed record.
     #[must_use]
     pub fn next_offset(&self) -> Offset {
         self.latest.provenance.last_contained_offset.next()
@@ -256,18 +266,18 @@ impl Controller {
         let partition = partition_id
             .and_then(|(topic, index)| self.latest.topics.by_id(TopicId(topic))?.partition(index));
         if let Some(partition) = partition {
-            self.rounds.partition_changed(partition);
+            self.tasks.partition_changed(partition);
         }
         let is_internal = |id: &TopicId| {
             self.latest.topics.by_id(*id).is_some_and(|topic| topic_name::is_internal(&topic.name))
         };
         if !changes.brokers.is_empty() || changes.topics.keys().any(is_internal) {
-            self.rounds.check_internal_topics();
+            self.tasks.check_internal_topics();
         }
         if let MetadataRecord::Config(config) = record
             && config.name == "unclean.leader.election.enable"
         {
-            self.rounds.hasten_unclean();
+            self.tasks.expedite_unclean_election();
         }
         if let MetadataRecord::UnregisterBroker(broker) = record {
             self.heartbeats.remove(BrokerId(broker.broker_id));
@@ -283,7 +293,7 @@ impl Controller {
         }
     }
 
-    /// The layers of this node's configuration.
+    /// Returns this node's config layers, with the latest dynamic configs.
     fn layers(&self) -> ConfigLayers {
         ConfigLayers::new(Arc::clone(&self.config.static_config), &self.latest.configs, self.config.node_id)
     }
@@ -292,7 +302,7 @@ impl Controller {
         self.latest.configs.get_or_empty(&ConfigResource::topic(name))
     }
 
-    /// A topic's value of a key, as text in the key's own type.
+    /// Returns the effective value of a topic config, parsed as the key's type.
     fn topic_config(&self, layers: &ConfigLayers, topic: &str, key: &str) -> Option<ConfigValue> {
         let def = topic_def(key)?;
         let text = layers.topic_value(def, &self.topic_overrides(topic)).value;
@@ -300,7 +310,7 @@ impl Controller {
         parsed.or_else(|| def.default_text().and_then(|text| def.parse(text).ok()))
     }
 
-    /// The `min.insync.replicas` that the configuration file gives.
+    /// Returns the `min.insync.replicas` of the static config.
     fn static_min_insync_replicas(&self) -> i32 {
         let layers = ConfigLayers::of_static(Arc::clone(&self.config.static_config));
         match broker_def("min.insync.replicas").and_then(|def| layers.value(def)) {

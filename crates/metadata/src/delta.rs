@@ -1,5 +1,5 @@
-//! From one image to the next: records in, an image and what changed out. Metadata transactions are kept back until
-//! they end.
+//! Metadata deltas: replay records on top of an image to get the next image and the set of changes. The
+//! records of a metadata transaction become visible only when it ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use crate::image::{
     ClientQuotaEntity, ConfigResource, ConfigResourceType, MetadataImage, Provenance, ReplayError, TopicImage,
 };
 
-/// How one topic differs.
+/// The changes to one topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TopicChanges {
-    /// Whether the topic was not there before.
+    /// Whether the topic was created since the previous image.
     pub is_new: bool,
-    /// Partitions that are new or different.
+    /// Partitions that were created or changed.
     pub partitions: BTreeSet<i32>,
 }
 
-/// What differs between two images. Look the new state up in the new image.
+/// The parts of the metadata that differ between two images. Look up their new state in the newer image.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataChanges {
     /// Whether a feature level was set.
@@ -29,15 +29,16 @@ pub struct MetadataChanges {
     pub brokers: BTreeSet<BrokerId>,
     /// Controllers that registered, changed or unregistered.
     pub controllers: BTreeSet<BrokerId>,
-    /// Topics that are new or different.
+    /// Topics that were created or changed.
     pub topics: BTreeMap<TopicId, TopicChanges>,
-    /// Topics that are gone, as they were last.
+    /// Deleted topics, each with its last state.
     pub deleted_topics: BTreeMap<TopicId, Arc<TopicImage>>,
-    /// Resources whose configs were set or deleted, be it to the same value: that asks brokers to load files anew.
+    /// Resources whose configs were set or deleted. Setting the same value again counts, because that is how
+    /// an operator makes brokers reload files.
     pub configs: BTreeSet<ConfigResource>,
     /// Entities whose quotas were set or deleted.
     pub client_quotas: BTreeSet<ClientQuotaEntity>,
-    /// Whether a block of producer ids was handed out.
+    /// Whether a block of producer ids was allocated.
     pub producer_ids: bool,
     /// Whether access control entries changed.
     pub acls: bool,
@@ -48,19 +49,19 @@ pub struct MetadataChanges {
 }
 
 impl MetadataChanges {
-    /// Whether nothing differs.
+    /// Returns `true` if nothing changed.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Whether configs of a broker, or those of all brokers, were set or deleted.
+    /// Returns `true` if a per-broker or cluster-wide broker config was set or deleted.
     #[must_use]
     pub fn has_broker_configs(&self) -> bool {
         self.configs.iter().any(|resource| resource.kind == ConfigResourceType::Broker)
     }
 
-    /// What differs between two images that may have nothing in common, as after loading a snapshot.
+    /// Computes the changes between two arbitrary images, for example after loading a snapshot.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> Self {
         let mut changes = Self {
@@ -107,19 +108,20 @@ fn differing<V: PartialEq>(
     ids.filter(|id| before.get(id) != after.get(id)).collect()
 }
 
-/// Records of the metadata log on their way into the next image.
+/// An image under construction: a base image plus the records replayed on top of it.
 ///
 /// ```text
 /// MetadataDelta::new(image) ─ replay(at, record)… ─ apply() ──► the next image, with changes()
 /// ```
 ///
-/// Records between BeginTransaction and EndTransaction are in `apply` only once EndTransaction is replayed; after
-/// AbortTransaction they never are. An open transaction goes on in the delta that [`Self::next`] gives.
+/// Records that follow a `BeginTransactionRecord` appear in `apply` only once the `EndTransactionRecord` is
+/// replayed; an `AbortTransactionRecord` discards them. An open transaction carries over to the delta that
+/// [`Self::next`] returns.
 #[derive(Clone, Debug, Default)]
 pub struct MetadataDelta {
-    /// Everything outside an open transaction.
+    /// The state without the records of the open transaction.
     state: State,
-    /// `state` with the records of the open transaction.
+    /// `state` plus the records of the open transaction, if there is one.
     transaction: Option<State>,
 }
 
@@ -129,30 +131,30 @@ struct State {
     changes: MetadataChanges,
 }
 
-/// Why a record cannot be replayed.
+/// An error while replaying a record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DeltaError {
-    /// The record does not fit the state before it.
+    /// The record is inconsistent with the preceding state.
     #[error(transparent)]
     Replay(#[from] ReplayError),
-    /// A transaction begins inside a transaction.
-    #[error("a metadata transaction begins inside another")]
+    /// A transaction begins while another is open.
+    #[error("nested metadata transaction: another transaction is already open")]
     NestedTransaction,
-    /// A transaction ends that has not begun.
-    #[error("a metadata transaction ends that has not begun")]
+    /// A transaction is ended or aborted while none is open.
+    #[error("cannot end or abort a metadata transaction: none is open")]
     NoTransaction,
 }
 
 impl MetadataDelta {
-    /// Nothing on top of this image yet.
+    /// Creates an empty delta on top of `image`.
     #[must_use]
     pub fn new(image: &MetadataImage) -> Self {
         Self { state: State { image: image.clone(), changes: MetadataChanges::default() }, transaction: None }
     }
 
-    /// Replays one record, where `at` is its offset, epoch and append time.
+    /// Replays one record. `at` is its offset, epoch and append time.
     ///
-    /// Errors: the record does not fit; the delta must not be used further then.
+    /// Errors: the record is inconsistent with the current state. The delta must then be discarded.
     pub fn replay(&mut self, at: Provenance, record: &MetadataRecord) -> Result<(), DeltaError> {
         match record {
             MetadataRecord::BeginTransaction(_) => {
@@ -176,35 +178,37 @@ impl MetadataDelta {
         Ok(())
     }
 
-    /// The image with everything replayed so far, save an open transaction. Cheap.
+    /// Returns the image with all replayed records except those of an open transaction. This is a cheap
+    /// clone.
     #[must_use]
     pub fn apply(&self) -> MetadataImage {
         self.state.image.clone()
     }
 
-    /// What [`Self::apply`] changed in the image that the delta began with.
+    /// Returns the changes between the base image and [`Self::apply`].
     #[must_use]
     pub fn changes(&self) -> &MetadataChanges {
         &self.state.changes
     }
 
-    /// The image with the records of an open transaction too: what the controller decides on.
+    /// Returns the image including the records of an open transaction, which is the controller's view.
     #[must_use]
     pub fn latest(&self) -> &MetadataImage {
         &self.transaction.as_ref().unwrap_or(&self.state).image
     }
 
-    /// Whether a transaction is open. No snapshot may be taken then.
+    /// Returns `true` if a transaction is open. No snapshot may be taken while it is.
     #[must_use]
     pub fn in_transaction(&self) -> bool {
         self.transaction.is_some()
     }
 
-    /// The delta that follows this one: nothing changed yet, an open transaction still open.
+    /// Returns an empty delta on top of [`Self::apply`]. An open transaction stays open in it.
     #[must_use]
     pub fn next(&self) -> Self {
         let transaction = self.transaction.as_ref().map(|open| {
-            // What the transaction changes counts when it ends; what came before it is in this delta's changes.
+            // Carry over only the transaction's own changes, to be reported when it ends. This delta already
+            // reports the earlier ones.
             let changes = MetadataChanges::between(&self.state.image, &open.image);
             State { image: open.image.clone(), changes }
         });

@@ -1,32 +1,34 @@
-//! The table of `metadata.version` levels and of feature flags: what each level is called, brings and depends on.
+//! Metadata versions and feature flags: the name, capabilities and dependencies of each level.
 //!
-//! Source: Kafka `MetadataVersion`, `Feature`, `GroupVersion`, `TransactionVersion`, `EligibleLeaderReplicasVersion`,
-//! `ShareVersion`, `StreamsVersion`, `KRaftVersion`.
+//! Source: Kafka `MetadataVersion`, `Feature`, `GroupVersion`, `TransactionVersion`,
+//! `EligibleLeaderReplicasVersion`, `ShareVersion`, `StreamsVersion`, `KRaftVersion`.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-/// Name of the feature that decides the format of the metadata log.
+/// Name of the feature that determines the format of the metadata log.
 pub const METADATA_VERSION: &str = "metadata.version";
-/// Name of the feature that decides the format of the quorum's control records. It has no `FeatureLevelRecord`.
+/// Name of the feature that determines the format of the quorum's control records. It has no
+/// `FeatureLevelRecord`.
 pub const KRAFT_VERSION: &str = "kraft.version";
-/// Name of the feature that turns the consumer group protocol of KIP-848 on.
+/// Name of the feature that enables the consumer group protocol (KIP-848).
 pub const GROUP_VERSION: &str = "group.version";
-/// Name of the feature that decides the transaction protocol (KIP-890).
+/// Name of the feature that selects the transaction protocol (KIP-890).
 pub const TRANSACTION_VERSION: &str = "transaction.version";
-/// Name of the feature that turns eligible leader replicas on (KIP-966).
+/// Name of the feature that enables eligible leader replicas (KIP-966).
 pub const ELIGIBLE_LEADER_REPLICAS_VERSION: &str = "eligible.leader.replicas.version";
-/// Name of the feature that turns share groups on (KIP-932).
+/// Name of the feature that enables share groups (KIP-932).
 pub const SHARE_VERSION: &str = "share.version";
-/// Name of the feature that turns streams groups on (KIP-1071).
+/// Name of the feature that enables streams groups (KIP-1071).
 pub const STREAMS_VERSION: &str = "streams.version";
 
 /// One row of the table of metadata versions.
 struct MetadataVersionRow {
     release: &'static str,
     name: &'static str,
-    /// Whether the records differ from those of the level below, so that going back over this level loses data.
+    /// Whether the record formats differ from those of the previous level, so that a downgrade past this
+    /// level loses data.
     format_changed: bool,
 }
 
@@ -36,7 +38,7 @@ const fn row(release: &'static str, name: &'static str, format_changed: bool) ->
 
 const MINIMUM_LEVEL: i16 = 7;
 
-/// Levels from [`MINIMUM_LEVEL`] on, one after the other.
+/// One row per level, starting at [`MINIMUM_LEVEL`].
 const METADATA_VERSIONS: [MetadataVersionRow; 25] = [
     row("3.3", "3.3-IV3", true),
     row("3.4", "3.4-IV0", true),
@@ -65,58 +67,59 @@ const METADATA_VERSIONS: [MetadataVersionRow; 25] = [
     row("4.4", "4.4-IV0", false),
 ];
 
-/// A level of `metadata.version` that this program knows. Ordered by level.
+/// A known level of `metadata.version`. Versions are ordered by level.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MetadataVersion(i16);
 
 impl MetadataVersion {
     /// The oldest level that can be read: 3.3-IV3.
     pub const MINIMUM: Self = Self(MINIMUM_LEVEL);
-    /// The newest level that is stable, and the default of a new cluster: 4.3-IV0.
+    /// The latest stable level, and the default for a new cluster: 4.3-IV0.
     pub const LATEST_PRODUCTION: Self = Self(30);
-    /// The newest level that is known at all: 4.4-IV0. It may change before it is released.
+    /// The latest known level: 4.4-IV0. It is unstable and may change before its release.
     pub const LATEST_TESTING: Self = Self(31);
     /// First level with metadata transactions (KIP-868).
     pub const IBP_3_6_IV1: Self = Self(13);
     /// First level with directory assignment (KIP-858).
     pub const IBP_3_7_IV2: Self = Self(17);
 
-    /// The version with this level, or `None` if it is not known.
+    /// Returns the version with this level, or `None` if the level is unknown.
     #[must_use]
     pub fn from_level(level: i16) -> Option<Self> {
         (Self::MINIMUM.0..=Self::LATEST_TESTING.0).contains(&level).then_some(Self(level))
     }
 
-    /// Every known version, oldest first.
+    /// Returns every known version, oldest first.
     pub fn all() -> impl DoubleEndedIterator<Item = Self> {
         (Self::MINIMUM.0..=Self::LATEST_TESTING.0).map(Self)
     }
 
-    /// The level as it stands in a `FeatureLevelRecord`.
+    /// Returns the level, as stored in a `FeatureLevelRecord`.
     #[must_use]
     pub const fn level(self) -> i16 {
         self.0
     }
 
-    /// Kafka's name of the version, such as `4.3-IV0`.
+    /// Returns Kafka's name for the version, such as `4.3-IV0`.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.row().name
     }
 
-    /// The release that the version belongs to, such as `4.3`.
+    /// Returns the Kafka release that introduced the version, such as `4.3`.
     #[must_use]
     pub fn release(self) -> &'static str {
         self.row().release
     }
 
-    /// Whether the version is stable.
+    /// Returns `true` if the version is stable.
     #[must_use]
     pub fn is_production(self) -> bool {
         self <= Self::LATEST_PRODUCTION
     }
 
-    /// Whether the format of the metadata log differs between the two versions, so that a downgrade loses records.
+    /// Returns `true` if the format of the metadata log differs between the two versions, so that a downgrade
+    /// would lose data.
     /// Source: Kafka `MetadataVersion.checkIfMetadataChanged`.
     #[must_use]
     pub fn format_changed_between(self, other: Self) -> bool {
@@ -124,55 +127,55 @@ impl MetadataVersion {
         (low.0 + 1..=high.0).any(|level| Self(level).row().format_changed)
     }
 
-    /// Whether a shrinking ISR must raise the leader epoch (before 3.6-IV0).
+    /// Returns `true` if an ISR shrink must bump the leader epoch (before 3.6-IV0).
     #[must_use]
     pub fn is_leader_epoch_bump_required_on_isr_shrink(self) -> bool {
         self.0 < 12
     }
 
-    /// Whether SCRAM credentials may be stored.
+    /// Returns `true` if SCRAM credentials may be stored.
     #[must_use]
     pub fn is_scram_supported(self) -> bool {
         self.0 >= 11
     }
 
-    /// Whether Begin, End and AbortTransactionRecord may be written.
+    /// Returns `true` if metadata transactions may be written (KIP-868).
     #[must_use]
     pub fn is_metadata_transaction_supported(self) -> bool {
         self >= Self::IBP_3_6_IV1
     }
 
-    /// Whether delegation tokens may be stored.
+    /// Returns `true` if delegation tokens may be stored.
     #[must_use]
     pub fn is_delegation_token_supported(self) -> bool {
         self.0 >= 14
     }
 
-    /// Whether controllers register themselves (KIP-919).
+    /// Returns `true` if controllers register themselves (KIP-919).
     #[must_use]
     pub fn is_controller_registration_supported(self) -> bool {
         self.0 >= 15
     }
 
-    /// Whether partitions carry the directory of each replica (KIP-858).
+    /// Returns `true` if partitions record the log directory of each replica (KIP-858).
     #[must_use]
     pub fn is_directory_assignment_supported(self) -> bool {
         self >= Self::IBP_3_7_IV2
     }
 
-    /// Whether partitions may carry eligible leader replicas (KIP-966).
+    /// Returns `true` if partitions may have eligible leader replicas (KIP-966).
     #[must_use]
     pub fn is_elr_supported(self) -> bool {
         self.0 >= 23
     }
 
-    /// Whether brokers may report cordoned log directories (KIP-1066).
+    /// Returns `true` if brokers may report cordoned log directories (KIP-1066).
     #[must_use]
     pub fn is_cordoned_log_dirs_supported(self) -> bool {
         self.0 >= 30
     }
 
-    /// Version of the `RegisterBrokerRecord` to write.
+    /// Returns the version of `RegisterBrokerRecord` to write.
     #[must_use]
     pub fn register_broker_record_version(self) -> i16 {
         match self.0 {
@@ -183,7 +186,7 @@ impl MetadataVersion {
         }
     }
 
-    /// Version of the `PartitionRecord` and of the `PartitionChangeRecord` to write.
+    /// Returns the version of `PartitionRecord` and `PartitionChangeRecord` to write.
     #[must_use]
     pub fn partition_record_version(self) -> i16 {
         match self.0 {
@@ -193,7 +196,7 @@ impl MetadataVersion {
         }
     }
 
-    /// Version of the Fetch request that brokers send to each other.
+    /// Returns the version of inter-broker Fetch requests.
     #[must_use]
     pub fn fetch_request_version(self) -> i16 {
         match self.0 {
@@ -206,7 +209,7 @@ impl MetadataVersion {
         }
     }
 
-    /// Version of the ListOffsets request that brokers send to each other.
+    /// Returns the version of inter-broker ListOffsets requests.
     #[must_use]
     pub fn list_offsets_request_version(self) -> i16 {
         match self.0 {
@@ -219,7 +222,8 @@ impl MetadataVersion {
     }
 
     fn row(self) -> &'static MetadataVersionRow {
-        // The field is private and every constructor checks the range, so the index is always inside the table.
+        // The field is private and every constructor checks the range, so the index is always inside the
+        // table.
         &METADATA_VERSIONS[(self.0 - MINIMUM_LEVEL) as usize]
     }
 }
@@ -236,7 +240,7 @@ impl fmt::Debug for MetadataVersion {
     }
 }
 
-/// A text that names no stable metadata version.
+/// The error for a string that is not the name of a stable metadata version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Unknown metadata.version '{text}'. Supported metadata.version are: {supported}")]
 pub struct ParseMetadataVersionError {
@@ -247,8 +251,10 @@ pub struct ParseMetadataVersionError {
 impl FromStr for MetadataVersion {
     type Err = ParseMetadataVersionError;
 
-    /// Reads `4.3`, `4.3.x` (the newest stable level of that release) or `4.3-IV0`. Only the first two parts between
-    /// dots count. Unstable levels are refused. Source: Kafka `MetadataVersion.fromVersionString`.
+    /// Parses `4.3-IV0`, or `4.3` or `4.3.x` for the latest stable level of that release. Anything after a
+    /// second dot is ignored. Unstable levels are rejected.
+    ///
+    /// Source: Kafka `MetadataVersion.fromVersionString`.
     fn from_str(text: &str) -> Result<Self, ParseMetadataVersionError> {
         let key = match text.match_indices('.').nth(1) {
             Some((second_dot, _)) => &text[..second_dot],
@@ -272,26 +278,30 @@ impl FromStr for MetadataVersion {
 /// One feature flag other than `metadata.version`.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Feature {
-    /// Name as it stands in a `FeatureLevelRecord`.
+    /// The name, as stored in a `FeatureLevelRecord`.
     pub name: &'static str,
-    /// Highest level. Every feature starts at level 0, which means off.
+    /// The highest level. The lowest is always 0, which means disabled.
     pub latest: i16,
-    /// Metadata version from which on a new cluster gets level 1, 2, ... by default. `None` is never by default.
+    /// Entry `i` is the lowest metadata version at which a new cluster gets level `i + 1` by default.
     bootstrap_metadata_versions: &'static [i16],
-    /// Metadata version that each level from 1 on needs beyond the minimum.
+    /// The lowest metadata version that levels above 0 require, or 0 if any version will do.
     metadata_version_needed: i16,
 }
 
 impl Feature {
-    /// The level that a new cluster of this metadata version gets. Source: Kafka `Feature.defaultLevel`.
+    /// Returns the default level for a new cluster with this metadata version.
+    ///
+    /// Source: Kafka `Feature.defaultLevel`.
     #[must_use]
     pub fn default_level(&self, metadata_version: MetadataVersion) -> i16 {
         let bootstraps = self.bootstrap_metadata_versions.iter();
         bootstraps.take_while(|needed| **needed <= metadata_version.level()).count() as i16
     }
 
-    /// Why `level` cannot be set beside the other features' `levels` (which hold `metadata.version` too), in Kafka's
-    /// words, or `None` if it can. Source: Kafka `Feature.validateVersion`.
+    /// Returns Kafka's error message if `level` has a dependency that `levels` does not satisfy, otherwise
+    /// `None`. `levels` holds the levels of all features, including `metadata.version`.
+    ///
+    /// Source: Kafka `Feature.validateVersion`.
     #[must_use]
     pub fn unmet_dependency(&self, level: i16, levels: &BTreeMap<String, i16>) -> Option<String> {
         if level < 1 {
@@ -319,7 +329,7 @@ const fn feature(name: &'static str, bootstrap: &'static [i16], latest: i16, nee
     Feature { name, latest, bootstrap_metadata_versions: bootstrap, metadata_version_needed: needed }
 }
 
-/// Every feature flag with a `FeatureLevelRecord`, in name order.
+/// All feature flags that have a `FeatureLevelRecord`, sorted by name.
 pub const FEATURES: [Feature; 5] = [
     feature(ELIGIBLE_LEADER_REPLICAS_VERSION, &[26], 1, 23),
     feature(GROUP_VERSION, &[22], 1, 0),
@@ -331,13 +341,14 @@ pub const FEATURES: [Feature; 5] = [
 /// The highest level of `kraft.version`.
 pub const KRAFT_VERSION_LATEST: i16 = 1;
 
-/// The feature flag of this name; `None` for `metadata.version`, `kraft.version` and unknown names.
+/// Returns the feature flag with this name, or `None` for `metadata.version`, `kraft.version` and unknown
+/// names.
 #[must_use]
 pub fn feature_by_name(name: &str) -> Option<&'static Feature> {
     FEATURES.iter().find(|feature| feature.name == name)
 }
 
-/// Lowest and highest level of a feature that a node supports; both inclusive.
+/// The inclusive range of levels that a node supports for a feature.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct VersionRange {
     /// Lowest supported level.
@@ -347,7 +358,7 @@ pub struct VersionRange {
 }
 
 impl VersionRange {
-    /// Whether the level lies in the range.
+    /// Returns `true` if `level` is in the range.
     #[must_use]
     pub fn contains(self, level: i16) -> bool {
         (self.min..=self.max).contains(&level)
@@ -360,7 +371,8 @@ impl fmt::Display for VersionRange {
     }
 }
 
-/// What this program supports, by feature name: for ApiVersions and for broker and controller registrations.
+/// Returns the levels that Ottla supports, by feature name. They are reported in ApiVersions responses and in
+/// broker and controller registrations.
 #[must_use]
 pub fn supported_features() -> BTreeMap<&'static str, VersionRange> {
     let mut supported: BTreeMap<_, _> =
@@ -376,7 +388,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn version_texts_parse_as_kafka_parses_them() {
+    fn version_strings_parse_as_in_kafka() {
         let level = |text: &str| text.parse::<MetadataVersion>().map(MetadataVersion::level).ok();
         for (text, expected) in [
             ("4.3", Some(30)),
@@ -398,7 +410,7 @@ mod tests {
     }
 
     #[test]
-    fn the_table_has_a_row_for_every_level() {
+    fn table_has_row_for_every_level() {
         let names: Vec<_> = MetadataVersion::all().map(|version| (version.level(), version.name())).collect();
         assert_eq!(names.first(), Some(&(7, "3.3-IV3")));
         assert_eq!(names.last(), Some(&(31, "4.4-IV0")));
@@ -408,7 +420,7 @@ mod tests {
     }
 
     #[test]
-    fn a_downgrade_is_lossless_only_where_no_format_changed() {
+    fn downgrade_is_lossless_only_without_format_change() {
         let changed = |a: &str, b: &str| {
             a.parse::<MetadataVersion>().unwrap().format_changed_between(b.parse().unwrap())
         };
@@ -421,7 +433,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_cluster_gets_the_highest_levels_of_its_metadata_version() {
+    fn default_feature_levels_depend_on_metadata_version() {
         let levels = |text: &str| {
             let version: MetadataVersion = text.parse().unwrap();
             FEATURES.iter().map(|feature| feature.default_level(version)).collect::<Vec<_>>()
@@ -433,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn elr_needs_its_metadata_version() {
+    fn elr_requires_metadata_version_23() {
         let elr = feature_by_name(ELIGIBLE_LEADER_REPLICAS_VERSION).unwrap();
         let levels = |level| BTreeMap::from([(METADATA_VERSION.to_string(), level)]);
         assert_eq!(elr.unmet_dependency(1, &levels(23)), None);
@@ -445,7 +457,7 @@ mod tests {
     }
 
     #[test]
-    fn record_versions_follow_the_level() {
+    fn record_versions_depend_on_metadata_version() {
         let versions = |level| {
             let version = MetadataVersion::from_level(level).unwrap();
             [

@@ -1,7 +1,7 @@
-//! The cluster's state at one offset of the metadata log, as an immutable value.
+//! The metadata image: an immutable view of the cluster's state at one offset of the metadata log.
 //!
-//! All parts are persistent maps or `Arc`s: a clone costs a few reference counts, and two images share what did not
-//! change between them. Nothing here decides anything; [`crate::controller`] does.
+//! All parts are persistent maps or `Arc`s, so a clone only increments a few reference counts, and two images
+//! share their unchanged parts. Images only store state; [`crate::controller`] makes the decisions.
 
 mod cluster;
 mod configs;
@@ -27,10 +27,12 @@ pub use security::{
 };
 pub use topics::{LeaderRecoveryState, PartitionRegistration, TopicImage, TopicsImage};
 
-/// Up to which record of the metadata log an image goes.
+/// The position in the metadata log of the last record that an image contains.
+///
+/// Source: Kafka `MetadataProvenance`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Provenance {
-    /// Offset of the last contained record; -1 if none is contained.
+    /// Offset of the last contained record, or -1 if the image is empty.
     pub last_contained_offset: Offset,
     /// Leader epoch of that record's batch.
     pub last_contained_epoch: LeaderEpoch,
@@ -48,17 +50,17 @@ impl Default for Provenance {
     }
 }
 
-/// Blocks of producer ids handed out so far.
+/// The state of producer id block allocation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProducerIdsImage {
-    /// First id that is not handed out; `None` before the first block.
+    /// The first unallocated producer id, or `None` if no block has been allocated yet.
     pub next_producer_id: Option<ProducerId>,
 }
 
 /// The cluster's state at one offset of the metadata log. Source: Kafka `MetadataImage`.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct MetadataImage {
-    /// Up to where the image goes.
+    /// Position of the last record in the image.
     pub provenance: Provenance,
     /// Finalized feature levels.
     pub features: FeaturesImage,

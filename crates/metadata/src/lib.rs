@@ -1,6 +1,7 @@
-//! The cluster's state as an immutable image, who may change it (the controller), and the config table.
+//! Cluster metadata: the immutable metadata image, the controller that changes it, and the config table.
 //!
-//! This crate does not know how records travel, and reads no clock: time and random seeds come in as arguments.
+//! This crate performs no I/O and does not replicate records. The time and random seeds are passed in as
+//! arguments.
 
 pub mod api_error;
 pub mod bootstrap;

@@ -1,4 +1,5 @@
-//! Metadata records: the frame is the protocol crate's, which version to write is decided here.
+//! Encoding of metadata records. The protocol crate defines their format; this module selects the version to
+//! write.
 
 use bytes::Bytes;
 use ottla_protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
@@ -7,7 +8,9 @@ use ottla_protocol::wire::Writer;
 
 use crate::features::MetadataVersion;
 
-/// Version of the record's body to write at this metadata version. Source: Kafka `MetadataVersion`.
+/// Returns the record version to write at `metadata_version`.
+///
+/// Source: Kafka `MetadataVersion`.
 #[must_use]
 pub fn version_at(record: &MetadataRecord, metadata_version: MetadataVersion) -> i16 {
     match record {
@@ -20,7 +23,8 @@ pub fn version_at(record: &MetadataRecord, metadata_version: MetadataVersion) ->
     }
 }
 
-/// The least version that carries what the record says: whoever decides it says only what the metadata version allows.
+/// Returns the lowest record version that can hold the fields set in `change`. The controller sets only
+/// fields that the metadata version allows.
 /// Source: Kafka `ReplicationControlManager.handleBrokerFenced`, `handleDirectoriesOffline`.
 fn broker_registration_change_version(change: &BrokerRegistrationChangeRecord) -> i16 {
     if change.cordoned_log_dirs.is_some() {
@@ -32,7 +36,8 @@ fn broker_registration_change_version(change: &BrokerRegistrationChangeRecord) -
     }
 }
 
-/// The record's whole value, as the metadata log holds it at this metadata version. Its key is null.
+/// Encodes `record` as the value of a metadata log record at `metadata_version`. The key of such a record is
+/// null.
 #[must_use]
 pub fn encode(record: &MetadataRecord, metadata_version: MetadataVersion) -> Bytes {
     let mut writer = Writer::new();
@@ -40,9 +45,10 @@ pub fn encode(record: &MetadataRecord, metadata_version: MetadataVersion) -> Byt
     writer.into_vec().into()
 }
 
-/// The metadata version in force behind `record`: the record's own if it sets one.
+/// Returns the metadata version in effect after `record`: the one that the record sets, or else `before`.
 ///
-/// A run of records that raises the version has to be written with the version in force at each of them.
+/// If a sequence of records upgrades the metadata version, each record must be encoded with the version in
+/// effect at its position.
 #[must_use]
 pub fn version_after(record: &MetadataRecord, before: MetadataVersion) -> MetadataVersion {
     match record {
@@ -53,7 +59,7 @@ pub fn version_after(record: &MetadataRecord, before: MetadataVersion) -> Metada
     }
 }
 
-/// The values of a run of records, where `before` is the metadata version in force before the first of them.
+/// Encodes a sequence of records. `before` is the metadata version in effect before the first one.
 pub fn encode_all(records: &[MetadataRecord], before: MetadataVersion) -> Vec<Bytes> {
     let mut version = before;
     records
@@ -74,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn each_record_is_written_in_the_version_of_its_metadata_version() {
+    fn record_version_depends_on_metadata_version() {
         let version = |record: MetadataRecord, level| {
             let bytes = encode(&record, MetadataVersion::from_level(level).unwrap());
             MetadataRecord::decode(&bytes).unwrap().1
@@ -86,7 +92,7 @@ mod tests {
     }
 
     #[test]
-    fn a_run_that_raises_the_metadata_version_is_written_with_the_new_one_from_there_on() {
+    fn records_after_upgrade_use_new_metadata_version() {
         let records = [
             MetadataRecord::Partition(PartitionRecord::default()),
             MetadataRecord::FeatureLevel(FeatureLevelRecord {
@@ -103,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn trailing_bytes_are_corrupt() {
+    fn trailing_bytes_are_rejected() {
         let record = MetadataRecord::Partition(PartitionRecord::default());
         let mut bytes = encode(&record, MetadataVersion::LATEST_PRODUCTION).to_vec();
         assert_eq!(MetadataRecord::decode(&bytes).unwrap(), (record, 2));

@@ -1,9 +1,11 @@
-//! Snapshots: an image as records, and the `.checkpoint` files that hold them.
+//! Metadata snapshots: conversion between images and records, and the `.checkpoint` file format.
 //!
 //! ```text
-//! file = control batch [SnapshotHeader (+ KRaftVersion, Voters)] | data batches | control batch [SnapshotFooter]
+//! file = control batch [SnapshotHeader (+ KRaftVersion, Voters)]
+//!      + data batches
+//!      + control batch [SnapshotFooter]
 //! ```
-//! `bootstrap.checkpoint` has the same form.
+//! `bootstrap.checkpoint` has the same format.
 
 mod file;
 mod records;
@@ -15,11 +17,11 @@ pub use records::snapshot_records;
 use crate::delta::{DeltaError, MetadataDelta};
 use crate::image::{MetadataImage, Provenance};
 
-/// The image that a snapshot's records make.
+/// Builds an image by replaying the records of a snapshot.
 ///
-/// `last_contained` is the offset before the snapshot's end offset, and the snapshot's epoch.
+/// `last_contained` holds the snapshot's end offset minus one, and the snapshot's epoch.
 ///
-/// Errors: the records do not fit each other.
+/// Errors: the records are inconsistent with each other.
 pub fn image_of(snapshot: &Snapshot, mut last_contained: Provenance) -> Result<MetadataImage, DeltaError> {
     last_contained.last_contained_log_timestamp = snapshot.last_contained_log_timestamp;
     let mut delta = MetadataDelta::default();

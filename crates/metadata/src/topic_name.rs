@@ -1,12 +1,16 @@
-//! Which names a topic may have. Source: Kafka `Topic`.
+//! Topic name validation and the names of internal topics.
+//!
+//! Source: Kafka `Topic`.
 
-/// Longest name, in bytes: the folder `<name>-<partition>.<32 characters>-delete` must fit a file name.
+/// Maximum length of a topic name in bytes. The directory name `<name>-<partition>.<32 characters>-delete`
+/// must fit the file system's limit.
 pub const NAME_LENGTH_MAX: usize = 249;
 
-/// Names of the topics that Kafka keeps for itself and clients may not write to.
+/// Names of Kafka's internal topics, to which clients may not produce.
 pub const INTERNAL_TOPICS: [&str; 3] = ["__consumer_offsets", "__transaction_state", "__share_group_state"];
 
-/// The broker config that sets the replication factor of a topic that is created without one.
+/// Returns the broker config key that provides the replication factor of `topic` if it is created without
+/// one.
 #[must_use]
 pub fn replication_factor_key(topic: &str) -> &'static str {
     match topic {
@@ -17,19 +21,19 @@ pub fn replication_factor_key(topic: &str) -> &'static str {
     }
 }
 
-/// Name of the metadata log, which is no topic.
+/// Name of the metadata log. It is not a regular topic.
 pub const CLUSTER_METADATA: &str = "__cluster_metadata";
 
-/// Whether Kafka keeps the topic for itself.
+/// Returns `true` if `name` is one of [`INTERNAL_TOPICS`].
 #[must_use]
 pub fn is_internal(name: &str) -> bool {
     INTERNAL_TOPICS.contains(&name)
 }
 
-/// Whether a topic may have this name; the refusal is in Kafka's words.
+/// Validates a topic name. The error messages are Kafka's.
 ///
-/// Errors: the name is empty, `.` or `..`, longer than [`NAME_LENGTH_MAX`], or has other characters than ASCII letters,
-/// digits, `.`, `_` and `-`.
+/// Errors: the name is empty, `.` or `..`, is longer than [`NAME_LENGTH_MAX`], or contains characters other
+/// than ASCII letters, digits, `.`, `_` and `-`.
 pub fn validate(name: &str) -> Result<(), String> {
     let is_valid = |byte: u8| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-');
     let reason = if name.is_empty() {
@@ -48,13 +52,13 @@ pub fn validate(name: &str) -> Result<(), String> {
     Err(format!("Topic name is invalid: {reason}"))
 }
 
-/// Whether the name has characters that metric names cannot tell apart.
+/// Returns `true` if the name contains `.` or `_`, which are indistinguishable in metric names.
 #[must_use]
 pub fn has_collision_chars(name: &str) -> bool {
     name.contains(['.', '_'])
 }
 
-/// The name as metrics show it: two topics may not have the same.
+/// Returns the name as it appears in metric names. No two topics may map to the same result.
 #[must_use]
 pub fn unify_collision_chars(name: &str) -> String {
     name.replace('.', "_")
@@ -65,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_accepted_and_refused_as_by_kafka() {
+    fn names_are_validated_as_in_kafka() {
         for name in ["a", "A.b_c-9", "__consumer_offsets", &"x".repeat(249)] {
             assert_eq!(validate(name), Ok(()), "{name}");
         }

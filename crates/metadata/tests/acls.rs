@@ -1,4 +1,5 @@
-//! CreateAcls, DeleteAcls, DescribeAcls: which entries are kept, found and removed. `compat/cluster/acls` compares every refusal with Kafka's.
+//! Tests of CreateAcls, DeleteAcls and DescribeAcls. The compatibility tests compare every error with
+//! Kafka's.
 
 mod scenario;
 
@@ -16,7 +17,7 @@ const MATCH: i8 = 2;
 const LITERAL: i8 = 3;
 const PREFIXED: i8 = 4;
 
-/// Lets alice read topics: by name and type of pattern. The answer: the error of each.
+/// Creates ACLs that let alice read the topics with these names and pattern types. Returns each error code.
 fn create(scenario: &mut Scenario, patterns: &[(&str, i8)]) -> Vec<i16> {
     let creation = |&(name, resource_pattern_type): &(&str, i8)| AclCreation {
         resource_type: 2,
@@ -32,7 +33,7 @@ fn create(scenario: &mut Scenario, patterns: &[(&str, i8)]) -> Vec<i16> {
     response.results.iter().map(|result| result.error_code).collect()
 }
 
-/// The answer: the error of each filter, and how many it has matched.
+/// Deletes ACLs by name and pattern type. Returns the error code and the number of matches of each filter.
 fn delete(scenario: &mut Scenario, patterns: &[(Option<&str>, i8)]) -> Vec<(i16, usize)> {
     let filter = |&(name, pattern_type_filter): &(Option<&str>, i8)| DeleteAclsFilter {
         resource_type_filter: ANY,
@@ -70,7 +71,7 @@ fn with_authorizer() -> Scenario {
 }
 
 #[test]
-fn without_an_authorizer_nothing_is_kept() {
+fn acls_are_rejected_without_authorizer() {
     let mut scenario = Scenario::new(&[1]);
     assert_eq!(create(&mut scenario, &[("orders", LITERAL)]), [54]);
     assert_eq!(delete(&mut scenario, &[(None, ANY)]), [(54, 0)]);
@@ -78,7 +79,7 @@ fn without_an_authorizer_nothing_is_kept() {
 }
 
 #[test]
-fn an_entry_is_kept_once_and_refused_alone() {
+fn duplicate_acl_is_stored_once_and_invalid_acl_fails_independently() {
     let mut scenario = with_authorizer();
     assert_eq!(
         create(&mut scenario, &[("a", LITERAL), ("", LITERAL), ("a", LITERAL), ("b", 9)]),
@@ -89,7 +90,7 @@ fn an_entry_is_kept_once_and_refused_alone() {
 }
 
 #[test]
-fn a_filter_finds_patterns_by_their_name_or_by_what_they_cover() {
+fn filter_matches_by_exact_name_or_by_applicable_pattern() {
     let mut scenario = with_authorizer();
     create(
         &mut scenario,
@@ -108,7 +109,7 @@ fn a_filter_finds_patterns_by_their_name_or_by_what_they_cover() {
 }
 
 #[test]
-fn what_two_filters_match_is_told_to_both_and_removed_once() {
+fn acl_matched_by_two_filters_is_reported_twice_and_removed_once() {
     let mut scenario = with_authorizer();
     create(&mut scenario, &[("a", LITERAL), ("a", PREFIXED), ("b", LITERAL)]);
     assert_eq!(
@@ -119,7 +120,7 @@ fn what_two_filters_match_is_told_to_both_and_removed_once() {
 }
 
 #[test]
-fn no_request_makes_more_work_or_a_longer_answer_than_a_batch_of_records() {
+fn acl_requests_are_bounded_by_record_limit() {
     let mut scenario = with_authorizer();
     let names: Vec<String> = (0..=RECORDS_PER_REQUEST_MAX).map(|number| number.to_string()).collect();
     let patterns: Vec<_> = names.iter().map(|name| (name.as_str(), LITERAL)).collect();
@@ -130,7 +131,7 @@ fn no_request_makes_more_work_or_a_longer_answer_than_a_batch_of_records() {
 }
 
 #[test]
-fn delete_acls_response_is_bounded_when_many_filters_match_a_long_entry() {
+fn delete_acls_response_is_bounded_when_many_filters_match_long_entry() {
     let mut scenario = with_authorizer();
     assert_eq!(create(&mut scenario, &[(&"a".repeat(32_000), LITERAL)]), [0]);
     let results = delete(&mut scenario, &vec![(None, ANY); 2_000]);

@@ -1,4 +1,4 @@
-//! Registration, heartbeats, sessions, and what becomes of partitions when brokers come and go.
+//! Tests of broker registration, heartbeats and sessions, and of their effects on partitions.
 
 mod scenario;
 
@@ -28,7 +28,7 @@ fn serve() -> BrokerHeartbeatRequest {
 }
 
 #[test]
-fn registrations_are_refused_with_kafkas_codes() {
+fn invalid_registrations_are_rejected_with_kafka_error_codes() {
     let mut scenario = Scenario::new(&[1, 2]);
     let base =
         || BrokerRegistrationRequest { incarnation_id: Uuid::from_u128(555), ..Scenario::registration(3) };
@@ -60,7 +60,7 @@ fn registrations_are_refused_with_kafkas_codes() {
 }
 
 #[test]
-fn the_same_life_of_a_broker_keeps_its_epoch_and_another_one_waits_for_its_session_to_end() {
+fn same_incarnation_keeps_epoch_and_new_incarnation_waits_for_session_timeout() {
     let mut scenario = Scenario::new(&[1]);
     let broker = |scenario: &Scenario| scenario.image().cluster.broker(BrokerId(1)).unwrap().clone();
     let before = broker(&scenario);
@@ -76,7 +76,7 @@ fn the_same_life_of_a_broker_keeps_its_epoch_and_another_one_waits_for_its_sessi
 }
 
 #[test]
-fn a_node_that_knows_its_broker_dead_registers_at_once() {
+fn new_incarnation_registers_immediately_after_end_session() {
     let mut scenario = Scenario::new(&[1]);
     scenario.controller.end_session(BrokerId(1));
     let other = BrokerRegistrationRequest { incarnation_id: Uuid::from_u128(9), ..Scenario::registration(1) };
@@ -84,7 +84,7 @@ fn a_node_that_knows_its_broker_dead_registers_at_once() {
 }
 
 #[test]
-fn heartbeats_of_unknown_brokers_and_epochs_are_refused() {
+fn heartbeat_with_unknown_broker_or_epoch_is_rejected() {
     let mut scenario = Scenario::new(&[1]);
     assert_eq!(scenario.heartbeat(7, serve()).0, 77);
     let request = BrokerHeartbeatRequest { broker_id: 1, broker_epoch: 0, ..Default::default() };
@@ -93,7 +93,7 @@ fn heartbeats_of_unknown_brokers_and_epochs_are_refused() {
 }
 
 #[test]
-fn a_broker_is_unfenced_once_it_has_caught_up() {
+fn broker_is_unfenced_once_caught_up() {
     let mut scenario = Scenario::new(&[]);
     scenario.register(1, -1);
     let epoch = scenario.image().cluster.broker(BrokerId(1)).unwrap().epoch.0;
@@ -114,10 +114,10 @@ fn a_broker_is_unfenced_once_it_has_caught_up() {
 }
 
 #[test]
-fn a_silent_broker_is_fenced_when_its_session_ends() {
+fn broker_is_fenced_when_session_expires() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[]));
-    let end = scenario.controller.next_session_end();
+    let end = scenario.controller.next_session_expiration();
     assert_eq!(end, Monotonic(1) + Duration::from_millis(9000));
     scenario.now.mono = end + Duration::from_millis(1);
     scenario.heartbeat(2, serve());
@@ -128,7 +128,7 @@ fn a_silent_broker_is_fenced_when_its_session_ends() {
 }
 
 #[test]
-fn elr_keeps_who_leaves_an_isr_below_the_minimum() {
+fn replica_leaving_isr_below_min_isr_joins_elr() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2, 3]]), &[("min.insync.replicas", Some("2"))]));
     let mut step = |action: &dyn Fn(&mut Scenario), expected: &str| {
@@ -139,13 +139,13 @@ fn elr_keeps_who_leaves_an_isr_below_the_minimum() {
     step(&|s| _ = s.heartbeat(3, fence()), "1 / 1,2 /  /  / 0.1");
     step(&|s| _ = s.heartbeat(2, fence()), "1 / 1 / 2 /  / 0.2");
     step(&|s| _ = s.heartbeat(1, fence()), "-1 /  / 1,2 / 1 / 1.3");
-    // 3 left while enough others stayed: it may lack committed records.
+    // Broker 3 left the ISR while it was still large enough, so it may lack committed records.
     step(&|s| _ = s.heartbeat(3, serve()), "-1 /  / 1,2 / 1 / 1.3");
     step(&|s| _ = s.heartbeat(2, serve()), "2 / 2 / 1 /  / 2.4");
 }
 
 #[test]
-fn a_broker_back_from_an_unclean_shutdown_is_no_longer_eligible() {
+fn broker_leaves_elr_after_unclean_shutdown() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
     scenario.heartbeat(2, fence());
@@ -170,7 +170,7 @@ fn a_broker_back_from_an_unclean_shutdown_is_no_longer_eligible() {
 }
 
 #[test]
-fn without_elr_the_last_member_stays_in_the_isr() {
+fn last_isr_member_stays_without_elr() {
     let mut scenario = Scenario::with_config(&[1, 2], "4.0".parse().unwrap(), "");
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     scenario.heartbeat(2, fence());
@@ -184,7 +184,7 @@ fn without_elr_the_last_member_stays_in_the_isr() {
 }
 
 #[test]
-fn an_unclean_election_takes_whoever_is_up() {
+fn unclean_election_picks_any_online_replica() {
     let unclean = [("unclean.leader.election.enable", Some("true"))];
     let mut scenario = Scenario::with_config(&[1, 2], "4.0".parse().unwrap(), "");
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &unclean));
@@ -197,7 +197,7 @@ fn an_unclean_election_takes_whoever_is_up() {
 }
 
 #[test]
-fn before_3_6_a_shrinking_isr_raises_the_leader_epoch() {
+fn isr_shrink_bumps_leader_epoch_before_3_6() {
     let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::from_level(11).unwrap(), "");
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     scenario.heartbeat(2, fence());
@@ -205,13 +205,13 @@ fn before_3_6_a_shrinking_isr_raises_the_leader_epoch() {
 }
 
 #[test]
-fn a_broker_that_leads_shuts_down_in_order() {
+fn broker_with_leaderships_goes_through_controlled_shutdown() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[1, 2], &[2, 1]]));
     assert_eq!(scenario.heartbeat(1, stop()), (0, false, false));
     assert_eq!(scenario.partition("a", 0), "2 / 2 /  /  / 1.1");
     assert!(scenario.image().cluster.broker(BrokerId(1)).unwrap().in_controlled_shutdown);
-    // The others must know first that it leads nothing.
+    // The other brokers must first replay the leadership changes.
     assert_eq!(scenario.heartbeat(1, stop()), (0, false, false));
     scenario.heartbeat(2, serve());
     assert_eq!(scenario.heartbeat(1, stop()), (0, true, true));
@@ -220,13 +220,13 @@ fn a_broker_that_leads_shuts_down_in_order() {
 }
 
 #[test]
-fn a_broker_that_leads_nothing_shuts_down_at_once() {
+fn broker_without_leaderships_shuts_down_immediately() {
     let mut scenario = Scenario::new(&[1]);
     assert_eq!(scenario.heartbeat(1, stop()), (0, true, true));
 }
 
 #[test]
-fn replicas_in_an_offline_directory_lose_their_place() {
+fn replicas_in_offline_directory_leave_isr() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     let offline =
@@ -236,7 +236,7 @@ fn replicas_in_an_offline_directory_lose_their_place() {
 }
 
 #[test]
-fn an_unregistered_broker_leaves_isrs_and_elrs() {
+fn unregistered_broker_leaves_isr() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
     let mut unregister = |broker_id: i32| {
@@ -249,12 +249,12 @@ fn an_unregistered_broker_leaves_isrs_and_elrs() {
 }
 
 #[test]
-fn leaders_are_elected_on_demand() {
+fn elect_leaders_reports_result_per_partition() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[1, 2], &[2, 1], &[1, 2]]));
     scenario.heartbeat(1, fence());
     scenario.heartbeat(1, serve());
-    // 1 is up again, and not yet in sync.
+    // Broker 1 is unfenced again, but not yet in the ISR.
     let elect = |scenario: &mut Scenario, election_type: i8, partitions: Option<&[i32]>| {
         let topics =
             |partitions: &[i32]| vec![TopicPartitions { topic: "a".into(), partitions: partitions.to_vec() }];
@@ -274,7 +274,7 @@ fn leaders_are_elected_on_demand() {
 }
 
 #[test]
-fn producer_ids_are_handed_out_in_blocks() {
+fn producer_ids_are_allocated_in_blocks() {
     let mut scenario = Scenario::new(&[1]);
     let broker_epoch = scenario.image().cluster.broker(BrokerId(1)).unwrap().epoch.0;
     let mut allocate = |broker_id: i32, broker_epoch: i64| {
@@ -288,9 +288,10 @@ fn producer_ids_are_handed_out_in_blocks() {
     assert_eq!(allocate(2, broker_epoch).0, 77);
 }
 
-/// The records of a broker with very many replicas are several batches, and the controller may fail between two.
+/// The records for a broker with many replicas span several batches, and the controller may fail between two
+/// of them.
 #[test]
-fn another_controller_finishes_a_controlled_shutdown() {
+fn new_controller_completes_interrupted_controlled_shutdown() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     let broker_epoch = scenario.image().cluster.broker(BrokerId(1)).unwrap().epoch.0;

@@ -1,4 +1,4 @@
-//! IncrementalAlterConfigs, AlterConfigs and DescribeConfigs, by resource.
+//! Tests of IncrementalAlterConfigs, AlterConfigs and DescribeConfigs for each resource type.
 
 mod scenario;
 
@@ -62,7 +62,7 @@ fn scenario() -> Scenario {
 }
 
 #[test]
-fn controller_rejects_an_unsupported_cluster_default() {
+fn controller_rejects_unsupported_cluster_default() {
     let mut scenario = scenario();
     let (code, message) =
         alter(&mut scenario, BROKER, "", &[("max.connection.creation.rate", SET, Some("10"))]);
@@ -78,7 +78,7 @@ fn values_are_set_deleted_appended_and_subtracted() {
             &[("retention.ms", SET, Some("5")), ("cleanup.policy", APPEND, Some("compact"))]
                 as &[Change<'_>],
             {
-                // The default is what an append begins with.
+                // Appending to an unset key starts from its default.
                 "cleanup.policy=delete,compact retention.ms=5"
             },
         ),
@@ -96,7 +96,7 @@ fn values_are_set_deleted_appended_and_subtracted() {
 }
 
 #[test]
-fn refusals_leave_the_resource_as_it_was() {
+fn rejected_change_leaves_resource_unchanged() {
     let long = "x".repeat(32_768);
     for (resource_type, name, changes, code, message) in [
         (TOPIC, "a", &[("nope", SET, Some("1"))] as &[Change<'_>], 40, "Unknown topic config name: nope"),
@@ -170,7 +170,7 @@ fn refusals_leave_the_resource_as_it_was() {
 }
 
 #[test]
-fn one_bad_resource_does_not_hold_the_others_back() {
+fn invalid_resource_does_not_affect_other_resources() {
     let mut scenario = scenario();
     let set = |name: &str, value: &str| resource(TOPIC, name, &[("retention.ms", SET, Some(value))]);
     let results = alter_all(&mut scenario, vec![set("a", "5"), set("b", "5")]);
@@ -181,7 +181,7 @@ fn one_bad_resource_does_not_hold_the_others_back() {
 }
 
 #[test]
-fn broker_values_are_written_even_if_they_are_the_same() {
+fn broker_values_are_written_even_if_unchanged() {
     let mut scenario = scenario();
     let before = scenario.controller.next_offset();
     for _ in 0..2 {
@@ -195,7 +195,7 @@ fn broker_values_are_written_even_if_they_are_the_same() {
 }
 
 #[test]
-fn with_elr_on_only_the_cluster_wide_min_isr_counts() {
+fn elr_requires_cluster_wide_min_isr() {
     let mut scenario = scenario();
     let set = |value| [("min.insync.replicas", SET, Some(value))];
     let (code, message) = alter(&mut scenario, BROKER, "1", &set("2"));
@@ -214,7 +214,7 @@ fn with_elr_on_only_the_cluster_wide_min_isr_counts() {
 }
 
 #[test]
-fn another_min_isr_leaves_leaderless_partitions_those_who_may_lead() {
+fn min_isr_change_keeps_elr_of_leaderless_partitions() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[2], &[1]]));
     scenario.heartbeat(2, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });
@@ -240,7 +240,7 @@ fn validate_only_writes_nothing() {
 }
 
 #[test]
-fn the_legacy_request_replaces_all_values() {
+fn legacy_alter_configs_replaces_all_values() {
     let mut scenario = scenario();
     alter(&mut scenario, TOPIC, "a", &[("retention.ms", SET, Some("5")), ("flush.ms", SET, Some("6"))]);
     let mut replace = |configs: &[(&str, Option<&str>)]| {
@@ -267,7 +267,7 @@ fn the_legacy_request_replaces_all_values() {
 }
 
 #[test]
-fn describing_says_what_kafka_says_when_it_cannot() {
+fn describe_configs_errors_match_kafka() {
     let scenario = scenario();
     let layers = ConfigLayers::new(StaticConfig::default().into(), &scenario.image().configs, BrokerId(1));
     let describe = |resource_type: i8, name: &str, keys: Option<&[&str]>| {
@@ -295,7 +295,7 @@ fn describing_says_what_kafka_says_when_it_cannot() {
 }
 
 #[test]
-fn cordoned_dirs_need_their_metadata_version_and_only_shrink_without_a_broker() {
+fn cordoned_dirs_require_metadata_version_and_only_shrink_unless_forwarded() {
     let mut old = Scenario::with_config(&[1], MetadataVersion::from_level(29).unwrap(), "");
     let (code, message) = alter(&mut old, BROKER, "1", &[("cordoned.log.dirs", SET, Some("/a"))]);
     assert_eq!(code, 40);
@@ -315,7 +315,7 @@ fn cordoned_dirs_need_their_metadata_version_and_only_shrink_without_a_broker() 
 }
 
 #[test]
-fn append_is_rejected_if_the_value_would_not_fit_its_record() {
+fn append_is_rejected_if_value_exceeds_record_limit() {
     const CLIENT_METRICS: i8 = 16;
     let mut scenario = scenario();
     let [first, second] = ["é", "ü"].map(|letter| letter.repeat(10_000));

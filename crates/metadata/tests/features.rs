@@ -1,4 +1,4 @@
-//! UpdateFeatures, taking office, and client quotas.
+//! Tests of UpdateFeatures, controller activation and client quotas.
 
 mod scenario;
 
@@ -21,7 +21,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 use scenario::{CLUSTER_ID, Scenario};
 
 const UPGRADE: i8 = 1;
-/// The quorum's level.
+/// The quorum's level of `kraft.version`.
 const KRAFT_VERSION: i16 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
@@ -36,7 +36,7 @@ fn update(scenario: &mut Scenario, updates: &[(&str, i16, i8)]) -> (i16, String)
     let request =
         UpdateFeaturesRequest { feature_updates: updates.iter().map(key).collect(), ..Default::default() };
     scenario.api_version = 2;
-    let kraft = KRaftFeature { level: KRAFT_VERSION, refusal: None };
+    let kraft = KRaftFeature { level: KRAFT_VERSION, rejection: None };
     let response = scenario.run(|controller, context| controller.update_features(&request, &kraft, context));
     (response.error_code, response.error_message.unwrap_or_default())
 }
@@ -46,7 +46,7 @@ fn at(version: &str) -> Scenario {
 }
 
 #[test]
-fn features_go_up_and_down() {
+fn features_can_be_upgraded_and_downgraded() {
     let mut scenario = at("4.0");
     assert_eq!(
         update(&mut scenario, &[("metadata.version", 30, UPGRADE), ("share.version", 1, UPGRADE)]).0,
@@ -59,9 +59,9 @@ fn features_go_up_and_down() {
 }
 
 #[test]
-fn the_level_of_the_quorum_may_be_named_where_it_stays() {
+fn kraft_version_accepts_current_level_and_rejects_downgrade() {
     let mut scenario = at("4.3");
-    let refusal = |reason: &str| {
+    let rejection = |reason: &str| {
         let text = format!(
             "The update failed for all features since the following feature had an error: Invalid update version 0 for \
              feature kraft.version. {reason}"
@@ -72,19 +72,19 @@ fn the_level_of_the_quorum_may_be_named_where_it_stays() {
     assert_eq!(update(&mut scenario, &[("kraft.version", 1, SAFE_DOWNGRADE)]), (0, String::new()));
     assert_eq!(
         update(&mut scenario, &[("kraft.version", 0, UPGRADE)]),
-        refusal(
+        rejection(
             "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
              downgrade."
         )
     );
     assert_eq!(
         update(&mut scenario, &[("kraft.version", 0, UNSAFE_DOWNGRADE)]),
-        refusal("Can't downgrade the version of this feature.")
+        rejection("Can't downgrade the version of this feature.")
     );
 }
 
 #[test]
-fn impossible_updates_are_refused_whole() {
+fn invalid_update_rejects_whole_request() {
     for (version, name, level, upgrade_type, reason) in [
         ("4.3", "group.version", 0, UPGRADE, "Can't downgrade the version of this feature without setting"),
         ("4.0", "share.version", 1, SAFE_DOWNGRADE, "Can't downgrade to a newer version."),
@@ -114,7 +114,7 @@ fn impossible_updates_are_refused_whole() {
 }
 
 #[test]
-fn a_downgrade_that_would_lose_records_is_refused() {
+fn lossy_metadata_version_downgrade_is_rejected() {
     let mut scenario = at("4.2");
     assert_eq!(update(&mut scenario, &[("metadata.version", 23, SAFE_DOWNGRADE)]).0, 0);
     let (code, message) = update(&mut scenario, &[("metadata.version", 22, SAFE_DOWNGRADE)]);
@@ -126,7 +126,7 @@ fn a_downgrade_that_would_lose_records_is_refused() {
 }
 
 #[test]
-fn every_broker_and_controller_must_support_the_level() {
+fn every_broker_and_controller_must_support_new_level() {
     let mut scenario = at("4.2");
     let mut old = BrokerRegistrationRequest { ..Scenario::registration(2) };
     for feature in &mut old.features {
@@ -144,7 +144,7 @@ fn every_broker_and_controller_must_support_the_level() {
 }
 
 #[test]
-fn turning_elr_on_brings_the_cluster_wide_min_isr() {
+fn enabling_elr_sets_cluster_wide_min_isr() {
     let mut scenario = Scenario::with_config(&[1], "4.0".parse().unwrap(), "min.insync.replicas=3");
     assert_eq!(update(&mut scenario, &[("eligible.leader.replicas.version", 1, UPGRADE)]).0, 0);
     let configs = scenario.image().configs.get_or_empty(&ConfigResource::cluster_default());
@@ -161,7 +161,7 @@ fn controller(image: &MetadataImage) -> Controller {
     Controller::new(config, image, Now::default())
 }
 
-/// Replays records into a new controller, and gives what it writes on taking office.
+/// Replays records into a new controller, and returns the records that it writes on activation.
 fn activation(records: &[MetadataRecord]) -> Vec<MetadataRecord> {
     let mut controller = controller(&MetadataImage::default());
     for (offset, record) in (0..).zip(records) {
@@ -180,15 +180,15 @@ fn bootstrap() -> BootstrapMetadata {
 }
 
 #[test]
-fn a_controller_bootstraps_an_empty_log_once_and_ends_what_others_left_open() {
+fn activation_bootstraps_empty_log_once_and_aborts_open_transaction() {
     let first = activation(&[]);
     assert_eq!(first, bootstrap().activation_records(1));
     assert_eq!(activation(&first), []);
-    // It failed in the middle: once more from the beginning.
+    // The previous controller failed during the bootstrap: abort the transaction and bootstrap again.
     let again = activation(&first[..4]);
     assert!(matches!(again[0], MetadataRecord::AbortTransaction(_)));
     assert_eq!(again[1..], first);
-    // A transaction of a later day: only its end.
+    // A later transaction is open: only abort it.
     let mut open = first.clone();
     open.push(first[0].clone());
     let end = activation(&open);
@@ -246,7 +246,7 @@ fn described(
 }
 
 #[test]
-fn quotas_are_set_changed_removed_and_found() {
+fn quotas_are_set_changed_removed_and_described() {
     let mut scenario = Scenario::new(&[1]);
     let user = [("user", Some("alice"))];
     let both = [("user", None), ("client-id", Some("app"))];
@@ -276,7 +276,7 @@ fn quotas_are_set_changed_removed_and_found() {
     assert_eq!(described(&scenario, &[("user", 1, None), ("client-id", 2, None)], true), found(&[0]));
     assert_eq!(described(&scenario, &[("ip", 2, None)], true), found(&[1]));
     type Component<'a> = (&'a str, i8, Option<&'a str>);
-    let refusals: [(&[Component<'_>], i16); 8] = [
+    let rejections: [(&[Component<'_>], i16); 8] = [
         (&[("user", 0, None)], 42),
         (&[("user", 1, Some("x"))], 42),
         (&[("user", 2, Some("x"))], 42),
@@ -286,7 +286,7 @@ fn quotas_are_set_changed_removed_and_found() {
         (&[("user", 2, None), ("user", 2, None)], 42),
         (&[("user", 2, None), ("ip", 2, None)], 42),
     ];
-    for (components, code) in refusals {
+    for (components, code) in rejections {
         assert_eq!(described(&scenario, components, false), Err(code), "{components:?}");
     }
     assert_eq!(alter(&mut scenario, &user, &[("producer_byte_rate", None)]).0, 0);
@@ -294,7 +294,7 @@ fn quotas_are_set_changed_removed_and_found() {
 }
 
 #[test]
-fn impossible_quotas_are_refused_in_kafkas_words() {
+fn invalid_quotas_are_rejected_with_kafka_messages() {
     let mut scenario = Scenario::new(&[1]);
     let user = &[("user", Some("alice"))] as &[(&str, Option<&str>)];
     for (entries, ops, message) in [

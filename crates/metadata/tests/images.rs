@@ -1,4 +1,4 @@
-//! Images: records in, the same records out; transactions; and what is said to have changed.
+//! Tests of metadata images: replay, snapshot round trips, transactions and change tracking.
 
 use std::collections::BTreeSet;
 
@@ -92,7 +92,7 @@ fn end() -> MetadataRecord {
 }
 
 #[test]
-fn a_transaction_shows_when_it_ends_and_never_if_it_is_aborted() {
+fn transaction_is_visible_after_end_and_never_after_abort() {
     let names = |delta: &MetadataDelta| {
         delta.apply().topics.iter().map(|topic| topic.name.to_string()).collect::<Vec<_>>().join(" ")
     };
@@ -114,14 +114,14 @@ fn a_transaction_shows_when_it_ends_and_never_if_it_is_aborted() {
 }
 
 #[test]
-fn transactions_neither_nest_nor_end_out_of_nothing() {
+fn nested_or_unmatched_transaction_markers_are_rejected() {
     assert_eq!(error(&[begin(), begin()]), DeltaError::NestedTransaction);
     assert_eq!(error(&[end()]), DeltaError::NoTransaction);
     assert_eq!(error(&[AbortTransactionRecord::default().into()]), DeltaError::NoTransaction);
 }
 
 #[test]
-fn records_that_do_not_fit_are_refused() {
+fn inconsistent_records_are_rejected() {
     let change = |topic: u128| PartitionChangeRecord {
         topic_id: Uuid::from_u128(topic),
         partition_id: 5,
@@ -159,7 +159,7 @@ fn records_that_do_not_fit_are_refused() {
 }
 
 #[test]
-fn a_change_record_replaces_what_it_names_and_raises_epochs() {
+fn change_record_replaces_present_fields_and_bumps_epochs() {
     let change = |record: PartitionChangeRecord| PartitionChangeRecord {
         topic_id: Uuid::from_u128(1),
         partition_id: 0,
@@ -185,7 +185,7 @@ fn a_change_record_replaces_what_it_names_and_raises_epochs() {
 }
 
 #[test]
-fn removing_a_topic_removes_its_configs() {
+fn removing_topic_removes_its_configs() {
     let records = [
         topic(1, "a"),
         config(2, "a", "retention.ms", Some("5")),
@@ -193,12 +193,12 @@ fn removing_a_topic_removes_its_configs() {
     ];
     let delta = replayed(&records);
     assert_eq!(delta.apply(), MetadataImage { provenance: at(2), ..Default::default() });
-    // It was never there for whoever reads the changes.
+    // The topic was created and deleted within one delta, so it is not reported.
     assert!(delta.changes().topics.is_empty() && delta.changes().deleted_topics.is_empty());
 }
 
 #[test]
-fn kraft_version_and_zookeeper_leave_no_trace() {
+fn kraft_version_and_zk_migration_records_are_ignored() {
     let records = [
         FeatureLevelRecord { name: "kraft.version".into(), feature_level: 1 }.into(),
         ZkMigrationStateRecord { zk_migration_state: 2 }.into(),
@@ -207,7 +207,7 @@ fn kraft_version_and_zookeeper_leave_no_trace() {
 }
 
 #[test]
-fn changes_say_what_differs() {
+fn delta_reports_changes_between_images() {
     let before = replayed(&[topic(1, "a"), partition(1, 0).into(), partition(1, 1).into(), topic(2, "b")]);
     let mut delta = before.next();
     for record in [
@@ -237,7 +237,7 @@ fn changes_say_what_differs() {
     assert_eq!(MetadataChanges::between(&before.apply(), &delta.apply()), *changes);
 }
 
-/// Records of a whole cluster, each as random as it may be and still fit.
+/// Generates a random but consistent sequence of records for a whole cluster.
 fn any_cluster() -> impl Strategy<Value = Vec<MetadataRecord>> {
     let name = "[a-z]{1,4}";
     let ids = || prop::collection::vec(0..6i32, 0..4);
@@ -358,7 +358,7 @@ fn secrets(random: u128, name: &str, small: i8) -> [MetadataRecord; 3] {
 
 proptest! {
     #[test]
-    fn a_snapshot_makes_the_image_that_it_was_made_of(records in any_cluster()) {
+    fn image_round_trips_through_snapshot(records in any_cluster()) {
         let image = replayed(&records).apply();
         let written = Snapshot {
             last_contained_log_timestamp: image.provenance.last_contained_log_timestamp,
@@ -372,13 +372,13 @@ proptest! {
     }
 
     #[test]
-    fn decoding_arbitrary_bytes_only_ever_says_no(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
+    fn decoding_arbitrary_bytes_does_not_panic(bytes in prop::collection::vec(any::<u8>(), 0..200)) {
         let _ = MetadataRecord::decode(&bytes);
         let _ = snapshot::decode(&bytes);
     }
 
     #[test]
-    fn a_changed_record_is_refused_or_read_and_never_a_panic(
+    fn replaying_corrupt_records_does_not_panic(
         records in any_cluster(),
         flips in prop::collection::vec((any::<prop::sample::Index>(), any::<u8>()), 1..4),
     ) {

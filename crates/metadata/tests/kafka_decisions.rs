@@ -1,5 +1,5 @@
-//! The controller against Apache Kafka's: at every point of Kafka's own log where its controller decided something, ours
-//! decides the same records. See fixtures/kafka-4.3.1/README.md.
+//! Differential test against a metadata log written by Apache Kafka: at each point where Kafka's controller
+//! handled a request, Ottla's must generate the same records. See fixtures/kafka-4.3.1/README.md.
 
 use std::time::Duration;
 
@@ -55,13 +55,13 @@ impl Replay {
         Self { controller: Controller::new(config(), &MetadataImage::default(), now), records, now }
     }
 
-    /// The node starts anew: the log's state stays, sessions do not.
+    /// Restarts the controller at `offset`. The replayed state survives, but broker sessions do not.
     fn restart(&mut self, offset: i64) {
         self.replay_below(offset);
         self.controller = Controller::new(config(), self.controller.image(), self.now);
     }
 
-    /// Replays everything below `offset` that has not been replayed, and begins the session of a registered broker.
+    /// Replays the remaining records below `offset`, and starts the session of each broker that registers.
     fn replay_below(&mut self, offset: i64) {
         let next = self.controller.next_offset();
         for (at, record) in &self.records {
@@ -76,15 +76,15 @@ impl Replay {
         }
     }
 
-    /// Kafka's records from `first` to `last`, both inclusive, without NoOpRecords.
+    /// Returns Kafka's records from `first` to `last` inclusive, without NoOpRecords.
     fn logged(&self, first: i64, last: i64) -> Vec<MetadataRecord> {
         let between = |at: &Provenance| (first..=last).contains(&at.last_contained_offset.0);
         let records = self.records.iter().filter(|(at, _)| between(at)).map(|(_, record)| record.clone());
         records.filter(|record| !matches!(record, MetadataRecord::NoOp(_))).collect()
     }
 
-    /// Replays the log below `first`; then `decide` must give the records from `first` to `last`.
-    fn decides(
+    /// Replays the log below `first`, then asserts that `decide` returns the records from `first` to `last`.
+    fn assert_decides(
         &mut self,
         first: i64,
         last: i64,
@@ -101,11 +101,11 @@ impl Replay {
         };
         let ours = decide(&mut self.controller, &mut context);
         let theirs = self.logged(first, last);
-        assert_eq!(comparable(ours), comparable(theirs), "offsets {first} to {last}");
+        assert_eq!(normalize(ours), normalize(theirs), "offsets {first} to {last}");
     }
 
     fn heartbeat(&mut self, first: i64, last: i64, request: &BrokerHeartbeatRequest) {
-        self.decides(first, last, |controller, context| {
+        self.assert_decides(first, last, |controller, context| {
             let broker_epoch = controller.image().cluster.broker(BrokerId(1)).unwrap().epoch.0;
             let request = BrokerHeartbeatRequest { broker_id: 1, broker_epoch, ..request.clone() };
             let outcome = controller.broker_heartbeat(&request, context);
@@ -114,7 +114,8 @@ impl Replay {
         });
     }
 
-    /// Registers the broker as the record at `last` says, with its former life's epoch as it knows it.
+    /// Registers the broker described by the record at `last`, with the given epoch of its previous
+    /// incarnation.
     fn register(&mut self, first: i64, last: i64, previous_broker_epoch: i64) {
         let Some(MetadataRecord::RegisterBroker(record)) = self.logged(last, last).pop() else {
             panic!("no registration at {last}");
@@ -147,7 +148,7 @@ impl Replay {
             previous_broker_epoch,
             ..Default::default()
         };
-        self.decides(first, last, |controller, context| {
+        self.assert_decides(first, last, |controller, context| {
             let outcome = controller.register_broker(&request, Offset(first), context);
             assert_eq!((outcome.response.error_code, outcome.response.broker_epoch), (0, first));
             outcome.records
@@ -155,7 +156,7 @@ impl Replay {
     }
 
     fn create(&mut self, first: i64, last: i64, topic: CreatableTopic) {
-        self.decides(first, last, |controller, context| {
+        self.assert_decides(first, last, |controller, context| {
             let request = CreateTopicsRequest { topics: vec![topic], ..Default::default() };
             controller.create_topics(&request, context).records
         });
@@ -180,7 +181,7 @@ impl Replay {
             configs: configs.iter().map(config).collect(),
         };
         let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
-        self.decides(first, last, |controller, context| {
+        self.assert_decides(first, last, |controller, context| {
             controller.incremental_alter_configs(&request, context).records
         });
     }
@@ -195,9 +196,9 @@ fn config() -> ControllerConfig {
     }
 }
 
-/// Records without what is random (the ids of new topics), and with runs of partition changes in one order: Java's maps
-/// have an order of their own.
-fn comparable(records: Vec<MetadataRecord>) -> Vec<String> {
+/// Normalizes records for comparison: clears the random ids of new topics, and sorts consecutive partition
+/// changes, whose order in Kafka depends on hash map iteration.
+fn normalize(records: Vec<MetadataRecord>) -> Vec<String> {
     let mut new_topic = None;
     let mut texts: Vec<String> = Vec::new();
     let mut run_start = 0;
@@ -236,7 +237,7 @@ fn topic(name: &str, num_partitions: i32, configs: &[(&str, &str)]) -> Creatable
 }
 
 #[test]
-fn our_controller_decides_what_kafkas_decided() {
+fn controller_generates_same_records_as_kafka() {
     const SET: i8 = 0;
     const DELETE: i8 = 1;
     let caught_up = BrokerHeartbeatRequest { current_metadata_offset: i64::MAX, ..Default::default() };
@@ -250,7 +251,7 @@ fn our_controller_decides_what_kafkas_decided() {
     replay.heartbeat(13, 13, &caught_up);
     replay.heartbeat(14, 14, &uncordoned);
 
-    // Topics and configs come and go.
+    // Topics and configs are created, changed and deleted.
     replay.create(
         70,
         75,
@@ -258,13 +259,13 @@ fn our_controller_decides_what_kafkas_decided() {
     );
     replay.create(78, 79, topic("beta.gamma", 1, &[]));
     replay.create(81, 84, topic("doomed", 2, &[("segment.bytes", "2097152")]));
-    replay.decides(87, 89, |controller, context| {
+    replay.assert_decides(87, 89, |controller, context| {
         let topics = vec![CreatePartitionsTopic { name: "beta.gamma".into(), count: 4, assignments: None }];
         let request = CreatePartitionsRequest { topics, ..Default::default() };
         controller.create_partitions(&request, context).records
     });
     let removal = find(&replay, |record| matches!(record, MetadataRecord::RemoveTopic(_)));
-    replay.decides(removal, removal, |controller, context| {
+    replay.assert_decides(removal, removal, |controller, context| {
         let topics = vec![DeleteTopicState { name: Some("doomed".into()), ..Default::default() }];
         controller.delete_topics(&DeleteTopicsRequest { topics, ..Default::default() }, context).records
     });
@@ -282,33 +283,34 @@ fn our_controller_decides_what_kafkas_decided() {
     replay.alter(group, group, 32, "g1", &[("consumer.session.timeout.ms", SET, Some("50000"))]);
 
     let block = find(&replay, |record| matches!(record, MetadataRecord::ProducerIds(_)));
-    replay.decides(block, block, |controller, _| {
+    replay.assert_decides(block, block, |controller, _| {
         let request = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 11 };
         controller.allocate_producer_ids(&request).records
     });
 
-    // The broker stops in order: it leaves all ISRs, the only replicas stay eligible.
+    // Controlled shutdown: the broker leaves all ISRs, and its sole replicas move to the ELR.
     replay.heartbeat(302, 310, &stopping);
     replay.heartbeat(311, 311, &stopping);
 
-    // It comes back after a clean shutdown: its replicas are elected from the ELR.
+    // Restart after a clean shutdown: the broker's replicas are elected from the ELR.
     replay.restart(313);
     replay.register(315, 315, 11);
     replay.heartbeat(317, 325, &caught_up);
     replay.heartbeat(326, 326, &uncordoned);
 
-    // It is killed: its session ends.
+    // The broker is killed, and its session expires.
     replay.restart(335);
     replay.replay_below(354);
     let later = replay.now.mono + Duration::from_millis(9001);
-    replay.decides(354, 362, |controller, _| controller.fence_stale_broker(later).records);
+    replay.assert_decides(354, 362, |controller, _| controller.fence_stale_broker(later).records);
     replay.now.mono = later;
 
-    // It comes back after an unclean shutdown: it leaves the ELRs, then leads again as the last known leader.
+    // Restart after an unclean shutdown: the broker leaves the ELRs, then is elected as the last known
+    // leader.
     replay.register(366, 374, -1);
     replay.heartbeat(375, 383, &caught_up);
 
-    // With eligible leader replicas, another min.insync.replicas makes void what they promise.
+    // With ELR enabled, a change of `min.insync.replicas` clears the ELRs.
     let assignment = |partition_index| CreatableReplicaAssignment { partition_index, broker_ids: vec![1] };
     let assignments = vec![assignment(0), assignment(1)];
     let manual = CreatableTopic { replication_factor: -1, assignments, ..topic("manual", -1, &[]) };

@@ -1,4 +1,4 @@
-//! Files that Apache Kafka wrote, against what this crate makes of them: see fixtures/kafka-4.3.1/README.md.
+//! Tests against files written by Apache Kafka. See fixtures/kafka-4.3.1/README.md.
 
 use std::collections::BTreeMap;
 
@@ -27,7 +27,7 @@ const SNAPSHOTS: [(i64, i32, &[u8]); 4] = [
     (396, 3, include_bytes!("fixtures/kafka-4.3.1/00000000000000000396-0000000003.checkpoint")),
 ];
 
-/// Where the log stood when the tools printed the configs.
+/// The log end offset at which Kafka's tools printed the configs.
 const DESCRIBED_AT: Offset = Offset(302);
 
 /// One data record of the log.
@@ -75,7 +75,7 @@ fn image_before(end_offset: Offset) -> MetadataImage {
 }
 
 #[test]
-fn every_record_is_written_in_the_version_and_bytes_that_kafka_wrote() {
+fn every_record_encodes_to_same_version_and_bytes_as_kafka() {
     for LogRecord { at, version, value, record } in log_records() {
         let offset = at.last_contained_offset;
         assert_eq!(
@@ -89,7 +89,7 @@ fn every_record_is_written_in_the_version_and_bytes_that_kafka_wrote() {
 }
 
 #[test]
-fn the_log_replays_into_the_image_of_each_snapshot() {
+fn replayed_log_matches_each_snapshot() {
     for (end_offset, epoch, bytes) in SNAPSHOTS {
         let from_log = image_before(Offset(end_offset));
         let snapshot = snapshot::decode(bytes).unwrap();
@@ -105,11 +105,11 @@ fn the_log_replays_into_the_image_of_each_snapshot() {
 }
 
 #[test]
-fn our_snapshot_has_kafkas_records_in_kafkas_batches() {
+fn snapshot_records_and_batches_match_kafka() {
     for (end_offset, epoch, bytes) in SNAPSHOTS {
         let theirs = snapshot::decode(bytes).unwrap();
         let records = snapshot::snapshot_records(&image_before(Offset(end_offset)));
-        // Java's maps have an order of their own inside each part of the image.
+        // Within each part of the image, Kafka's record order depends on hash map iteration.
         assert_eq!(sorted(&records), sorted(&theirs.records));
         let ours = snapshot::encode(&Snapshot { records, ..theirs }, LeaderEpoch(epoch), Timestamp(1));
         assert_eq!(headers(&ours), headers(bytes));
@@ -136,7 +136,7 @@ fn sorted(records: &[MetadataRecord]) -> Vec<String> {
     texts
 }
 
-/// Headers of all batches without what depends on the time of writing and the order of records.
+/// Returns the batch headers, without the fields that depend on the write time or the record order.
 fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
     let header = |batch: ottla_protocol::record::BatchView<'_>| BatchHeader {
         crc: 0,
@@ -148,7 +148,7 @@ fn headers(bytes: &[u8]) -> Vec<BatchHeader> {
 }
 
 #[test]
-fn the_bootstrap_file_and_the_first_records_are_kafkas() {
+fn bootstrap_file_and_activation_records_match_kafka() {
     let ours = BootstrapMetadata::new(MetadataVersion::LATEST_PRODUCTION, &BTreeMap::new()).unwrap();
     assert_eq!(BootstrapMetadata::decode(BOOTSTRAP).unwrap(), ours);
     assert_eq!(headers(&ours.encode(Timestamp(1))), headers(BOOTSTRAP));
@@ -165,7 +165,7 @@ fn the_bootstrap_file_and_the_first_records_are_kafkas() {
 }
 
 #[test]
-fn a_controller_replays_the_whole_log() {
+fn controller_replays_whole_log() {
     let config = ControllerConfig {
         node_id: BrokerId(1),
         cluster_id: "MkU3OEVBNTcwNTJENDM2Qg".into(),
@@ -181,7 +181,7 @@ fn a_controller_replays_the_whole_log() {
     assert_eq!(names, ["alpha", "auto.created", "beta.gamma", "manual"]);
 }
 
-/// The lines of `kafka-configs --describe --all`.
+/// Formats entries like the output of `kafka-configs --describe --all`.
 fn described(entries: Vec<ConfigEntry>, dynamic: &str) -> Vec<String> {
     let null = || "null".to_string();
     let mut lines: Vec<_> = entries
@@ -226,7 +226,7 @@ fn check_described(printed: &str, entries: Vec<ConfigEntry>) {
     assert!(missing.is_empty() && extra.is_empty(), "Kafka only: {missing:#?}\nOttla only: {extra:#?}");
 }
 
-/// The configs when the tools were asked: before the broker was stopped.
+/// Returns the config layers as they were when Kafka's tools ran, before the broker was stopped.
 fn layers(image: &MetadataImage) -> ConfigLayers {
     ConfigLayers::new(StaticConfig::from_properties(PROPERTIES).unwrap().into(), &image.configs, BrokerId(1))
 }
@@ -236,7 +236,7 @@ fn overrides(image: &MetadataImage, resource: &ConfigResource) -> ConfigMap {
 }
 
 #[test]
-fn a_brokers_configs_are_described_as_by_kafka() {
+fn described_broker_configs_match_kafka() {
     let image = image_before(DESCRIBED_AT);
     check_described(
         include_str!("fixtures/kafka-4.3.1/configs-broker.txt"),
@@ -245,7 +245,7 @@ fn a_brokers_configs_are_described_as_by_kafka() {
 }
 
 #[test]
-fn a_topics_configs_are_described_as_by_kafka() {
+fn described_topic_configs_match_kafka() {
     let image = image_before(DESCRIBED_AT);
     let overrides = overrides(&image, &ConfigResource::topic("alpha"));
     let printed = include_str!("fixtures/kafka-4.3.1/configs-topic.txt");
@@ -253,7 +253,7 @@ fn a_topics_configs_are_described_as_by_kafka() {
 }
 
 #[test]
-fn a_groups_configs_are_described_as_by_kafka() {
+fn described_group_configs_match_kafka() {
     let image = image_before(DESCRIBED_AT);
     let overrides = overrides(&image, &ConfigResource::group("g1"));
     let printed = include_str!("fixtures/kafka-4.3.1/configs-group.txt");

@@ -1,4 +1,4 @@
-//! AlterPartition, AssignReplicasToDirs and reassignments.
+//! Tests of AlterPartition, AssignReplicasToDirs and partition reassignments.
 
 mod scenario;
 
@@ -21,8 +21,8 @@ fn epoch_of(scenario: &Scenario, id: i32) -> i64 {
     scenario.image().cluster.broker(BrokerId(id)).map_or(-1, |broker| broker.epoch.0)
 }
 
-/// A leader's wish for partition 0 of topic `a`, with the partition's present epochs.
-fn wish(scenario: &Scenario, isr: &[i32]) -> alter_partition_request::PartitionData {
+/// Builds an ISR proposal for partition 0 of topic `a`, with the partition's current epochs.
+fn proposal(scenario: &Scenario, isr: &[i32]) -> alter_partition_request::PartitionData {
     let topic = scenario.image().topics.by_name("a").unwrap();
     let partition = topic.partition(0).unwrap();
     let member = |id: &i32| BrokerState { broker_id: *id, broker_epoch: epoch_of(scenario, *id) };
@@ -35,12 +35,12 @@ fn wish(scenario: &Scenario, isr: &[i32]) -> alter_partition_request::PartitionD
     }
 }
 
-fn alter(scenario: &mut Scenario, leader: i32, wish: alter_partition_request::PartitionData) -> i16 {
+fn alter(scenario: &mut Scenario, leader: i32, proposal: alter_partition_request::PartitionData) -> i16 {
     let topic_id = scenario.image().topics.by_name("a").unwrap().id.0;
     let request = AlterPartitionRequest {
         broker_id: leader,
         broker_epoch: epoch_of(scenario, leader),
-        topics: vec![alter_partition_request::TopicData { topic_id, partitions: vec![wish] }],
+        topics: vec![alter_partition_request::TopicData { topic_id, partitions: vec![proposal] }],
     };
     let response = scenario.run(|controller, context| controller.alter_partition(&request, context));
     if response.error_code != 0 { response.error_code } else { response.topics[0].partitions[0].error_code }
@@ -53,11 +53,11 @@ fn three_brokers() -> Scenario {
 }
 
 #[test]
-fn a_leader_shrinks_and_expands_its_isr() {
+fn leader_shrinks_and_expands_isr() {
     let mut scenario = three_brokers();
     let mut step = |isr: &[i32], expected: &str| {
-        let wish = wish(&scenario, isr);
-        assert_eq!(alter(&mut scenario, 1, wish), 0);
+        let proposal = proposal(&scenario, isr);
+        assert_eq!(alter(&mut scenario, 1, proposal), 0);
         assert_eq!(scenario.partition("a", 0), expected);
     };
     step(&[1, 2], "1 / 1,2 /  /  / 0.1");
@@ -68,62 +68,62 @@ fn a_leader_shrinks_and_expands_its_isr() {
 }
 
 #[test]
-fn wishes_that_do_not_fit_are_refused() {
-    type Spoil = fn(&mut alter_partition_request::PartitionData);
-    let cases: [(i32, &[i32], Spoil, i16); 13] = [
-        (1, &[1, 2], |wish| wish.partition_index = 5, 3),
-        (1, &[1, 2], |wish| wish.leader_epoch += 1, 41),
-        (1, &[1, 2], |wish| wish.partition_epoch += 1, 41),
-        (1, &[1, 2], |wish| wish.leader_epoch -= 1, 74),
-        (1, &[1, 2], |wish| wish.partition_epoch -= 1, 95),
+fn invalid_isr_proposals_are_rejected() {
+    type Mutation = fn(&mut alter_partition_request::PartitionData);
+    let cases: [(i32, &[i32], Mutation, i16); 13] = [
+        (1, &[1, 2], |proposal| proposal.partition_index = 5, 3),
+        (1, &[1, 2], |proposal| proposal.leader_epoch += 1, 41),
+        (1, &[1, 2], |proposal| proposal.partition_epoch += 1, 41),
+        (1, &[1, 2], |proposal| proposal.leader_epoch -= 1, 74),
+        (1, &[1, 2], |proposal| proposal.partition_epoch -= 1, 95),
         (2, &[1, 2], |_| {}, 42),
         (1, &[], |_| {}, 42),
         (1, &[1, 9], |_| {}, 42),
         (1, &[1, 1], |_| {}, 42),
         (1, &[2], |_| {}, 42),
-        (1, &[1], |wish| wish.leader_recovery_state = 1, 42),
-        (1, &[1, 2], |wish| wish.new_isr_with_epochs[1].broker_epoch += 1, 107),
+        (1, &[1], |proposal| proposal.leader_recovery_state = 1, 42),
+        (1, &[1, 2], |proposal| proposal.new_isr_with_epochs[1].broker_epoch += 1, 107),
         (9, &[1, 2], |_| {}, 77),
     ];
-    for (leader, isr, spoil, code) in cases {
+    for (leader, isr, mutate, code) in cases {
         let mut scenario = three_brokers();
-        let mut wish = wish(&scenario, isr);
-        spoil(&mut wish);
-        assert_eq!(alter(&mut scenario, leader, wish.clone()), code, "{leader} {wish:?}");
+        let mut proposal = proposal(&scenario, isr);
+        mutate(&mut proposal);
+        assert_eq!(alter(&mut scenario, leader, proposal.clone()), code, "{leader} {proposal:?}");
         assert_eq!(scenario.partition("a", 0), "1 / 1,2,3 /  /  / 0.0");
     }
 }
 
 #[test]
-fn a_leader_resigns_by_proposing_the_rest_of_its_isr() {
+fn leader_resigns_by_proposing_isr_without_itself() {
     const NEW_LEADER_ELECTED: i16 = 108;
     let mut scenario = three_brokers();
-    let rest = wish(&scenario, &[2, 3]);
+    let rest = proposal(&scenario, &[2, 3]);
     assert_eq!(alter(&mut scenario, 1, rest), NEW_LEADER_ELECTED);
     assert_eq!(scenario.partition("a", 0), "2 / 2,3 /  /  / 1.1");
-    let out_of_sync = wish(&scenario, &[1]);
+    let out_of_sync = proposal(&scenario, &[1]);
     assert_eq!(alter(&mut scenario, 2, out_of_sync), 42);
 }
 
 #[test]
-fn only_active_brokers_join_an_isr_and_epochs_may_be_left_out() {
+fn only_active_brokers_join_isr_and_broker_epochs_are_optional() {
     let mut scenario = three_brokers();
     scenario.heartbeat(3, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });
-    let fenced = wish(&scenario, &[1, 2, 3]);
+    let fenced = proposal(&scenario, &[1, 2, 3]);
     assert_eq!(alter(&mut scenario, 1, fenced), 107);
     scenario.heartbeat(3, BrokerHeartbeatRequest::default());
-    let mut unknown = wish(&scenario, &[1, 2, 3]);
+    let mut unknown = proposal(&scenario, &[1, 2, 3]);
     unknown.new_isr_with_epochs[2].broker_epoch = -1;
     assert_eq!(alter(&mut scenario, 1, unknown), 0);
     scenario.api_version = 2;
-    let mut old = wish(&scenario, &[]);
+    let mut old = proposal(&scenario, &[]);
     old.new_isr = vec![1, 2];
     assert_eq!(alter(&mut scenario, 1, old), 0);
     assert_eq!(scenario.partition("a", 0), "1 / 1,2 /  /  / 0.3");
 }
 
 #[test]
-fn a_leader_tells_that_it_has_recovered() {
+fn leader_reports_recovery_after_unclean_election() {
     let mut scenario = Scenario::with_config(&[1, 2], "4.0".parse().unwrap(), "");
     let unclean = [("unclean.leader.election.enable", Some("true"))];
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &unclean));
@@ -135,7 +135,7 @@ fn a_leader_tells_that_it_has_recovered() {
         scenario.image().topics.by_name("a").unwrap().partition(0).unwrap().leader_recovery_state.value()
     };
     assert_eq!(recovery(&scenario), 1);
-    let done = wish(&scenario, &[2]);
+    let done = proposal(&scenario, &[2]);
     assert_eq!(alter(&mut scenario, 2, done), 0);
     assert_eq!(recovery(&scenario), 0);
 }
@@ -161,8 +161,8 @@ fn reassign_partition(
     (result.error_code, result.error_message.clone().unwrap_or_default())
 }
 
-/// `replicas +adding -removing`.
-fn moving(scenario: &Scenario) -> String {
+/// Formats the assignment of partition 0 of topic `a` as `replicas +adding -removing`.
+fn assignment(scenario: &Scenario) -> String {
     let partition = scenario.image().topics.by_name("a").unwrap().partition(0).unwrap().clone();
     let ids = |ids: &[BrokerId]| ids.iter().map(ToString::to_string).collect::<Vec<_>>().join(",");
     assert_eq!(partition.replicas.len(), partition.directories.len());
@@ -175,23 +175,23 @@ fn moving(scenario: &Scenario) -> String {
 }
 
 #[test]
-fn a_reassignment_ends_when_the_new_replicas_are_in_sync() {
+fn reassignment_completes_when_adding_replicas_are_in_sync() {
     let mut scenario = Scenario::new(&[1, 2, 3, 4]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     assert_eq!(reassign(&mut scenario, Some(&[3, 4]), true).0, 0);
-    assert_eq!(moving(&scenario), "3,4,1,2 +3,4 -1,2");
+    assert_eq!(assignment(&scenario), "3,4,1,2 +3,4 -1,2");
     let list = |scenario: &Scenario| {
         let request = ListPartitionReassignmentsRequest { topics: None, ..Default::default() };
         list_partition_reassignments(&scenario.image().topics, &request).topics.len()
     };
     assert_eq!(list(&scenario), 1);
-    let half = wish(&scenario, &[1, 2, 3]);
+    let half = proposal(&scenario, &[1, 2, 3]);
     assert_eq!(alter(&mut scenario, 1, half), 0);
-    assert_eq!(moving(&scenario), "3,4,1,2 +3,4 -1,2");
-    // The leader leaves: it learns so by an error.
-    let all = wish(&scenario, &[1, 2, 3, 4]);
+    assert_eq!(assignment(&scenario), "3,4,1,2 +3,4 -1,2");
+    // The leader is removed, and learns of it from `NEW_LEADER_ELECTED`.
+    let all = proposal(&scenario, &[1, 2, 3, 4]);
     assert_eq!(alter(&mut scenario, 1, all), 108);
-    assert_eq!((moving(&scenario), list(&scenario)), ("3,4 + -".into(), 0));
+    assert_eq!((assignment(&scenario), list(&scenario)), ("3,4 + -".into(), 0));
     assert_eq!(scenario.partition("a", 0), "3 / 3,4 /  /  / 1.3");
     let directories: Vec<_> = {
         let partition = scenario.image().topics.by_name("a").unwrap().partition(0).unwrap().clone();
@@ -201,78 +201,86 @@ fn a_reassignment_ends_when_the_new_replicas_are_in_sync() {
 }
 
 #[test]
-fn a_reassignment_that_adds_nobody_ends_at_once() {
+fn reassignment_without_adding_replicas_completes_immediately() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(assigned("a", &[&[1, 2, 3]]));
     assert_eq!(reassign(&mut scenario, Some(&[2, 1, 3]), true).0, 0);
     assert_eq!(
-        (moving(&scenario), scenario.partition("a", 0)),
+        (assignment(&scenario), scenario.partition("a", 0)),
         ("2,1,3 + -".into(), "1 / 1,2,3 /  /  / 0.1".into())
     );
     assert_eq!(reassign(&mut scenario, Some(&[2, 3]), true).0, 0);
     assert_eq!(
-        (moving(&scenario), scenario.partition("a", 0)),
+        (assignment(&scenario), scenario.partition("a", 0)),
         ("2,3 + -".into(), "2 / 2,3 /  /  / 1.2".into())
     );
 }
 
 #[test]
-fn a_reassignment_can_be_cancelled() {
+fn reassignment_can_be_canceled() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(assigned("a", &[&[1]]));
     assert_eq!(reassign(&mut scenario, None, true).0, 85);
     reassign(&mut scenario, Some(&[2, 3]), true);
-    let one = wish(&scenario, &[1, 2]);
+    let one = proposal(&scenario, &[1, 2]);
     assert_eq!(alter(&mut scenario, 1, one), 0);
     assert_eq!(reassign(&mut scenario, None, true).0, 0);
-    assert_eq!((moving(&scenario), scenario.partition("a", 0)), ("1 + -".into(), "1 / 1 /  /  / 1.3".into()));
+    assert_eq!(
+        (assignment(&scenario), scenario.partition("a", 0)),
+        ("1 + -".into(), "1 / 1 /  /  / 1.3".into())
+    );
 }
 
-/// In Apache Kafka the new replicas go at once, and with them the second copy of what was acknowledged.
+/// Apache Kafka removes the adding replicas immediately, and with them the second copy of acknowledged
+/// records.
 #[test]
-fn new_replicas_stay_until_enough_old_ones_have_caught_up() {
+fn cancellation_keeps_adding_replicas_until_enough_original_replicas_catch_up() {
     let mut scenario = Scenario::new(&[1, 2, 3, 4]);
     let topic = assigned("a", &[&[1, 2]]);
     scenario.create_ok(with_configs(topic, &[("min.insync.replicas", Some("2"))]));
     reassign(&mut scenario, Some(&[3, 4]), true);
-    let in_sync = wish(&scenario, &[1, 3]);
+    let in_sync = proposal(&scenario, &[1, 3]);
     assert_eq!(alter(&mut scenario, 1, in_sync), 0);
     assert_eq!(reassign(&mut scenario, None, true).0, 0);
-    assert_eq!(moving(&scenario), "1,2,3 + -3");
-    let in_sync = wish(&scenario, &[1, 2, 3]);
+    assert_eq!(assignment(&scenario), "1,2,3 + -3");
+    let in_sync = proposal(&scenario, &[1, 2, 3]);
     assert_eq!(alter(&mut scenario, 1, in_sync), 0);
-    assert_eq!(moving(&scenario), "1,2 + -");
+    assert_eq!(assignment(&scenario), "1,2 + -");
 }
 
-/// Kafka's tool prints what to execute for it.
+/// This is the rollback plan that `kafka-reassign-partitions` prints.
 #[test]
-fn a_reassignment_can_be_taken_back_by_naming_the_old_replicas() {
+fn reassignment_can_be_reverted_by_naming_original_replicas() {
     let mut scenario = Scenario::new(&[1, 2, 3, 4]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     reassign(&mut scenario, Some(&[3, 4]), true);
     reassign(&mut scenario, Some(&[1, 2]), true);
-    assert_eq!(moving(&scenario), "1,2 + -");
+    assert_eq!(assignment(&scenario), "1,2 + -");
     reassign(&mut scenario, Some(&[3, 2]), true);
-    assert_eq!(moving(&scenario), "3,2,1 +3 -1");
+    assert_eq!(assignment(&scenario), "3,2,1 +3 -1");
     reassign(&mut scenario, Some(&[1, 2, 3]), true);
-    assert_eq!(moving(&scenario), "1,2,3 +3 -", "1 stays, and 3 is still to come");
+    assert_eq!(
+        assignment(&scenario),
+        "1,2,3 +3 -",
+        "1 is no longer being removed, and 3 is still being added"
+    );
     reassign(&mut scenario, Some(&[3, 4]), true);
-    assert_eq!(moving(&scenario), "3,4,1,2 +3,4 -1,2", "both are");
+    assert_eq!(assignment(&scenario), "3,4,1,2 +3,4 -1,2", "3 and 4 are both being added");
 }
 
 #[test]
-fn whoever_is_no_longer_wanted_before_it_has_come_does_not_stay() {
+fn replaced_reassignment_drops_out_of_sync_adding_replica() {
     let mut scenario = Scenario::new(&[1, 2, 3, 4]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     reassign(&mut scenario, Some(&[3, 4]), true);
     reassign(&mut scenario, Some(&[1, 3]), true);
-    assert_eq!(moving(&scenario), "1,3,2 +3 -2");
+    assert_eq!(assignment(&scenario), "1,3,2 +3 -2");
     reassign(&mut scenario, None, true);
-    assert_eq!(moving(&scenario), "1,2 + -");
+    assert_eq!(assignment(&scenario), "1,2 + -");
 }
 
 #[test]
-fn a_broker_that_is_no_replica_any_more_is_not_eligible_when_it_becomes_one_again() {
+fn removed_and_readded_replica_is_not_in_elr() {
     let mut scenario = Scenario::new(&[1, 2]);
     let topic = assigned("a", &[&[1, 2], &[1, 2]]);
     scenario.create_ok(with_configs(topic, &[("min.insync.replicas", Some("2"))]));
@@ -282,7 +290,7 @@ fn a_broker_that_is_no_replica_any_more_is_not_eligible_when_it_becomes_one_agai
 }
 
 #[test]
-fn impossible_reassignments_are_refused() {
+fn invalid_reassignments_are_rejected() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[1]]));
     for (replicas, allow_change, code) in [
@@ -297,7 +305,7 @@ fn impossible_reassignments_are_refused() {
 }
 
 #[test]
-fn a_broker_tells_where_its_replicas_are() {
+fn broker_assigns_replicas_to_directories() {
     let mut scenario = Scenario::new(&[2]);
     let dirs = [Uuid::from_u128(501), Uuid::from_u128(502)];
     scenario
@@ -309,7 +317,7 @@ fn a_broker_tells_where_its_replicas_are() {
         let partition = scenario.image().topics.by_name("a").unwrap().partition(0).unwrap().clone();
         partition.directories[0].0.as_u128()
     };
-    // Which of several directories is for the broker to choose.
+    // The broker has several directories, so the replica starts as `UNASSIGNED`.
     assert_eq!(directory(&scenario), 1);
     let mut assign = |broker_id: i32, id: Uuid, topic_id: Uuid, partition_index: i32| {
         let partitions = vec![assign::PartitionData { partition_index }];
@@ -329,14 +337,15 @@ fn a_broker_tells_where_its_replicas_are() {
     assert_eq!(assign(1, dirs[1], Uuid::from_u128(9), 0).0, 100);
     assert_eq!(assign(1, dirs[1], topic_id, 7).0, 3);
     assert_eq!(assign(9, dirs[1], topic_id, 0).0, 77);
-    // A directory that is not among its online ones.
+    // Assign the replica to a directory that is not online.
     let (code, at, partition) = assign(1, Uuid::from_u128(999), topic_id, 0);
     assert_eq!((code, at, &*partition), (0, 999, "2 / 2 /  /  / 1.3"));
 }
 
-/// The broker comes back from a clean stop without the directory that its replica lay in, and tells where it is instead.
-fn comes_back_elsewhere(scenario: &mut Scenario, id: i32, told: &[DirectoryId]) {
-    let directory = told.last().expect("it is somewhere").0;
+/// Restarts the broker after a clean shutdown without the directory that held its replica. The broker then
+/// assigns the replica to each of the `reported` directories in order.
+fn restart_with_other_directory(scenario: &mut Scenario, id: i32, reported: &[DirectoryId]) {
+    let directory = reported.last().expect("at least one directory is reported").0;
     let registration = BrokerRegistrationRequest {
         incarnation_id: Uuid::from_u128(4711),
         previous_broker_epoch: epoch_of(scenario, id),
@@ -346,7 +355,7 @@ fn comes_back_elsewhere(scenario: &mut Scenario, id: i32, told: &[DirectoryId]) 
     scenario.controller.end_session(BrokerId(id));
     assert_eq!(scenario.register_with(&registration), 0);
     let topic_id = scenario.image().topics.by_name("a").unwrap().id.0;
-    for directory in told {
+    for directory in reported {
         let partitions = vec![assign::PartitionData { partition_index: 0 }];
         let topics = vec![assign::TopicData { topic_id, partitions }];
         let request = AssignReplicasToDirsRequest {
@@ -362,39 +371,39 @@ fn comes_back_elsewhere(scenario: &mut Scenario, id: i32, told: &[DirectoryId]) 
 const OTHER_DIRECTORY: DirectoryId = DirectoryId(Uuid::from_u128(777));
 
 #[test]
-fn a_replica_that_has_lost_its_log_is_not_eligible_for_what_it_had() {
-    for (told, expected) in [
+fn replica_with_lost_log_leaves_elr() {
+    for (reported, expected) in [
         (&[DirectoryId::LOST, OTHER_DIRECTORY][..], "1 / 1 / 3 /"),
-        // Somebody has moved its folder.
+        // An operator has moved the partition directory.
         (&[OTHER_DIRECTORY], "1 / 1 / 2,3 /"),
     ] {
         let mut scenario = three_brokers();
-        let wish = wish(&scenario, &[1]);
-        assert_eq!(alter(&mut scenario, 1, wish), 0);
+        let proposal = proposal(&scenario, &[1]);
+        assert_eq!(alter(&mut scenario, 1, proposal), 0);
         assert_eq!(scenario.partition("a", 0), "1 / 1 / 2,3 /  / 0.1");
-        comes_back_elsewhere(&mut scenario, 2, told);
+        restart_with_other_directory(&mut scenario, 2, reported);
         assert!(scenario.partition("a", 0).starts_with(expected), "{}", scenario.partition("a", 0));
     }
 }
 
 #[test]
-fn the_last_leader_leads_again_only_with_what_it_had() {
-    for (told, expected) in
+fn last_leader_is_reelected_only_if_its_log_survived() {
+    for (reported, expected) in
         [(&[DirectoryId::LOST, OTHER_DIRECTORY][..], "-1 /"), (&[OTHER_DIRECTORY], "1 / 1 /")]
     {
         let mut scenario = Scenario::new(&[1, 2]);
         scenario.create_ok(assigned("a", &[&[1, 2]]));
-        let wish = wish(&scenario, &[1]);
-        assert_eq!(alter(&mut scenario, 1, wish), 0);
+        let proposal = proposal(&scenario, &[1]);
+        assert_eq!(alter(&mut scenario, 1, proposal), 0);
         scenario.heartbeat(1, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });
         assert!(scenario.partition("a", 0).starts_with("-1 /  / 1 /"), "{}", scenario.partition("a", 0));
-        comes_back_elsewhere(&mut scenario, 1, told);
+        restart_with_other_directory(&mut scenario, 1, reported);
         assert!(scenario.partition("a", 0).starts_with(expected), "{}", scenario.partition("a", 0));
     }
 }
 
 #[test]
-fn partition_that_is_named_twice_in_a_request_is_changed_once() {
+fn duplicate_partition_in_request_is_changed_once() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     let target =
@@ -404,10 +413,10 @@ fn partition_that_is_named_twice_in_a_request_is_changed_once() {
     let request = AlterPartitionReassignmentsRequest { topics, ..Default::default() };
     let response = scenario.run(|controller, _| controller.alter_partition_reassignments(&request));
     let codes: Vec<_> = response.responses[0].partitions.iter().map(|result| result.error_code).collect();
-    assert_eq!((codes, moving(&scenario)), (vec![0, 42], "1,2,3 +3 -".to_owned()));
+    assert_eq!((codes, assignment(&scenario)), (vec![0, 42], "1,2,3 +3 -".to_owned()));
 
     let topic_id = scenario.image().topics.by_name("a").unwrap().id.0;
-    let partitions = vec![wish(&scenario, &[1]), wish(&scenario, &[1, 2, 3])];
+    let partitions = vec![proposal(&scenario, &[1]), proposal(&scenario, &[1, 2, 3])];
     let topics = vec![alter_partition_request::TopicData { topic_id, partitions }];
     let request = AlterPartitionRequest { broker_id: 1, broker_epoch: epoch_of(&scenario, 1), topics };
     scenario.api_version = 3;
@@ -420,7 +429,7 @@ fn set_fenced(scenario: &mut Scenario, id: i32, want_fence: bool) {
     scenario.heartbeat(id, BrokerHeartbeatRequest { want_fence, ..Default::default() });
 }
 
-/// `leader / isr / elr` of a partition of topic `a`.
+/// Formats a partition of topic `a` as `leader / isr / elr`.
 fn electable(scenario: &Scenario, index: i32) -> String {
     scenario.partition("a", index).split(" / ").take(3).collect::<Vec<_>>().join(" / ")
 }
@@ -439,7 +448,7 @@ fn move_partition_0(scenario: &mut Scenario, replicas: &[i32]) {
 }
 
 #[test]
-fn elr_of_offline_partition_is_maintained_after_the_feature_is_disabled() {
+fn elr_of_offline_partition_is_maintained_after_feature_is_disabled() {
     let mut scenario = three_brokers();
     [3, 2, 1].into_iter().for_each(|id| set_fenced(&mut scenario, id, true));
     disable_elr(&mut scenario);
@@ -458,7 +467,7 @@ fn elr_of_offline_partition_is_maintained_after_the_feature_is_disabled() {
 }
 
 #[test]
-fn elr_depends_on_the_replica_count_of_its_own_partition() {
+fn elr_depends_on_replica_count_of_each_partition() {
     let mut scenario = Scenario::new(&[1, 2]);
     let topic = assigned("a", &[&[1, 2], &[1, 2]]);
     scenario.create_ok(with_configs(topic, &[("min.insync.replicas", Some("2"))]));
@@ -473,8 +482,8 @@ fn reassignment_does_not_complete_with_isr_below_minimum() {
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
     move_partition_0(&mut scenario, &[3, 2]);
     let mut step = |isr: &[i32], expected: &str| {
-        let wish = wish(&scenario, isr);
-        alter(&mut scenario, 1, wish);
+        let proposal = proposal(&scenario, isr);
+        alter(&mut scenario, 1, proposal);
         assert_eq!(electable(&scenario, 0), expected);
     };
     step(&[1], "1 / 1 / 2");
@@ -483,12 +492,12 @@ fn reassignment_does_not_complete_with_isr_below_minimum() {
 }
 
 #[test]
-fn replaced_reassignment_keeps_an_added_replica_that_is_eligible() {
+fn replaced_reassignment_keeps_adding_replica_in_elr() {
     let mut scenario = Scenario::new(&[1, 2, 3, 4]);
     scenario.create_ok(with_configs(assigned("a", &[&[1, 2]]), &[("min.insync.replicas", Some("2"))]));
     move_partition_0(&mut scenario, &[3, 4]);
-    let wish = wish(&scenario, &[1, 3]);
-    assert_eq!(alter(&mut scenario, 1, wish), 0);
+    let proposal = proposal(&scenario, &[1, 3]);
+    assert_eq!(alter(&mut scenario, 1, proposal), 0);
     set_fenced(&mut scenario, 3, true);
     move_partition_0(&mut scenario, &[1, 2]);
     assert_eq!(electable(&scenario, 0), "1 / 1 / 3");

@@ -1,4 +1,4 @@
-//! What the controller does of its own accord.
+//! Tests of the controller's periodic tasks.
 
 mod scenario;
 
@@ -22,13 +22,13 @@ fn fence() -> BrokerHeartbeatRequest {
     BrokerHeartbeatRequest { want_fence: true, ..Default::default() }
 }
 
-/// The leaders of all partitions of a topic say that all replicas are in sync.
+/// Expands the ISR of every partition of a topic to all its replicas.
 fn catch_up(scenario: &mut Scenario, name: &str) {
     let epoch = |scenario: &Scenario, id: BrokerId| scenario.image().cluster.broker(id).unwrap().epoch.0;
     let topic = scenario.image().topics.by_name(name).unwrap().clone();
     for (index, partition) in &topic.partitions {
         let member = |id: &BrokerId| BrokerState { broker_id: id.0, broker_epoch: epoch(scenario, *id) };
-        let wish = PartitionData {
+        let proposal = PartitionData {
             partition_index: *index,
             leader_epoch: partition.leader_epoch.0,
             partition_epoch: partition.partition_epoch,
@@ -38,26 +38,27 @@ fn catch_up(scenario: &mut Scenario, name: &str) {
         let request = AlterPartitionRequest {
             broker_id: partition.leader.0,
             broker_epoch: epoch(scenario, partition.leader),
-            topics: vec![TopicData { topic_id: topic.id.0, partitions: vec![wish] }],
+            topics: vec![TopicData { topic_id: topic.id.0, partitions: vec![proposal] }],
         };
         let response = scenario.run(|controller, context| controller.alter_partition(&request, context));
         assert_eq!(response.topics[0].partitions[0].error_code, 0);
     }
 }
 
-/// Time passes while all these brokers are heard of; then the controller does what is due. How many steps it took.
-fn after(scenario: &mut Scenario, wait: Duration, brokers: &[i32]) -> usize {
+/// Advances the clock, sends a heartbeat from each of `brokers`, and runs the due tasks. Returns the number
+/// of steps.
+fn advance(scenario: &mut Scenario, wait: Duration, brokers: &[i32]) -> usize {
     scenario.now.mono = scenario.now.mono + wait;
     for id in brokers {
         scenario.heartbeat(*id, BrokerHeartbeatRequest::default());
     }
     let now = scenario.now.mono;
     let mut steps = 0;
-    while scenario.run(|controller, _| controller.upkeep(now)) {
+    while scenario.run(|controller, _| controller.run_periodic_tasks(now)) {
         steps += 1;
-        assert!(steps < 100, "upkeep never ends");
+        assert!(steps < 100, "periodic tasks do not terminate");
     }
-    assert!(scenario.controller.next_upkeep() > now);
+    assert!(scenario.controller.periodic_tasks_deadline() > now);
     steps
 }
 
@@ -69,36 +70,36 @@ fn led_by(scenario: &Scenario, name: &str, id: i32) -> usize {
 const ROUND: Duration = Duration::from_secs(300);
 
 #[test]
-fn leaderships_return_to_preferred_replicas_by_themselves() {
+fn leadership_returns_to_preferred_replica_automatically() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(assigned("a", &[&[1, 2], &[2, 1]]));
     scenario.heartbeat(1, fence());
     scenario.heartbeat(1, BrokerHeartbeatRequest::default());
     assert_eq!(led_by(&scenario, "a", 2), 2);
-    // Not in sync yet: the round changes nothing.
-    after(&mut scenario, ROUND, &[1, 2]);
+    // Broker 1 is not in the ISR yet, so the election changes nothing.
+    advance(&mut scenario, ROUND, &[1, 2]);
     assert_eq!(led_by(&scenario, "a", 2), 2);
     catch_up(&mut scenario, "a");
-    after(&mut scenario, ROUND - Duration::from_secs(1), &[1, 2]);
+    advance(&mut scenario, ROUND - Duration::from_secs(1), &[1, 2]);
     assert_eq!(led_by(&scenario, "a", 2), 2);
-    after(&mut scenario, Duration::from_secs(1), &[1, 2]);
+    advance(&mut scenario, Duration::from_secs(1), &[1, 2]);
     assert_eq!((led_by(&scenario, "a", 1), led_by(&scenario, "a", 2)), (1, 1));
 }
 
 #[test]
-fn leaderships_stay_where_the_balance_is_switched_off() {
+fn leadership_stays_when_auto_rebalance_is_disabled() {
     let off = "auto.leader.rebalance.enable=false";
     let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::LATEST_PRODUCTION, off);
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     scenario.heartbeat(1, fence());
     scenario.heartbeat(1, BrokerHeartbeatRequest::default());
     catch_up(&mut scenario, "a");
-    after(&mut scenario, ROUND * 3, &[1, 2]);
+    advance(&mut scenario, ROUND * 3, &[1, 2]);
     assert_eq!(led_by(&scenario, "a", 2), 1);
 }
 
 #[test]
-fn a_round_of_elections_is_bounded_and_followed_by_the_next() {
+fn elections_beyond_round_limit_continue_in_next_round() {
     let mut scenario = Scenario::new(&[1, 2]);
     let count = ELECTIONS_PER_ROUND_MAX * 2 + 10;
     scenario.create_ok(topic("a", i32::try_from(count).unwrap(), 2));
@@ -106,19 +107,19 @@ fn a_round_of_elections_is_bounded_and_followed_by_the_next() {
     scenario.heartbeat(1, BrokerHeartbeatRequest::default());
     catch_up(&mut scenario, "a");
     assert_eq!(led_by(&scenario, "a", 2), count);
-    let steps = after(&mut scenario, ROUND, &[1, 2]);
+    let steps = advance(&mut scenario, ROUND, &[1, 2]);
     assert_eq!(led_by(&scenario, "a", 1), count / 2);
     assert!(steps >= 2, "{steps}");
 }
 
 #[test]
-fn leaderless_partitions_are_led_again_once_unclean_elections_are_allowed() {
+fn leaderless_partition_gets_leader_once_unclean_election_is_enabled() {
     let mut scenario = Scenario::with_config(&[1, 2], "4.0".parse().unwrap(), "");
     scenario.create_ok(assigned("a", &[&[1, 2]]));
     scenario.heartbeat(2, fence());
     scenario.heartbeat(1, fence());
     scenario.heartbeat(2, BrokerHeartbeatRequest::default());
-    after(&mut scenario, ROUND, &[2]);
+    advance(&mut scenario, ROUND, &[2]);
     assert_eq!(scenario.partition("a", 0), "-1 / 1 /  /  / 1.2");
     let config = AlterableConfig {
         name: "unclean.leader.election.enable".into(),
@@ -129,28 +130,28 @@ fn leaderless_partitions_are_led_again_once_unclean_elections_are_allowed() {
         AlterConfigsResource { resource_type: 2, resource_name: "a".into(), configs: vec![config] };
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false };
     scenario.run(|controller, context| controller.incremental_alter_configs(&request, context));
-    after(&mut scenario, Duration::from_millis(1), &[2]);
+    advance(&mut scenario, Duration::from_millis(1), &[2]);
     assert_eq!(scenario.partition("a", 0), "2 / 2 /  /  / 2.3");
 }
 
 #[test]
-fn all_silent_brokers_are_fenced_in_one_go() {
+fn all_brokers_with_expired_sessions_are_fenced_in_one_run() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(assigned("a", &[&[1, 2, 3]]));
-    after(&mut scenario, Duration::from_millis(9001), &[3]);
+    advance(&mut scenario, Duration::from_millis(9001), &[3]);
     assert_eq!(scenario.partition("a", 0), "3 / 3 /  /  / 2.2");
 }
 
 #[test]
-fn a_broker_that_was_told_to_stop_may_come_back_at_once() {
+fn broker_can_register_immediately_after_controlled_shutdown() {
     let mut scenario = Scenario::new(&[1, 2]);
     let stop = BrokerHeartbeatRequest { want_shut_down: true, ..Default::default() };
     assert_eq!(scenario.heartbeat(1, stop), (0, true, true));
-    let next_life = ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest {
+    let next_incarnation = ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest {
         incarnation_id: ottla_protocol::types::Uuid::from_u128(77),
         ..Scenario::registration(1)
     };
-    assert_eq!(scenario.register_with(&next_life), 0);
+    assert_eq!(scenario.register_with(&next_incarnation), 0);
 }
 
 const AUTOMATIC: &str = "ottla.replication.factor.max=3\n";
@@ -162,7 +163,7 @@ fn replica_counts(scenario: &Scenario, name: &str) -> Vec<usize> {
 
 fn join(scenario: &mut Scenario, id: i32) {
     scenario.register(id, -1);
-    after(scenario, Duration::from_secs(1), &(1..=id).collect::<Vec<_>>());
+    advance(scenario, Duration::from_secs(1), &(1..=id).collect::<Vec<_>>());
 }
 
 #[test]
@@ -183,7 +184,7 @@ fn internal_topics_gain_replicas_as_brokers_join() {
 }
 
 #[test]
-fn explicit_replication_factor_keys_override_the_number_of_brokers() {
+fn explicit_replication_factor_keys_override_broker_count() {
     let keys = format!("{AUTOMATIC}offsets.topic.replication.factor=1\ndefault.replication.factor=2");
     let mut scenario = Scenario::with_config(&[1, 2], MetadataVersion::LATEST_PRODUCTION, &keys);
     scenario.create_ok(topic("__consumer_offsets", 1, 1));
@@ -195,7 +196,7 @@ fn explicit_replication_factor_keys_override_the_number_of_brokers() {
 }
 
 #[test]
-fn brokers_that_are_down_or_stopping_count_toward_the_replication_factor() {
+fn fenced_or_stopping_brokers_count_toward_replication_factor() {
     let mut scenario = Scenario::with_config(&[1, 2, 3], MetadataVersion::LATEST_PRODUCTION, AUTOMATIC);
     scenario.create_ok(assigned("led-by-3", &[&[3, 1]]));
     scenario.heartbeat(2, fence());
@@ -212,7 +213,7 @@ fn brokers_that_are_down_or_stopping_count_toward_the_replication_factor() {
 }
 
 #[test]
-fn topic_is_not_created_with_too_few_replicas_before_the_other_seeds_register() {
+fn topic_is_not_created_with_too_few_replicas_before_other_seeds_register() {
     let keys = format!("{AUTOMATIC}ottla.initial.broker.count=3");
     let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, &keys);
     let code = scenario.create(vec![topic("orders", 1, -1)])[0].1;

@@ -1,4 +1,4 @@
-//! AlterUserScramCredentials: which passwords are kept, changed, removed and refused.
+//! Tests of AlterUserScramCredentials.
 
 mod scenario;
 
@@ -12,7 +12,8 @@ use scenario::Scenario;
 const SHA_256: i8 = 1;
 const SHA_512: i8 = 2;
 
-/// Passwords to remove: user and mechanism. Passwords to set: the same, and iterations. The answer: each user and its error.
+/// Deletes the credentials in `remove` (user, mechanism) and upserts those in `set` (user, mechanism,
+/// iterations). Returns each user with its error code.
 fn alter(scenario: &mut Scenario, remove: &[(&str, i8)], set: &[(&str, i8, i32)]) -> Vec<String> {
     let deletion = |&(name, mechanism): &(&str, i8)| ScramCredentialDeletion { name: name.into(), mechanism };
     let upsertion = |&(name, mechanism, iterations): &(&str, i8, i32)| ScramCredentialUpsertion {
@@ -26,26 +27,26 @@ fn alter(scenario: &mut Scenario, remove: &[(&str, i8)], set: &[(&str, i8, i32)]
         deletions: remove.iter().map(deletion).collect(),
         upsertions: set.iter().map(upsertion).collect(),
     };
-    let kept = |asked: &ScramCredentialUpsertion| UserScramCredentialRecord {
-        name: asked.name.clone(),
-        mechanism: asked.mechanism,
-        iterations: asked.iterations,
+    let to_record = |requested: &ScramCredentialUpsertion| UserScramCredentialRecord {
+        name: requested.name.clone(),
+        mechanism: requested.mechanism,
+        iterations: requested.iterations,
         ..Default::default()
     };
-    let response = scenario.run(|controller, _| controller.alter_user_scram_credentials(&request, kept));
-    let told = response.results.iter().map(|result| format!("{} {}", result.user, result.error_code));
-    told.collect()
+    let response = scenario.run(|controller, _| controller.alter_user_scram_credentials(&request, to_record));
+    let results = response.results.iter().map(|result| format!("{} {}", result.user, result.error_code));
+    results.collect()
 }
 
-fn kept(scenario: &Scenario) -> Vec<String> {
+fn stored(scenario: &Scenario) -> Vec<String> {
     let credentials = scenario.image().scram.credentials.iter();
     credentials
-        .map(|((mechanism, user), kept)| format!("{user} {} {}", mechanism.0, kept.iterations))
+        .map(|((mechanism, user), credential)| format!("{user} {} {}", mechanism.0, credential.iterations))
         .collect()
 }
 
 #[test]
-fn each_user_is_changed_or_refused_alone() {
+fn each_user_succeeds_or_fails_independently() {
     let mut scenario = Scenario::new(&[1]);
     assert_eq!(
         alter(&mut scenario, &[], &[("alice", SHA_256, 4096), ("bob", SHA_512, 16384)]),
@@ -53,20 +54,20 @@ fn each_user_is_changed_or_refused_alone() {
     );
     assert_eq!(alter(&mut scenario, &[], &[("alice", SHA_512, 5000)]), ["alice 0"]);
     assert_eq!(alter(&mut scenario, &[], &[("alice", SHA_256, 6000)]), ["alice 0"], "a new password");
-    assert_eq!(kept(&scenario), ["alice 1 6000", "alice 2 5000", "bob 2 16384"]);
+    assert_eq!(stored(&scenario), ["alice 1 6000", "alice 2 5000", "bob 2 16384"]);
 
-    let refused = [("few", SHA_256, 4095), ("many", SHA_256, 16385), ("other", 0, 4096), ("", SHA_256, 4096)];
-    assert_eq!(alter(&mut scenario, &[], &refused), [" 93", "few 93", "many 93", "other 33"]);
+    let invalid = [("few", SHA_256, 4095), ("many", SHA_256, 16385), ("other", 0, 4096), ("", SHA_256, 4096)];
+    assert_eq!(alter(&mut scenario, &[], &invalid), [" 93", "few 93", "many 93", "other 33"]);
     assert_eq!(
         alter(&mut scenario, &[("bob", SHA_256), ("alice", SHA_256), ("eve", SHA_512)], &[]),
         ["alice 0", "bob 91", "eve 91"],
         "bob's password is of the other mechanism"
     );
-    assert_eq!(kept(&scenario), ["alice 2 5000", "bob 2 16384"]);
+    assert_eq!(stored(&scenario), ["alice 2 5000", "bob 2 16384"]);
 }
 
 #[test]
-fn a_user_is_named_once_in_a_request() {
+fn duplicate_user_in_request_is_rejected() {
     let mut scenario = Scenario::new(&[1]);
     alter(&mut scenario, &[], &[("alice", SHA_256, 4096)]);
     let twice = [("alice", SHA_256, 5000)];
@@ -76,13 +77,13 @@ fn a_user_is_named_once_in_a_request() {
     assert_eq!(
         alter(&mut scenario, &[("eve", SHA_256)], &[("eve", SHA_256, 5000)]),
         ["eve 91"],
-        "its first error"
+        "the first error for a user wins"
     );
-    assert_eq!(kept(&scenario), ["alice 1 4096"]);
+    assert_eq!(stored(&scenario), ["alice 1 4096"]);
 }
 
 #[test]
-fn passwords_need_a_metadata_version_that_has_them() {
+fn credentials_require_metadata_version_with_scram() {
     let old: MetadataVersion = "3.5-IV1".parse().unwrap();
     let mut scenario = Scenario::with_config(&[1], old, "");
     assert_eq!(alter(&mut scenario, &[], &[("alice", SHA_256, 4096)]), ["alice 35"]);

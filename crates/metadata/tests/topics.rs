@@ -1,4 +1,5 @@
-//! CreateTopics, CreatePartitions and DeleteTopics: every refusal with Kafka's code and words, and what is written.
+//! Tests of CreateTopics, CreatePartitions and DeleteTopics: error codes and messages, and the resulting
+//! state.
 
 mod scenario;
 
@@ -14,22 +15,23 @@ use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use ottla_protocol::types::{BrokerId, Uuid};
 use scenario::{Scenario, assigned, topic, with_configs};
 
-/// Creates the topic beside an existing `orders` on brokers 1 and 2, with 3 fenced.
-fn refusal(wanted: CreatableTopic) -> (i16, String) {
+/// Tries to create a topic in a cluster with the topics `orders` and `or.ders`, active brokers 1 and 2, and
+/// fenced broker 3. Returns the error code and message.
+fn try_create(requested: CreatableTopic) -> (i16, String) {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(topic("or.ders", 1, 1));
     scenario.create_ok(topic("orders", 1, 1));
     scenario.heartbeat(3, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });
     let before = scenario.image().topics.len();
-    let (_, code, message) = scenario.create(vec![wanted]).remove(0);
+    let (_, code, message) = scenario.create(vec![requested]).remove(0);
     assert_eq!(scenario.image().topics.len() > before, code == 0);
     (code, message.unwrap_or_default())
 }
 
 #[test]
-fn each_refusal_has_kafkas_code_and_words() {
+fn create_topics_errors_match_kafka() {
     let too_long = "x".repeat(250);
-    for (wanted, code, message) in [
+    for (requested, code, message) in [
         (topic("new", 2, 2), 0, ""),
         (topic("new", -1, -1), 0, ""),
         (
@@ -102,8 +104,8 @@ fn each_refusal_has_kafkas_code_and_words() {
         (topic("new", 10_001, 1), 44, "Excessively large number of partitions per request."),
         (topic("new", 10_000, 1), 44, "Unable to perform excessively large batch operation."),
     ] {
-        let label = format!("{wanted:?}");
-        let (got_code, got_message) = refusal(wanted);
+        let label = format!("{requested:?}");
+        let (got_code, got_message) = try_create(requested);
         assert_eq!(got_code, code, "{label}: {got_message}");
         assert!(got_message.starts_with(message), "{label}: {got_message}");
     }
@@ -113,14 +115,14 @@ fn each_refusal_has_kafkas_code_and_words() {
 fn assignments_must_be_consecutive_from_zero() {
     let mut gap = assigned("new", &[&[1], &[1]]);
     gap.assignments[1].partition_index = 2;
-    assert_eq!(refusal(gap), (39, "partitions should be a consecutive 0-based integer sequence".into()));
+    assert_eq!(try_create(gap), (39, "partitions should be a consecutive 0-based integer sequence".into()));
     let mut twice = assigned("new", &[&[1], &[1]]);
     twice.assignments[1].partition_index = 0;
-    assert_eq!(refusal(twice), (39, "Found multiple manual partition assignments for partition 0".into()));
+    assert_eq!(try_create(twice), (39, "Found multiple manual partition assignments for partition 0".into()));
 }
 
 #[test]
-fn a_repeated_name_is_refused_once_and_the_others_are_created() {
+fn duplicate_name_is_rejected_once_and_other_topics_are_created() {
     let mut scenario = Scenario::new(&[1]);
     let results = scenario.create(vec![topic("a", 1, 1), topic("b", 1, 1), topic("a", 2, 1)]);
     let shown: Vec<_> = results.iter().map(|(name, code, _)| (name.as_str(), *code)).collect();
@@ -129,7 +131,7 @@ fn a_repeated_name_is_refused_once_and_the_others_are_created() {
 }
 
 #[test]
-fn the_response_tells_what_was_created() {
+fn response_describes_created_topic() {
     let mut scenario = Scenario::with_config(&[1], MetadataVersion::LATEST_PRODUCTION, "num.partitions=3");
     let topics = vec![with_configs(topic("a", -1, -1), &[("retention.ms", Some("5"))])];
     let request = CreateTopicsRequest { topics, ..Default::default() };
@@ -140,7 +142,7 @@ fn the_response_tells_what_was_created() {
     let configs = created.configs.as_ref().unwrap();
     let retention = configs.iter().find(|config| config.name == "retention.ms").unwrap();
     assert_eq!((retention.value.as_deref(), retention.config_source), (Some("5"), 1));
-    // Bootstrap set it for the whole cluster.
+    // The bootstrap records set it as a cluster-wide default.
     let min_isr = configs.iter().find(|config| config.name == "min.insync.replicas").unwrap();
     assert_eq!((min_isr.value.as_deref(), min_isr.config_source), (Some("1"), 3));
     assert!(configs.iter().all(|config| config.name != "internal.segment.bytes"));
@@ -148,7 +150,7 @@ fn the_response_tells_what_was_created() {
 }
 
 #[test]
-fn validate_only_says_the_same_and_writes_nothing() {
+fn validate_only_returns_results_and_writes_nothing() {
     let mut scenario = Scenario::new(&[1]);
     let topics = vec![topic("a", 2, 1), topic("b", 0, 1)];
     let request = CreateTopicsRequest { topics, validate_only: true, ..Default::default() };
@@ -159,7 +161,7 @@ fn validate_only_says_the_same_and_writes_nothing() {
 }
 
 #[test]
-fn the_active_replicas_are_in_sync_and_the_first_of_them_leads() {
+fn new_partition_has_active_replicas_in_isr_and_first_as_leader() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.heartbeat(3, BrokerHeartbeatRequest { want_fence: true, ..Default::default() });
     scenario.create_ok(assigned("a", &[&[3, 2, 1]]));
@@ -169,9 +171,9 @@ fn the_active_replicas_are_in_sync_and_the_first_of_them_leads() {
     assert_eq!(partition.directories.iter().map(|d| d.0).collect::<Vec<_>>(), [3, 2, 1].map(directory));
 }
 
-struct Nothing;
+struct Restricted;
 
-impl TopicAccess for Nothing {
+impl TopicAccess for Restricted {
     fn may_create(&self, topic: &str) -> bool {
         topic == "mine"
     }
@@ -190,19 +192,20 @@ impl TopicAccess for Nothing {
 }
 
 #[test]
-fn topics_of_others_are_not_created_and_configs_stay_hidden() {
+fn unauthorized_topics_are_not_created_and_configs_stay_hidden() {
     let mut scenario = Scenario::new(&[1]);
     let request =
         CreateTopicsRequest { topics: vec![topic("mine", 1, 1), topic("other", 1, 1)], ..Default::default() };
-    let response = scenario
-        .run_as(&Nothing, &mut Unlimited, |controller, context| controller.create_topics(&request, context));
+    let response = scenario.run_as(&Restricted, &mut Unlimited, |controller, context| {
+        controller.create_topics(&request, context)
+    });
     let mine = &response.topics[0];
     assert_eq!((mine.error_code, mine.topic_config_error_code, mine.num_partitions), (0, 29, -1));
     let other = &response.topics[1];
     assert_eq!((other.error_code, other.error_message.as_deref()), (29, Some("Authorization failed.")));
 }
 
-/// Takes up to so many partitions.
+/// A mutation quota that allows this number of partitions.
 struct Budget(usize);
 
 impl MutationQuota for Budget {
@@ -216,7 +219,7 @@ impl MutationQuota for Budget {
 }
 
 #[test]
-fn mutations_beyond_the_quota_are_throttled() {
+fn mutations_beyond_quota_are_throttled() {
     let mut scenario = Scenario::new(&[1]);
     let request =
         CreateTopicsRequest { topics: vec![topic("a", 3, 1), topic("b", 3, 1)], ..Default::default() };
@@ -251,7 +254,7 @@ fn partitions_cannot_be_added_to_coordinator_topics() {
 }
 
 #[test]
-fn partitions_are_added_behind_the_last() {
+fn partitions_are_added_after_existing_ones() {
     let mut scenario = Scenario::new(&[1, 2]);
     scenario.create_ok(topic("a", 2, 2));
     assert_eq!(add_partitions(&mut scenario, "a", 4, None), (0, None));
@@ -280,14 +283,14 @@ fn partitions_are_added_behind_the_last() {
 }
 
 #[test]
-fn adding_partitions_to_a_repeated_or_a_foreign_topic_is_refused() {
+fn create_partitions_rejects_duplicate_and_unauthorized_topics() {
     let mut scenario = Scenario::new(&[1]);
     scenario.create_ok(topic("mine", 1, 1));
     scenario.create_ok(topic("other", 1, 1));
     let more = |name: &str| CreatePartitionsTopic { name: name.into(), count: 2, assignments: None };
     let topics = vec![more("mine"), more("other"), more("twice"), more("twice")];
     let request = CreatePartitionsRequest { topics, ..Default::default() };
-    let response = scenario.run_as(&Nothing, &mut Unlimited, |controller, context| {
+    let response = scenario.run_as(&Restricted, &mut Unlimited, |controller, context| {
         controller.create_partitions(&request, context)
     });
     let shown: Vec<_> =
@@ -296,8 +299,9 @@ fn adding_partitions_to_a_repeated_or_a_foreign_topic_is_refused() {
 }
 
 fn delete(scenario: &mut Scenario, request: &DeleteTopicsRequest) -> Vec<(Option<String>, Uuid, i16)> {
-    let response = scenario
-        .run_as(&Nothing, &mut Unlimited, |controller, context| controller.delete_topics(request, context));
+    let response = scenario.run_as(&Restricted, &mut Unlimited, |controller, context| {
+        controller.delete_topics(request, context)
+    });
     let mut shown: Vec<_> = response
         .responses
         .into_iter()
@@ -308,7 +312,7 @@ fn delete(scenario: &mut Scenario, request: &DeleteTopicsRequest) -> Vec<(Option
 }
 
 #[test]
-fn deletion_by_name_and_by_id() {
+fn topics_are_deleted_by_name_or_id() {
     let mut scenario = Scenario::new(&[1]);
     for name in ["mine", "other", "hidden"] {
         scenario.create_ok(with_configs(topic(name, 1, 1), &[("retention.ms", Some("5"))]));
@@ -349,7 +353,7 @@ fn deletion_by_name_and_by_id() {
 }
 
 #[test]
-fn a_topic_named_and_given_by_id_is_not_deleted() {
+fn topic_given_by_both_name_and_id_is_not_deleted() {
     let mut scenario = Scenario::new(&[1]);
     scenario.create_ok(topic("mine", 1, 1));
     let id = scenario.image().topics.by_name("mine").unwrap().id.0;
@@ -374,7 +378,7 @@ fn deletion_can_be_disabled() {
 }
 
 #[test]
-fn a_name_can_be_taken_again_and_no_longer_collides() {
+fn deleted_topic_name_no_longer_collides() {
     let mut scenario = Scenario::new(&[1]);
     scenario.create_ok(topic("a.b", 1, 1));
     let first = scenario.image().topics.by_name("a.b").unwrap().id;
@@ -385,7 +389,7 @@ fn a_name_can_be_taken_again_and_no_longer_collides() {
 }
 
 #[test]
-fn brokers_that_shut_down_or_have_cordoned_all_directories_get_no_replicas() {
+fn stopping_or_fully_cordoned_brokers_get_no_replicas() {
     let mut scenario = Scenario::new(&[1, 2, 3]);
     scenario.create_ok(assigned("keeps2busy", &[&[2]]));
     let stopping = BrokerHeartbeatRequest { want_shut_down: true, ..Default::default() };

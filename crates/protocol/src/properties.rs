@@ -1,30 +1,32 @@
-//! Java properties syntax, in which Kafka's configuration files are written.
+//! Parser for Java properties files, such as `server.properties` and `meta.properties`.
 //!
-//! Source: `java.util.Properties.load`: comments with `#` or `!`, separators `=`, `:` or blanks, lines continued by a
-//! backslash, and the escapes `\t \n \r \f \uXXXX`. Files are read as UTF-8.
+//! Source: `java.util.Properties.load`. Comments start with `#` or `!`; the separator is `=`, `:` or
+//! whitespace; a trailing backslash continues the line; the escapes are `\t`, `\r`, `\f`, `\uXXXX` and
+//! `\n`.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// A line that is not in properties syntax.
+/// A syntax error in a properties file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("line {line}: {reason}")]
 pub struct PropertiesError {
-    /// Number of the line, from 1.
+    /// Line number, starting at 1.
     pub line: usize,
-    /// What is wrong.
+    /// Description of the error.
     pub reason: &'static str,
 }
 
-/// Decodes the bytes of a properties file: as UTF-8 if they are valid UTF-8, otherwise as ISO 8859-1, which is the
-/// encoding that Kafka assumes.
+/// Decodes the bytes of a properties file: as UTF-8 if they are valid UTF-8, otherwise as ISO 8859-1, which
+/// is the encoding that Kafka assumes.
 #[must_use]
 pub fn properties_text(bytes: Vec<u8>) -> String {
     String::from_utf8(bytes)
         .unwrap_or_else(|error| error.as_bytes().iter().copied().map(char::from).collect())
 }
 
-/// The keys and values of a properties text in order; a repeated key appears repeatedly, and the last one counts.
+/// Parses properties text into key-value pairs, in file order. A duplicate key yields several pairs; as in
+/// Java, the last one should win.
 ///
 /// Errors: a `\u` escape without four hexadecimal digits.
 pub fn parse_properties(text: &str) -> Result<Vec<(String, String)>, PropertiesError> {
@@ -58,7 +60,7 @@ fn is_blank(c: char) -> bool {
     matches!(c, ' ' | '\t' | '\x0c')
 }
 
-/// An odd number of backslashes at the end joins the next line to this one.
+/// Returns `true` if the line ends in an odd number of backslashes, which joins the next line to it.
 fn ends_in_continuation(line: &str) -> bool {
     line.bytes().rev().take_while(|byte| *byte == b'\\').count() % 2 == 1
 }
@@ -70,10 +72,10 @@ fn skip_separator(chars: &mut Peekable<Chars<'_>>) {
     }
 }
 
-/// Reads up to the separator, or to the end of the line.
+/// Reads and unescapes characters up to the end of the line or, with `until_separator`, up to the separator.
 fn unescape(chars: &mut Peekable<Chars<'_>>, until_separator: bool) -> Result<String, &'static str> {
     let mut text = String::new();
-    // Escapes are UTF-16 units: two of them may make one character.
+    // `\u` escapes are UTF-16 code units, so a surrogate pair forms one character.
     let mut high_surrogate = None;
     while let Some(c) = chars.next_if(|c| !(until_separator && (is_blank(*c) || matches!(c, '=' | ':')))) {
         if c != '\\' {
@@ -124,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn separators_blanks_and_comments() {
+    fn separators_whitespace_and_comments_are_parsed() {
         assert_eq!(
             parsed("# comment\n! comment\n\n  a=1\nb : 2\nc 3\nd\n e = x = y \nf="),
             [
@@ -139,7 +141,7 @@ mod tests {
     }
 
     #[test]
-    fn continued_lines_and_escapes() {
+    fn continued_lines_and_escapes_are_parsed() {
         assert_eq!(parsed("list=a,\\\n    b,\\\n    c"), [pair("list", "a,b,c")]);
         assert_eq!(parsed(r"path=C\:\\dir\\"), [pair("path", r"C:\dir\")]);
         assert_eq!(parsed(r"a\ b\=c=\u00e4\t\uD83D\uDE00"), [pair("a b=c", "ä\t😀")]);
@@ -148,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_escape_names_its_line() {
+    fn malformed_escape_reports_line_number() {
         let error = parse_properties("a=1\nb=\\u12x4\n").unwrap_err();
         assert_eq!(error.to_string(), "line 2: \\u needs four hexadecimal digits");
     }

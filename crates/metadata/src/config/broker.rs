@@ -1,7 +1,9 @@
-//! The broker's configs as typed structs: what the broker, the controller and the program work with.
+//! Typed broker configs, as used by the broker, the controller and the server.
 //!
-//! The keys are named once each, where their field is filled. A key that may change while the broker runs is read again
-//! from the layers of the new image: resolve the whole struct again.
+//! `resolve` fills each field from its key. To apply a dynamic config change, resolve the whole struct again
+//! from the layers of the new image.
+//!
+//! `xtask/src/configs.rs` maps keys to fields by the key names in backticks in each field's documentation.
 
 mod resolve;
 
@@ -11,20 +13,20 @@ use ottla_protocol::types::BrokerId;
 
 use super::{Listener, TopicConfig};
 
-/// All configs that the broker works with. Resolve it anew when dynamic broker configs change.
+/// The resolved configuration of a node. Resolve it again when dynamic broker configs change.
 #[derive(Clone, Debug, PartialEq)]
 pub struct BrokerConfig {
-    /// Who the node is and where it listens.
+    /// Identity, listeners and directories of the node.
     pub node: NodeConfig,
-    /// Limits of connections and requests.
+    /// Connection and request limits.
     pub network: NetworkConfig,
     /// Connections and requests to other nodes.
     pub inter_node: InterNodeConfig,
-    /// How topics are created.
+    /// Topic creation and deletion.
     pub topics: TopicDefaults,
-    /// The configs of a topic without any of its own.
+    /// Default configs for topics without overrides.
     pub topic_config: TopicConfig,
-    /// Periods and limits of the logs.
+    /// Intervals and limits of background work on logs.
     pub log_manager: LogManagerConfig,
     /// The metadata log and its snapshots.
     pub metadata_log: MetadataLogConfig,
@@ -40,22 +42,22 @@ pub struct BrokerConfig {
     pub streams_groups: StreamsGroupConfig,
     /// Share groups (KIP-932).
     pub share_groups: ShareGroupConfig,
-    /// What share groups have delivered.
+    /// The share coordinator.
     pub share_coordinator: ShareCoordinatorConfig,
     /// Transactions and producer ids.
     pub transactions: TransactionConfig,
 }
 
-/// What a node does.
+/// The roles of a node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessRoles {
-    /// It holds partitions and serves clients.
+    /// The node hosts partitions and serves clients.
     pub broker: bool,
-    /// It votes in the controller quorum.
+    /// The node takes part in the controller quorum.
     pub controller: bool,
 }
 
-/// Who the node is and where it listens.
+/// Identity, listeners and directories of a node.
 #[derive(Clone, Debug, PartialEq)]
 pub struct NodeConfig {
     /// `node.id`, or `broker.id`.
@@ -64,24 +66,25 @@ pub struct NodeConfig {
     pub roles: ProcessRoles,
     /// `broker.rack`.
     pub rack: Option<String>,
-    /// `listeners`: what to bind, controller listeners included; with the protocols of `listener.security.protocol.map`.
+    /// `listeners`: the addresses to bind, including controller listeners. Their security protocols come from
+    /// `listener.security.protocol.map`.
     pub listeners: Vec<Listener>,
-    /// `advertised.listeners`, or `listeners` without those of the controller.
+    /// `advertised.listeners`, or else `listeners`, without the controller listeners.
     pub advertised_listeners: Vec<Listener>,
-    /// Where other nodes reach the controller's listeners; a port is 0 if the system chooses it.
+    /// Advertised addresses of the controller listeners. A port is 0 if the operating system chooses it.
     pub advertised_controller_listeners: Vec<Listener>,
     /// `controller.listener.names`, in upper case.
     pub controller_listener_names: Vec<String>,
-    /// Name of the listener between brokers: `inter.broker.listener.name`, or the listener that is named for
-    /// `security.inter.broker.protocol`, or the first that speaks it.
+    /// Name of the inter-broker listener: `inter.broker.listener.name`, or else the listener named after
+    /// `security.inter.broker.protocol`, or else the first listener that uses that protocol.
     pub inter_broker_listener: String,
     /// `log.dirs`, or `log.dir`.
     pub log_dirs: Vec<String>,
-    /// `cordoned.log.dirs`: those of `log_dirs` that get no new replicas; `*` stands for all.
+    /// `cordoned.log.dirs`: the entries of `log_dirs` that get no new replicas; `*` means all.
     pub cordoned_log_dirs: Vec<String>,
     /// `metadata.log.dir`, or the first of `log_dirs`.
     pub metadata_log_dir: String,
-    /// `ottla.shard.count`; `None` means that the program chooses.
+    /// `ottla.shard.count`; `None` lets the server choose.
     pub shard_count: Option<u16>,
     /// `broker.heartbeat.interval.ms`.
     pub heartbeat_interval_ms: i32,
@@ -95,21 +98,22 @@ pub struct NodeConfig {
     pub log_dir_failure_timeout_ms: i64,
 }
 
-/// Limits of connections and requests.
+/// Connection and request limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NetworkConfig {
     /// `socket.request.max.bytes`.
     pub request_bytes_max: i32,
-    /// Bytes that connections may hold for their clients: `queued.max.request.bytes` or `ottla.memory.max.bytes`, the smaller of
-    /// those that are set. `None` leaves it to the program.
+    /// Maximum number of bytes that connections may buffer for their clients: the smaller of
+    /// `queued.max.request.bytes` and `ottla.memory.max.bytes`. `None` if neither is set, which lets the
+    /// server choose.
     pub memory_bytes_max: Option<u64>,
-    /// `socket.send.buffer.bytes`; `None` leaves it to the system.
+    /// `socket.send.buffer.bytes`; `None` lets the operating system choose.
     pub socket_send_buffer_bytes: Option<i32>,
-    /// `socket.receive.buffer.bytes`; `None` leaves it to the system.
+    /// `socket.receive.buffer.bytes`; `None` lets the operating system choose.
     pub socket_receive_buffer_bytes: Option<i32>,
     /// `socket.listen.backlog.size`.
     pub listen_backlog: i32,
-    /// `connections.max.idle.ms`; negative means never.
+    /// `connections.max.idle.ms`; negative means no limit.
     pub connection_idle_ms_max: i64,
     /// `max.connections`.
     pub connections_max: i32,
@@ -140,7 +144,7 @@ pub struct InterNodeConfig {
     pub fetcher_receive_buffer_bytes: Option<u32>,
 }
 
-/// How topics are created and deleted.
+/// Settings for topic creation and deletion.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicDefaults {
     /// `auto.create.topics.enable`.
@@ -149,18 +153,19 @@ pub struct TopicDefaults {
     pub delete_enable: bool,
     /// `num.partitions`.
     pub num_partitions: i32,
-    /// `num.partitions` if the configuration file sets it, which auto creation asks.
+    /// `num.partitions` if it is set in the static config. Automatic topic creation requests this value.
     pub num_partitions_set: Option<i32>,
     /// `default.replication.factor`.
     pub replication_factor: i16,
-    /// For each of [`INTERNAL_TOPICS`](crate::topic_name::INTERNAL_TOPICS), whether the controller chooses
-    /// its replication factor (`ottla.replication.factor.max`).
-    pub is_replicated_by_size: [bool; 3],
-    /// `default.replication.factor` if the configuration file sets it, which auto creation asks.
+    /// For each of [`INTERNAL_TOPICS`](crate::topic_name::INTERNAL_TOPICS), whether the controller derives
+    /// its replication factor from the number of brokers (`ottla.replication.factor.max`).
+    pub has_automatic_replication_factor: [bool; 3],
+    /// `default.replication.factor` if it is set in the static config. Automatic topic creation requests this
+    /// value.
     pub replication_factor_set: Option<i16>,
 }
 
-/// Periods of the work on logs, in milliseconds.
+/// Intervals and limits of background work on logs. Times are in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct LogManagerConfig {
     /// `log.initial.task.delay.ms`.
@@ -202,7 +207,7 @@ pub struct MetadataLogConfig {
     pub segment_ms: i64,
     /// `metadata.log.max.record.bytes.between.snapshots`.
     pub snapshot_bytes_between: i64,
-    /// `metadata.log.max.snapshot.interval.ms`; 0 means by size alone.
+    /// `metadata.log.max.snapshot.interval.ms`; 0 disables time-based snapshots.
     pub snapshot_interval_ms: i64,
     /// `metadata.max.retention.bytes`; negative means no limit.
     pub retention_bytes: i64,
@@ -265,13 +270,15 @@ pub struct ReplicationConfig {
     pub fetch_response_bytes_max: i32,
     /// `replica.fetch.backoff.ms`.
     pub fetch_backoff_ms: i32,
-    /// `follower.replication.throttled.rate`: bytes a second that are copied here at most, of replicas that are throttled.
+    /// `follower.replication.throttled.rate`: maximum bytes per second that this broker fetches for throttled
+    /// replicas.
     pub throttled_bytes_in_max: i64,
-    /// `leader.replication.throttled.rate`: bytes a second that are copied from here.
+    /// `leader.replication.throttled.rate`: maximum bytes per second that this broker sends for throttled
+    /// replicas.
     pub throttled_bytes_out_max: i64,
     /// `replica.socket.timeout.ms`.
     pub socket_timeout_ms: i32,
-    /// Whether `replica.selector.class` sends consumers to replicas in their rack.
+    /// Whether `replica.selector.class` redirects consumers to a replica in their rack.
     pub selects_replicas_by_rack: bool,
 }
 
@@ -294,7 +301,8 @@ pub struct GroupCoordinatorConfig {
     pub offsets_retention_check_interval_ms: i64,
     /// `offsets.commit.timeout.ms`.
     pub offsets_commit_timeout_ms: i32,
-    /// `ottla.coordinator.memory.max.bytes`, which also covers transactions and share state. `None` leaves it to the program.
+    /// `ottla.coordinator.memory.max.bytes`, which also covers transactions and share state. `None` lets the
+    /// server choose.
     pub coordinator_memory_bytes_max: Option<usize>,
     /// `group.min.session.timeout.ms`.
     pub session_timeout_ms_min: i32,
@@ -309,7 +317,7 @@ pub struct GroupCoordinatorConfig {
 /// Groups of the consumer protocol (KIP-848). Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupConfig {
-    /// Whether `group.coordinator.rebalance.protocols` has them.
+    /// Whether `group.coordinator.rebalance.protocols` includes the consumer protocol.
     pub enable: bool,
     /// `group.consumer.session.timeout.ms`.
     pub session_timeout_ms: i32,
@@ -342,7 +350,7 @@ pub struct ConsumerGroupConfig {
 /// Groups of Kafka Streams applications (KIP-1071).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StreamsGroupConfig {
-    /// Whether `group.coordinator.rebalance.protocols` has them.
+    /// Whether `group.coordinator.rebalance.protocols` includes the streams protocol.
     pub enable: bool,
     /// `group.streams.session.timeout.ms`.
     pub session_timeout_ms: i32,
@@ -372,18 +380,19 @@ pub struct StreamsGroupConfig {
     pub size_max: i32,
 }
 
-/// A setting that a share group may have of its own, within bounds.
+/// The default and the bounds of a setting that each share group can override.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Bounded {
-    /// What holds for groups that do not set it.
+    /// The value for groups without an override.
     pub default: i32,
-    /// The least that a group gets.
+    /// The minimum value.
     pub min: i32,
-    /// The most that a group gets.
+    /// The maximum value.
     pub max: i32,
 }
 
-/// Share groups (KIP-932). Times are in milliseconds; the bounds are the configs with `min` and `max` in their names.
+/// Share groups (KIP-932). Times are in milliseconds; the bounds are the configs with `min` and `max` in
+/// their names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareGroupConfig {
     /// `group.share.session.timeout.ms`, from `group.share.min.session.timeout.ms`
@@ -412,7 +421,8 @@ pub struct ShareGroupConfig {
     pub initialize_retry_interval_ms: i32,
 }
 
-/// What share groups have delivered: `__share_group_state`. Times are in milliseconds.
+/// The share coordinator, which stores the delivery state of share groups in `__share_group_state`. Times are
+/// in milliseconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareCoordinatorConfig {
     /// `share.coordinator.state.topic.num.partitions`.

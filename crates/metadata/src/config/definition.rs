@@ -1,11 +1,13 @@
-//! What the table says about one key. Source: Kafka `ConfigDef`.
+//! The definition of a config key: type, default, validator, update mode and status.
+//!
+//! Source: Kafka `ConfigDef`.
 
 /// Type of a config value (Kafka `ConfigDef.Type`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigType {
-    /// `true` or `false` in any case.
+    /// `true` or `false`, case-insensitive.
     Boolean,
-    /// Any text; surrounding blanks are dropped.
+    /// Any string. Surrounding whitespace is trimmed.
     String,
     /// 32-bit integer.
     Int,
@@ -15,16 +17,16 @@ pub enum ConfigType {
     Long,
     /// Floating-point number.
     Double,
-    /// Items between commas; surrounding blanks are dropped; an empty text is the empty list.
+    /// Comma-separated items, each trimmed. An empty string is the empty list.
     List,
     /// Name of a Java class.
     Class,
-    /// A secret, never shown.
+    /// A secret, which is never displayed or returned to clients.
     Password,
 }
 
 impl ConfigType {
-    /// The number in a DescribeConfigs response (`DescribeConfigsResponse.ConfigType`).
+    /// Returns the id used in DescribeConfigs responses (`DescribeConfigsResponse.ConfigType`).
     #[must_use]
     pub const fn wire_id(self) -> i8 {
         match self {
@@ -40,7 +42,7 @@ impl ConfigType {
         }
     }
 
-    /// Kafka's name of the type, as error messages and documentation show it.
+    /// Returns Kafka's name for the type, as used in error messages and documentation.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -57,44 +59,44 @@ impl ConfigType {
     }
 }
 
-/// What applies when a key is not set.
+/// The default value of a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DefaultValue {
     /// The key must be set.
     Required,
-    /// No value.
+    /// The default is null.
     Null,
-    /// This value, in Kafka's own spelling.
+    /// This value, formatted as Kafka formats it.
     Text(&'static str),
 }
 
 /// Whether an empty list is valid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EmptyList {
-    /// It is.
+    /// An empty list is valid.
     AllowEmpty,
-    /// It is not.
+    /// The list must have at least one item.
     NotEmpty,
 }
 
-/// Which values of the type are valid.
+/// A constraint on the values of a key, in addition to its type.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Validator {
-    /// All.
+    /// Any value.
     Any,
-    /// Numbers from this one on.
+    /// A number greater than or equal to this one.
     AtLeast(f64),
-    /// Numbers between these two, both inclusive.
+    /// A number in this inclusive range.
     Between(f64, f64),
-    /// Numbers between the first two, both inclusive, or exactly the third.
+    /// A number in the inclusive range of the first two, or equal to the third.
     BetweenOr(f64, f64, f64),
-    /// One of these texts.
+    /// One of these strings.
     OneOf(&'static [&'static str]),
-    /// One of these texts, in upper or lower case.
+    /// One of these strings, case-insensitive.
     OneOfAnyCase(&'static [&'static str]),
-    /// Lists without empty items, of these texts only unless there are none.
+    /// A list without empty items. If allowed values are given, every item must be one of them.
     ListOf(EmptyList, &'static [&'static str]),
-    /// Texts of at least one character.
+    /// A non-empty string.
     NotEmptyText,
     /// `*`, or items of the form `partition:broker`.
     ThrottledReplicas,
@@ -104,21 +106,21 @@ pub enum Validator {
     OffsetReset,
 }
 
-/// Who may change a key while the broker runs.
+/// The scope in which a key can be updated dynamically.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UpdateMode {
-    /// Nobody: it stands in the configuration file.
+    /// Not dynamic: the key can only be set in the static config.
     ReadOnly,
-    /// Settable for one broker.
+    /// Can be updated for one broker.
     PerBroker,
-    /// Settable for one broker or for all.
+    /// Can be updated for one broker or as a cluster-wide default.
     ClusterWide,
-    /// Settable on the topic, group or subscription that it belongs to.
+    /// Can be updated on the topic, group or subscription that it belongs to.
     OnResource,
 }
 
 impl UpdateMode {
-    /// The word for documentation.
+    /// Returns the name used in the documentation.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -130,49 +132,49 @@ impl UpdateMode {
     }
 }
 
-/// Whether Ottla acts on a key.
+/// The level of support that Ottla has for a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Status {
-    /// It takes effect.
+    /// The key takes effect.
     Implemented,
-    /// It is accepted and kept, and has no effect; the text says what it waits for.
+    /// The key is accepted and stored, but has no effect yet. The string names the missing feature.
     NotYet(&'static str),
-    /// It is accepted and kept, and will never have an effect; the text says why.
+    /// The key is accepted and stored, but will never have an effect. The string gives the reason.
     NotApplicable(&'static str),
-    /// Only the default is accepted, because ignoring another value would remove protection or durability that
-    /// the operator relies on. The text gives the reason.
+    /// Only the default is accepted, because ignoring another value would remove protection or durability
+    /// that the operator relies on. The text gives the reason.
     Rejected(&'static str),
 }
 
-/// What the table says about one key.
+/// The definition of one config key: a row of the config table.
 #[derive(Debug, PartialEq)]
 pub struct ConfigDef {
     /// The key.
     pub name: &'static str,
     /// Type of its values.
     pub value_type: ConfigType,
-    /// What applies when it is not set.
+    /// The value that applies if the key is not set.
     pub default: DefaultValue,
-    /// Which values are valid.
+    /// The constraint on its values.
     pub validator: Validator,
-    /// Who may change it.
+    /// The scope in which it can be updated dynamically.
     pub update_mode: UpdateMode,
-    /// Whether it is left out of documentation and DescribeConfigs unless set.
+    /// Whether the key is omitted from the documentation and, unless it is set, from DescribeConfigs.
     pub internal: bool,
-    /// What it means.
+    /// The description for DescribeConfigs and the reference documentation.
     pub doc: &'static str,
-    /// Whether Ottla acts on it.
+    /// The level of support in Ottla.
     pub status: Status,
 }
 
 impl ConfigDef {
-    /// Whether values are never shown.
+    /// Returns `true` if values of this key must be hidden.
     #[must_use]
     pub fn is_sensitive(&self) -> bool {
         self.value_type == ConfigType::Password
     }
 
-    /// The default as text; `None` if there is none.
+    /// Returns the default as a string, or `None` if there is none.
     #[must_use]
     pub fn default_text(&self) -> Option<&'static str> {
         match self.default {

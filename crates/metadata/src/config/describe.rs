@@ -1,4 +1,6 @@
-//! The answer to DescribeConfigs. Source: Kafka `ConfigHelper`, `ConfigHelperUtils`.
+//! DescribeConfigs responses.
+//!
+//! Source: Kafka `ConfigHelper`, `ConfigHelperUtils`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -20,22 +22,22 @@ use crate::api_error::ApiError;
 use crate::image::{ConfigMap, ConfigResource, ConfigResourceType, MetadataImage};
 use crate::topic_name;
 
-/// One config as DescribeConfigs and CreateTopics show it.
+/// One config, as reported by DescribeConfigs and CreateTopics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct ConfigEntry {
     /// The key.
     pub name: String,
-    /// The value in effect; `None` if it has none or must not be shown.
+    /// The effective value, or `None` if it is null or sensitive.
     pub value: Option<String>,
-    /// The layer that the value is said to come from.
+    /// The layer that is reported as the source of the value.
     pub source: ConfigSource,
-    /// Whether the value must not be shown.
+    /// Whether the value must be hidden.
     pub is_sensitive: bool,
-    /// Whether it cannot be changed while the broker runs.
+    /// Whether the config cannot be updated dynamically.
     pub read_only: bool,
-    /// Every layer that sets it, or its synonyms, the one that wins first.
+    /// The value in every layer that sets the key or one of its synonyms, highest precedence first.
     pub synonyms: Vec<ConfigSynonym>,
-    /// What the table says of the key; `None` for keys that nobody knows.
+    /// The definition of the key, or `None` if the key is unknown.
     pub def: Option<&'static ConfigDef>,
 }
 
@@ -44,24 +46,25 @@ pub struct ConfigEntry {
 pub struct ConfigSynonym {
     /// The key that the layer sets.
     pub name: String,
-    /// Its value, in its own unit.
+    /// The value, in the unit of that key.
     pub value: Option<String>,
     /// The layer.
     pub source: ConfigSource,
 }
 
-/// What DescribeConfigs asks beside the resource.
+/// The options of a DescribeConfigs request, which apply to all its resources.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DescribeOptions {
     /// Whether to list synonyms.
     pub include_synonyms: bool,
-    /// Whether to add what each key means.
+    /// Whether to include the documentation of each key.
     pub include_documentation: bool,
 }
 
-/// Answers one resource of a DescribeConfigs request. Authorization is the caller's, and so are broker loggers.
+/// Returns the result for one resource of a DescribeConfigs request. The caller handles authorization and
+/// broker loggers.
 ///
-/// `layers` are those of broker `id`.
+/// `layers` must be the config layers of broker `id`.
 #[must_use]
 pub fn resource(
     request: &DescribeConfigsResource,
@@ -77,14 +80,14 @@ pub fn resource(
     };
     match entries(request, image, layers, id) {
         Ok(entries) => {
-            let asked = request.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-            let is_asked = |name: &String| asked.is_none_or(|keys| keys.contains(name));
-            let shown = entries.into_iter().filter(|entry| is_asked(&entry.name));
+            let requested = request.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
+            let is_requested = |name: &String| requested.is_none_or(|keys| keys.contains(name));
+            let shown = entries.into_iter().filter(|entry| is_requested(&entry.name));
             result.configs = shown.map(|entry| entry.into_result(options)).collect();
         }
         Err(error) => {
             result.error_code = error.code.into();
-            // Kafka's answer for a topic that does not exist has an empty text.
+            // Kafka returns an empty message for an unknown topic.
             result.error_message = Some(error.message.unwrap_or_default());
         }
     }
@@ -110,10 +113,10 @@ fn entries(
         }
         Some(ConfigResourceType::Broker) if name.is_empty() => Ok(cluster_default(layers)),
         Some(ConfigResourceType::Broker) => {
-            let asked: i32 = name.parse().map_err(|_| {
+            let requested_id: i32 = name.parse().map_err(|_| {
                 ApiError::invalid_request(format!("Broker id must be an integer, but it is: {name}"))
             })?;
-            if asked != id.0 {
+            if requested_id != id.0 {
                 return Err(ApiError::invalid_request(format!(
                     "Unexpected broker id, expected {id} or empty string, but received {name}"
                 )));
@@ -134,7 +137,7 @@ fn entries(
     }
 }
 
-/// The configs of a topic, in name order.
+/// Returns the configs of a topic, sorted by name.
 #[must_use]
 pub fn topic(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
     let shown = topic_defs().filter(|def| !def.internal || overrides.contains_key(def.name));
@@ -143,13 +146,13 @@ pub fn topic(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
         let mut synonyms = topic_synonyms(def.name)
             .first()
             .map_or_else(Vec::new, |(broker_key, _)| broker_synonyms(broker_key, layers, def.is_sensitive()));
-        own_value_first(&mut synonyms, def, overrides, ConfigSource::Topic);
+        prepend_override(&mut synonyms, def, overrides, ConfigSource::Topic);
         entry(def.name, Some(def), value, synonyms)
     };
     sorted(shown.map(entry).collect())
 }
 
-/// The configs of a group, in name order.
+/// Returns the configs of a group, sorted by name.
 #[must_use]
 pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
     let entry = |def: &'static ConfigDef| {
@@ -159,8 +162,8 @@ pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
             Some(broker_key) => broker_synonyms(broker_key, layers, false),
             None => default_synonym(def),
         };
-        own_value_first(&mut synonyms, def, overrides, ConfigSource::Group);
-        let own = overrides.get(def.name).map(|text| shown_text(def, text));
+        prepend_override(&mut synonyms, def, overrides, ConfigSource::Group);
+        let own = overrides.get(def.name).map(|text| canonical_text(def, text));
         let inherited = || {
             let def = broker_key.and_then(broker_def).or_else(|| group_def(def.name))?;
             layers.value(def).map(|value| value.to_string())
@@ -170,19 +173,20 @@ pub fn group(overrides: &ConfigMap, layers: &ConfigLayers) -> Vec<ConfigEntry> {
     group_defs().map(entry).collect()
 }
 
-/// The configs of a client metrics subscription, in name order.
+/// Returns the configs of a client metrics subscription, sorted by name.
 #[must_use]
 pub fn client_metrics(overrides: &ConfigMap) -> Vec<ConfigEntry> {
     let entry = |def: &'static ConfigDef| {
         let mut synonyms = Vec::new();
-        own_value_first(&mut synonyms, def, overrides, ConfigSource::ClientMetrics);
-        let own = overrides.get(def.name).map(|text| shown_text(def, text));
+        prepend_override(&mut synonyms, def, overrides, ConfigSource::ClientMetrics);
+        let own = overrides.get(def.name).map(|text| canonical_text(def, text));
         entry(def.name, Some(def), own.or_else(|| def.default_text().map(ToString::to_string)), synonyms)
     };
     client_metrics_defs().map(entry).collect()
 }
 
-/// The configs of a broker, in name order: all keys of the table, and all others that are set.
+/// Returns the configs of a broker, sorted by name: every public key of the table, and every other key that
+/// is set.
 #[must_use]
 pub fn broker(layers: &ConfigLayers) -> Vec<ConfigEntry> {
     let mut names: BTreeSet<&str> = broker_defs().filter(|def| !def.internal).map(|def| def.name).collect();
@@ -192,7 +196,7 @@ pub fn broker(layers: &ConfigLayers) -> Vec<ConfigEntry> {
     names.into_iter().map(|name| broker_entry(name, layers)).collect()
 }
 
-/// The dynamic configs of all brokers, in name order.
+/// Returns the cluster-wide dynamic broker configs, sorted by name.
 #[must_use]
 pub fn cluster_default(layers: &ConfigLayers) -> Vec<ConfigEntry> {
     let mut entries = Vec::new();
@@ -208,7 +212,7 @@ pub fn cluster_default(layers: &ConfigLayers) -> Vec<ConfigEntry> {
 
 fn broker_entry(name: &str, layers: &ConfigLayers) -> ConfigEntry {
     let def = broker_def(name).or_else(|| {
-        // A listener's key, `listener.name.<listener>.<key>`, is of the type of its plain key.
+        // `listener.name.<listener>.<key>` has the type of `<key>`.
         let (_, plain) = name.strip_prefix("listener.name.")?.split_once('.')?;
         broker_def(plain).or_else(|| plain.split_once('.').and_then(|(_, key)| broker_def(key)))
     });
@@ -223,17 +227,17 @@ fn broker_entry(name: &str, layers: &ConfigLayers) -> ConfigEntry {
 }
 
 fn value_of(name: &str, def: &ConfigDef, layers: &ConfigLayers) -> Option<String> {
-    if let Some(twin) = node_id_twin(name)
+    if let Some(alias) = node_id_alias(name)
         && layers.set_in(name).next().is_none()
-        && let Some((_, text)) = layers.set_in(twin).next()
+        && let Some((_, text)) = layers.set_in(alias).next()
     {
         return Some(text.to_string());
     }
     layers.value(def).map(|value| value.to_string())
 }
 
-/// `broker.id` and `node.id` stand for each other.
-fn node_id_twin(name: &str) -> Option<&'static str> {
+/// Returns the alias of `name`: `broker.id` and `node.id` are interchangeable.
+fn node_id_alias(name: &str) -> Option<&'static str> {
     match name {
         "broker.id" => Some("node.id"),
         "node.id" => Some("broker.id"),
@@ -241,8 +245,8 @@ fn node_id_twin(name: &str) -> Option<&'static str> {
     }
 }
 
-/// Every layer that sets a broker key or one of its other units, the one that wins first, from the first that sets
-/// exactly this key on.
+/// Returns the value in every layer that sets a broker key or its equivalent in another unit, highest
+/// precedence first. The list starts at the first entry for exactly this key.
 fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec<ConfigSynonym> {
     let single = [name];
     let names = names_of(name).unwrap_or(&single);
@@ -254,7 +258,7 @@ fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec
     for layer in [ConfigSource::DynamicBroker, ConfigSource::DynamicDefaultBroker, ConfigSource::StaticBroker]
     {
         for name in names {
-            let mut set = layers.set_in(name).chain(twin_value(name, layers));
+            let mut set = layers.set_in(name).chain(alias_value(name, layers));
             if let Some((source, text)) = set.find(|(source, _)| *source == layer) {
                 add(name, text, source);
             }
@@ -269,13 +273,13 @@ fn broker_synonyms(name: &str, layers: &ConfigLayers, is_sensitive: bool) -> Vec
     synonyms.split_off(first.unwrap_or(synonyms.len()))
 }
 
-fn twin_value<'a>(name: &str, layers: &'a ConfigLayers) -> Option<(ConfigSource, &'a str)> {
-    let text = layers.static_config().get(node_id_twin(name)?)?;
+fn alias_value<'a>(name: &str, layers: &'a ConfigLayers) -> Option<(ConfigSource, &'a str)> {
+    let text = layers.static_config().get(node_id_alias(name)?)?;
     Some((ConfigSource::StaticBroker, text))
 }
 
 fn names_of(name: &str) -> Option<&'static [&'static str]> {
-    // The scheduler's interval is the default of the flush interval, and not the other way round.
+    // `log.flush.scheduler.interval.ms` is the default of `log.flush.interval.ms`, but not vice versa.
     let named = |names: &&&[&str]| names.contains(&name) && name != "log.flush.scheduler.interval.ms";
     BROKER_SYNONYMS.iter().find(named).copied()
 }
@@ -285,20 +289,20 @@ fn default_synonym(def: &ConfigDef) -> Vec<ConfigSynonym> {
     vec![ConfigSynonym { name: def.name.to_string(), value, source: ConfigSource::Default }]
 }
 
-fn own_value_first(
+fn prepend_override(
     synonyms: &mut Vec<ConfigSynonym>,
     def: &ConfigDef,
     overrides: &ConfigMap,
     source: ConfigSource,
 ) {
     if let Some(text) = overrides.get(def.name) {
-        let value = (!def.is_sensitive()).then(|| shown_text(def, text));
+        let value = (!def.is_sensitive()).then(|| canonical_text(def, text));
         synonyms.insert(0, ConfigSynonym { name: def.name.to_string(), value, source });
     }
 }
 
-/// The text in the table's own spelling, such as lists without blanks.
-fn shown_text(def: &ConfigDef, text: &str) -> String {
+/// Returns `text` in canonical form, for example a list without spaces.
+fn canonical_text(def: &ConfigDef, text: &str) -> String {
     def.parse(text).map_or_else(|_| text.to_string(), |value| value.to_string())
 }
 
@@ -309,7 +313,7 @@ fn entry(
     synonyms: Vec<ConfigSynonym>,
 ) -> ConfigEntry {
     let is_sensitive = def.is_none_or(ConfigDef::is_sensitive);
-    let value = value.map(|text| def.map_or_else(|| text.clone(), |def| shown_text(def, &text)));
+    let value = value.map(|text| def.map_or_else(|| text.clone(), |def| canonical_text(def, &text)));
     ConfigEntry {
         name: name.to_string(),
         value: value.filter(|_| !is_sensitive),
@@ -327,7 +331,7 @@ fn sorted(entries: Vec<ConfigEntry>) -> Vec<ConfigEntry> {
 }
 
 impl ConfigEntry {
-    /// The entry as DescribeConfigs carries it.
+    /// Converts the entry to its form in a DescribeConfigs response.
     #[must_use]
     pub fn into_result(self, options: DescribeOptions) -> DescribeConfigsResourceResult {
         let documentation = self.def.filter(|_| options.include_documentation).map(|def| def.doc.to_string());
@@ -350,13 +354,13 @@ impl ConfigEntry {
     }
 }
 
-/// Whether a key is one of Ottla's own, which Kafka's tools do not know.
+/// Returns `true` if the key is specific to Ottla, and so unknown to Kafka's tools.
 #[must_use]
 pub fn is_ottla_key(name: &str) -> bool {
     name == "ack.durability" || name.starts_with("ottla.")
 }
 
-/// The row of a key of this kind of resource.
+/// Returns the definition of a key for this resource type.
 #[must_use]
 pub fn def_of(kind: ConfigResourceType, name: &str) -> Option<&'static ConfigDef> {
     match kind {
@@ -373,8 +377,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn refusals_are_kafkas() {
-        let answer = |resource_type, name: &str| {
+    fn errors_match_kafka() {
+        let response = |resource_type, name: &str| {
             let request =
                 DescribeConfigsResource { resource_type, resource_name: name.into(), ..Default::default() };
             let options = DescribeOptions::default();
@@ -395,7 +399,7 @@ mod tests {
             (3, "1", ErrorCode::INVALID_REQUEST, invalid.as_str()),
             (99, "1", ErrorCode::INVALID_REQUEST, invalid.as_str()),
         ] {
-            assert_eq!(answer(resource_type, name), (code.0, text.to_string()), "{resource_type} {name}");
+            assert_eq!(response(resource_type, name), (code.0, text.to_string()), "{resource_type} {name}");
         }
     }
 }

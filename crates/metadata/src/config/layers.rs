@@ -1,4 +1,4 @@
-//! Where a value comes from: the layers of configuration, the one that wins first.
+//! Config layers and their precedence: resource overrides, dynamic broker configs, static config, defaults.
 
 use std::sync::Arc;
 
@@ -9,20 +9,20 @@ use super::{ConfigDef, ConfigValue};
 use super::{StaticConfig, broker_def};
 use crate::image::{ConfigMap, ConfigResource, ConfigsImage};
 
-/// Layer that a value comes from. The number is the one of a DescribeConfigs response
+/// The layer that a value comes from. The discriminant is the id in DescribeConfigs responses
 /// (`DescribeConfigsResponse.ConfigSource`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum ConfigSource {
     /// Set on the topic.
     Topic = 1,
-    /// Set on this broker in the metadata log.
+    /// A dynamic config of this broker.
     DynamicBroker = 2,
-    /// Set on all brokers in the metadata log.
+    /// A cluster-wide dynamic broker config.
     DynamicDefaultBroker = 3,
     /// From the configuration file or the command line.
     StaticBroker = 4,
-    /// Not set.
+    /// The default of the key.
     Default = 5,
     /// Set on the client metrics subscription.
     ClientMetrics = 7,
@@ -31,26 +31,26 @@ pub enum ConfigSource {
 }
 
 impl ConfigSource {
-    /// The number in a DescribeConfigs or CreateTopics response.
+    /// Returns the id used in DescribeConfigs and CreateTopics responses.
     #[must_use]
     pub const fn id(self) -> i8 {
         self as i8
     }
 }
 
-/// A value as text, with the key and layer that it comes from.
+/// An effective value as a string, with the key and the layer that it comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Resolved {
-    /// The key that it is set under: the asked one, or a synonym.
+    /// The key that supplied the value: the requested key or one of its synonyms.
     pub name: String,
-    /// The value in the asked key's unit; `None` if there is none.
+    /// The value in the unit of the requested key, or `None` if it is null.
     pub value: Option<String>,
     /// The layer.
     pub source: ConfigSource,
 }
 
-/// The broker's layers of configuration: dynamic for this broker, dynamic for all brokers, static, default.
-/// Cheap to clone.
+/// The config layers of a broker, highest precedence first: per-broker dynamic, cluster-wide dynamic, static,
+/// default. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct ConfigLayers {
     static_config: Arc<StaticConfig>,
@@ -59,8 +59,9 @@ pub struct ConfigLayers {
 }
 
 impl ConfigLayers {
-    /// `ottla.replication.factor.max` if the replication factor of `topic` follows the number of brokers.
-    /// `None` if that is off, or if Kafka's key for the topic is set.
+    /// Returns `ottla.replication.factor.max` if the replication factor of `topic` follows the number of
+    /// brokers. Returns `None` if that is disabled, or if Kafka's replication factor key for the topic is
+    /// set.
     #[must_use]
     pub fn automatic_replication_factor_max(&self, topic: &str) -> Option<usize> {
         let Some(ConfigValue::Int(max @ 1..)) = self.value(broker_def("ottla.replication.factor.max")?)
@@ -71,7 +72,7 @@ impl ConfigLayers {
         usize::try_from(max).ok().filter(|_| !is_set)
     }
 
-    /// The layers of node `id`: the dynamic ones from the image, over what the node was started with.
+    /// Creates the layers of node `id` from its static config and the dynamic configs in an image.
     #[must_use]
     pub fn new(static_config: Arc<StaticConfig>, configs: &ConfigsImage, id: BrokerId) -> Self {
         Self {
@@ -81,13 +82,14 @@ impl ConfigLayers {
         }
     }
 
-    /// Only what the node was started with.
+    /// Creates layers without dynamic configs.
     #[must_use]
     pub fn of_static(static_config: Arc<StaticConfig>) -> Self {
         Self { static_config, cluster_default: ConfigMap::new(), broker: ConfigMap::new() }
     }
 
-    /// The same, with other dynamic configs: of this broker, or of all.
+    /// Returns a copy in which `configs` replaces the per-broker layer if `per_broker` is set, or else the
+    /// cluster-wide layer.
     #[must_use]
     pub fn with_dynamic(&self, configs: ConfigMap, per_broker: bool) -> Self {
         let changed = self.clone();
@@ -98,25 +100,26 @@ impl ConfigLayers {
         }
     }
 
-    /// What the node was started with.
+    /// Returns the static config.
     #[must_use]
     pub fn static_config(&self) -> &Arc<StaticConfig> {
         &self.static_config
     }
 
-    /// Dynamic configs of all brokers.
+    /// Returns the cluster-wide dynamic configs.
     #[must_use]
     pub fn cluster_default(&self) -> &ConfigMap {
         &self.cluster_default
     }
 
-    /// Dynamic configs of this broker.
+    /// Returns the dynamic configs of this broker.
     #[must_use]
     pub fn broker(&self) -> &ConfigMap {
         &self.broker
     }
 
-    /// Every layer that sets exactly this key, the one that wins first; defaults are not among them.
+    /// Returns the value in every layer that sets exactly this key, highest precedence first. The default is
+    /// not included.
     pub fn set_in<'a>(&'a self, key: &'a str) -> impl Iterator<Item = (ConfigSource, &'a str)> {
         [
             self.broker.get(key).map(|value| (ConfigSource::DynamicBroker, &**value)),
@@ -127,17 +130,18 @@ impl ConfigLayers {
         .flatten()
     }
 
-    /// The value of a broker key, `None` if it has none. A stored value that the key does not admit (an older version
-    /// may have admitted it) counts as not set.
+    /// Returns the effective value of a broker key, or `None` if it is null. An invalid stored value, which
+    /// an older version may have accepted, is treated as unset.
     #[must_use]
     pub fn value(&self, def: &ConfigDef) -> Option<ConfigValue> {
         let parsed = self.set_in(def.name).find_map(|(_, text)| def.parse(text).ok());
         parsed.or_else(|| def.default_text().and_then(|text| def.parse(text).ok()))
     }
 
-    /// The value of a topic key where `overrides` are the topic's own configs: those, else the broker keys that are its
-    /// default by layer and unit, else the table's default. Source: Kafka
-    /// `KafkaConfigSchema.resolveEffectiveTopicConfig`.
+    /// Returns the effective value of a topic key: the value in the topic's `overrides`, or else that of a
+    /// broker synonym (by layer, then by unit), or else the key's default.
+    ///
+    /// Source: Kafka `KafkaConfigSchema.resolveEffectiveTopicConfig`.
     #[must_use]
     pub fn topic_value(&self, def: &ConfigDef, overrides: &ConfigMap) -> Resolved {
         if let Some(text) = overrides.get(def.name) {
@@ -147,7 +151,7 @@ impl ConfigLayers {
         self.topic_default(def)
     }
 
-    /// [`topic_value`](Self::topic_value) of a topic without configs of its own.
+    /// Returns the [`topic_value`](Self::topic_value) for a topic without overrides.
     #[must_use]
     pub fn topic_default(&self, def: &ConfigDef) -> Resolved {
         let synonyms = topic_synonyms(def.name);
@@ -157,14 +161,14 @@ impl ConfigLayers {
             for (broker_key, unit) in synonyms {
                 let set = self.set_in(broker_key).find(|(layer, _)| *layer == source);
                 let Some((_, text)) = set else { continue };
-                // A value that the broker key itself does not admit counts as not set.
+                // A value that is invalid for the broker key is treated as unset.
                 if broker_def(broker_key).is_none_or(|broker| broker.parse(text).is_err()) {
                     continue;
                 }
-                // Kafka reads every negative retention time as unlimited; the topic key admits only -1.
+                // Kafka treats every negative retention time as unlimited, but the topic key accepts only -1.
                 let is_unlimited =
                     def.name == "retention.ms" && text.trim().parse().is_ok_and(|ms: i64| ms < 0);
-                let value = if is_unlimited { "-1".to_owned() } else { in_unit(text, *unit) };
+                let value = if is_unlimited { "-1".to_owned() } else { to_topic_unit(text, *unit) };
                 return Resolved { name: (*broker_key).to_string(), value: Some(value), source };
             }
         }
@@ -173,14 +177,14 @@ impl ConfigLayers {
     }
 }
 
-/// The broker keys that are the default of a topic key, the one that wins first.
+/// Returns the broker keys that provide the default of a topic key, highest precedence first.
 pub(super) fn topic_synonyms(topic_key: &str) -> &'static [(&'static str, Unit)] {
     let found = TOPIC_SYNONYMS.binary_search_by(|synonyms| synonyms.topic_key.cmp(topic_key));
     found.map_or(&[], |index| TOPIC_SYNONYMS[index].broker_keys)
 }
 
-/// Hours or minutes in milliseconds.
-fn in_unit(text: &str, unit: Unit) -> String {
+/// Converts a value in hours or minutes to milliseconds.
+fn to_topic_unit(text: &str, unit: Unit) -> String {
     let factor: i64 = match unit {
         Unit::Same => return text.to_string(),
         Unit::Hours => 3_600_000,
@@ -197,12 +201,16 @@ mod tests {
     use super::*;
     use crate::config::topic_def;
 
-    fn layers(fixed: &[(&str, &str)], cluster: &[(&str, &str)], broker: &[(&str, &str)]) -> ConfigLayers {
+    fn layers(
+        static_values: &[(&str, &str)],
+        cluster: &[(&str, &str)],
+        broker: &[(&str, &str)],
+    ) -> ConfigLayers {
         let map = |pairs: &[(&str, &str)]| -> ConfigMap {
             pairs.iter().map(|(key, value)| (Arc::from(*key), Arc::from(*value))).collect()
         };
         ConfigLayers {
-            static_config: Arc::new(fixed.iter().copied().collect()),
+            static_config: Arc::new(static_values.iter().copied().collect()),
             cluster_default: map(cluster),
             broker: map(broker),
         }
@@ -214,12 +222,12 @@ mod tests {
     }
 
     #[test]
-    fn the_finer_unit_wins_and_is_converted() {
+    fn finer_unit_takes_precedence_and_is_converted() {
         let hours = ("log.retention.hours", "2");
         let minutes = ("log.retention.minutes", "3");
         let millis = ("log.retention.ms", "5");
-        let expect = |fixed: &[(&str, &str)], name: &str, value: &str, source| {
-            assert_eq!(retention(&layers(fixed, &[], &[])), (name.into(), value.into(), source));
+        let expect = |static_values: &[(&str, &str)], name: &str, value: &str, source| {
+            assert_eq!(retention(&layers(static_values, &[], &[])), (name.into(), value.into(), source));
         };
         expect(&[], "retention.ms", "604800000", ConfigSource::Default);
         expect(&[hours], "log.retention.hours", "7200000", ConfigSource::StaticBroker);
@@ -235,16 +243,16 @@ mod tests {
     }
 
     #[test]
-    fn the_broker_beats_the_cluster_beats_the_file() {
+    fn per_broker_overrides_cluster_default_overrides_static() {
         let set = |value| ("log.retention.ms", value);
-        let fixed = [set("1")];
-        assert_eq!(retention(&layers(&fixed, &[set("2")], &[set("3")])).1, "3");
-        assert_eq!(retention(&layers(&fixed, &[set("2")], &[])).1, "2");
-        assert_eq!(retention(&layers(&fixed, &[], &[])).1, "1");
+        let static_values = [set("1")];
+        assert_eq!(retention(&layers(&static_values, &[set("2")], &[set("3")])).1, "3");
+        assert_eq!(retention(&layers(&static_values, &[set("2")], &[])).1, "2");
+        assert_eq!(retention(&layers(&static_values, &[], &[])).1, "1");
     }
 
     #[test]
-    fn a_stored_value_that_the_key_does_not_admit_counts_as_not_set() {
+    fn invalid_stored_value_is_treated_as_unset() {
         let layers = layers(&[("message.max.bytes", "7")], &[("message.max.bytes", "-5")], &[]);
         assert_eq!(layers.value(broker_def("message.max.bytes").unwrap()), Some(ConfigValue::Int(7)));
         let resolved = layers.topic_default(topic_def("max.message.bytes").unwrap());

@@ -11,16 +11,17 @@ use crate::image::SecurityProtocol;
 pub struct Listener {
     /// Name in upper case, such as `PLAINTEXT`.
     pub name: String,
-    /// Protocol, by the security protocol map.
+    /// The security protocol, from `listener.security.protocol.map`.
     pub security_protocol: SecurityProtocol,
-    /// Host name or address without brackets; empty means all addresses (to bind) or this host's name (to advertise).
+    /// Host name or address, without brackets. If empty, the node binds all interfaces and advertises its
+    /// host name.
     pub host: String,
-    /// TCP port; 0 lets the system choose one.
+    /// TCP port; 0 lets the operating system choose one.
     pub port: u16,
 }
 
 impl Listener {
-    /// Returns `true` if the host stands for all interfaces: it is empty, `0.0.0.0` or `::`.
+    /// Returns `true` if the host is a wildcard for all interfaces: empty, `0.0.0.0` or `::`.
     #[must_use]
     pub fn is_wildcard(&self) -> bool {
         self.host.is_empty() || self.host.parse::<IpAddr>().is_ok_and(|ip| ip.is_unspecified())
@@ -58,9 +59,9 @@ pub fn parse_listeners(
     Ok(listeners)
 }
 
-/// Parses `listener.security.protocol.map`; names are in upper case.
+/// Parses `listener.security.protocol.map`. Listener names are converted to upper case.
 ///
-/// `controller_names` of a default map stand for PLAINTEXT, as in Kafka.
+/// If the map is the default one, unmapped `controller_names` get PLAINTEXT, as in Kafka.
 ///
 /// Errors: an item is not of the form `NAME:PROTOCOL`, the protocol is unknown, or a name appears twice.
 pub(super) fn parse_protocol_map(
@@ -105,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn names_hosts_and_ports_are_taken_apart() {
+    fn listeners_parse_into_name_host_and_port() {
         assert_eq!(
             parse(&["PLAINTEXT://:9092", "internal://[::1]:9094", "CONTROLLER://localhost:0"]).unwrap(),
             [
@@ -117,7 +118,7 @@ mod tests {
     }
 
     #[test]
-    fn broken_listeners_are_refused_by_name() {
+    fn error_names_malformed_listener() {
         for (item, reason) in [
             ("localhost:9092", "is not of the form NAME://host:port"),
             ("PLAINTEXT://localhost", "has no port"),

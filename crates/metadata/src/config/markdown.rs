@@ -1,4 +1,4 @@
-//! The table as a page of the reference documentation.
+//! Generator of the config reference page.
 
 use std::fmt::Write;
 
@@ -8,15 +8,15 @@ use super::table::{
 };
 use super::{ConfigDef, ConfigType, DefaultValue, Status};
 
-/// The page `docs/reference/configs.md`.
+/// Renders `docs/reference/configs.md` from the config table.
 #[must_use]
 pub fn render() -> String {
     let mut page = String::from(
         "# Configuration keys\n\n\
          Generated from the config table: do not edit. Names, types, defaults and update modes are Apache Kafka's. \
          A key marked `no` or `not yet` is accepted with a warning and has no effect. For a key marked `rejected`, any \
-         value but the default stops the start, or gets INVALID_CONFIG as a dynamic config.\n\n\
-         Update: `read-only` keys stand in the configuration file; `per-broker` and `cluster-wide` keys can be changed \
+         value but the default fails startup, or gets INVALID_CONFIG as a dynamic config.\n\n\
+         Update: `read-only` keys are set in the configuration file; `per-broker` and `cluster-wide` keys can be changed \
          while the broker runs.\n",
     );
     section(&mut page, "Broker keys", &BROKER_CONFIGS);
@@ -24,8 +24,8 @@ pub fn render() -> String {
     section(&mut page, "Topic keys", &TOPIC_CONFIGS);
     section(&mut page, "Group keys", &GROUP_CONFIGS);
     section(&mut page, "Client metrics keys", &CLIENT_METRICS_CONFIGS);
-    section(&mut page, "Broker keys of Ottla's own", &OTTLA_BROKER_CONFIGS);
-    section(&mut page, "Topic keys of Ottla's own", &OTTLA_TOPIC_CONFIGS);
+    section(&mut page, "Ottla-specific broker keys", &OTTLA_BROKER_CONFIGS);
+    section(&mut page, "Ottla-specific topic keys", &OTTLA_TOPIC_CONFIGS);
     page
 }
 
@@ -64,7 +64,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_key_that_is_not_internal_has_a_row() {
+    fn every_public_key_has_row() {
         let page = render();
         assert!(page.contains("| `retention.ms` | long | `604800000` | dynamic | yes | "));
         assert!(page.contains("| `node.id` | int | (required) | read-only | yes | "));

@@ -1,20 +1,20 @@
-//! What a node was started with: the configuration file, and settings of the command line over it.
+//! The static config of a node: the configuration file, overridden by command-line settings.
 
 use std::collections::BTreeMap;
 
 use super::table::DYNAMIC_ONLY_BROKER_CONFIGS;
 use super::{PropertiesError, broker_def, parse_properties};
 
-/// A configuration that a node cannot start with.
+/// A configuration error that prevents a node from starting.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum StaticConfigError {
-    /// The file is not in properties syntax.
+    /// The file has a syntax error.
     #[error(transparent)]
     Properties(#[from] PropertiesError),
-    /// A key has a value that it does not admit.
+    /// A key has an invalid value.
     #[error("{0}")]
     InvalidValue(String),
-    /// A key that a node needs is not set.
+    /// A required key is not set.
     #[error("Missing required configuration \"{0}\" which has no default value.")]
     Missing(&'static str),
     /// Keys contradict each other.
@@ -25,43 +25,43 @@ pub enum StaticConfigError {
     Unsupported(String),
 }
 
-/// Values by key, as text. Keys that Kafka does not know are kept: listener-scoped keys and plug-ins' keys are among
-/// them.
+/// Unparsed static config values by key. Unknown keys are kept, because they include listener-scoped keys and
+/// the keys of plug-ins.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StaticConfig {
     values: BTreeMap<String, String>,
 }
 
 impl StaticConfig {
-    /// Reads a `server.properties` text. Nothing is checked yet but the syntax.
+    /// Parses the text of a `server.properties` file. The values are not validated; see [`Self::check`].
     ///
     /// Errors: the text is not in Java properties syntax.
     pub fn from_properties(text: &str) -> Result<Self, PropertiesError> {
         Ok(parse_properties(text)?.into_iter().collect())
     }
 
-    /// Sets one value, in place of an older one.
+    /// Sets a value, replacing any previous one.
     pub fn set(&mut self, key: impl Into<String>, value: impl Into<String>) {
         self.values.insert(key.into(), value.into());
     }
 
-    /// The value set for a key.
+    /// Returns the value of `key`, if it is set.
     #[must_use]
     pub fn get(&self, key: &str) -> Option<&str> {
         self.values.get(key).map(String::as_str)
     }
 
-    /// Every value that is set, in key order.
+    /// Returns all keys and values, sorted by key.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str)> {
         self.values.iter().map(|(key, value)| (key.as_str(), value.as_str()))
     }
 
-    /// Checks every value against its key.
+    /// Validates every value against the definition of its key.
     ///
-    /// Returns the keys that nobody knows, which a program should warn of. Listener-scoped keys
-    /// (`listener.name.<listener>.<key>`) count as known if the key at their end is.
+    /// Returns the unknown keys, for which the caller should log a warning. A listener-scoped key
+    /// (`listener.name.<listener>.<key>`) is known if `<key>` is.
     ///
-    /// Errors: the first value, in key order, that its key does not admit.
+    /// Errors: the first invalid value, in key order.
     pub fn check(&self) -> Result<Vec<&str>, StaticConfigError> {
         let mut unknown = Vec::new();
         for (key, value) in self.iter() {
@@ -80,7 +80,7 @@ impl StaticConfig {
     }
 }
 
-/// The plain key in `listener.name.<listener>.<key>` or `listener.name.<listener>.<mechanism>.<key>`.
+/// Returns the `<key>` in `listener.name.<listener>.<key>` or `listener.name.<listener>.<mechanism>.<key>`.
 pub(super) fn listener_scoped(key: &str) -> Option<&str> {
     let (_, plain) = key.strip_prefix("listener.name.")?.split_once('.')?;
     let without_mechanism = plain.split_once('.').map(|(_, key)| key).filter(|key| broker_def(key).is_some());
@@ -98,13 +98,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_value_of_a_repeated_key_counts() {
+    fn last_value_of_duplicate_key_wins() {
         let config = StaticConfig::from_properties("node.id=1\nnode.id=2").unwrap();
         assert_eq!(config.get("node.id"), Some("2"));
     }
 
     #[test]
-    fn values_are_checked_and_unknown_keys_are_named() {
+    fn values_are_validated_and_unknown_keys_are_reported() {
         let config = StaticConfig::from_properties(
             "node.id=1\nlog.retentoin.ms=5\nlistener.name.client.ssl.keystore.type=PEM\n\
              listener.name.client.scram-sha-256.sasl.jaas.config=x\nleader.replication.throttled.rate=1",

@@ -15,7 +15,7 @@ const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_UNENFORCED: &str = "ottla.allow.unenforced.security";
 const CONFIG_PROVIDERS: &str = "config.providers";
 
-/// Checks the settings of all layers that are in effect.
+/// Checks the static and dynamic configs for unsupported settings.
 ///
 /// Errors: [`StaticConfigError::Unsupported`] for the first setting that Ottla rejects.
 pub fn check(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
@@ -95,8 +95,8 @@ fn is_default(def: &ConfigDef, value: &str) -> bool {
         || def.default_text().is_some_and(|default| def.parse(default) == def.parse(value))
 }
 
-/// Rejects TLS and SASL on the listeners that the node binds, and on those that it connects to: a broker
-/// without the controller role does not bind its controller listener.
+/// Rejects TLS and SASL on the listeners that the node binds, and on the controller listener, which a broker
+/// without the controller role connects to but does not bind.
 fn check_listeners(layers: &ConfigLayers) -> Result<(), StaticConfigError> {
     const PROTOCOL_MAP: &str = "listener.security.protocol.map";
     let value = |key| broker_def(key).and_then(|def| layers.value(def));
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn settings_that_request_protection_stop_the_start() {
+    fn unsupported_security_settings_fail_startup() {
         for setting in [
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "create.topic.policy.class.name=a.Policy",
@@ -161,7 +161,7 @@ mod tests {
     }
 
     #[test]
-    fn secured_listeners_stop_the_start_even_if_the_node_only_connects_to_them() {
+    fn secured_listener_fails_startup_even_if_node_only_connects_to_it() {
         let map = "listener.security.protocol.map=A:PLAINTEXT,B:SASL_SSL\n";
         assert_eq!(check(&layers(&format!("{map}listeners=A://:1"))), Ok(()));
         for setting in ["listeners=A://:1,b://:2", "listeners=A://:1\ncontroller.listener.names=B"] {
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn every_key_without_effect_has_a_warning() {
+    fn every_ignored_key_has_warning() {
         let reason = |key: &str| why_ignored(ConfigResourceType::Broker, key, "7");
         for def in broker_defs() {
             assert_eq!(reason(def.name).is_none(), def.status == Status::Implemented, "{}", def.name);

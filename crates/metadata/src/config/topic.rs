@@ -1,23 +1,23 @@
-//! The configs of one topic as a typed struct: what the log and the partitions work with.
+//! Typed topic configs, as used by logs and partitions.
 
 use super::{ConfigDef, ConfigValue};
 use super::{ConfigLayers, topic_def, topic_defs};
 use crate::image::ConfigMap;
 use ottla_protocol::types::BrokerId;
 
-/// How old records leave a log. Neither flag: they stay.
+/// The cleanup policy of a log. If neither flag is set, records are retained forever.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
     /// Keep only the last record of each key.
     pub compact: bool,
-    /// Drop old segments by age and size.
+    /// Delete old segments by age and size.
     pub delete: bool,
 }
 
-/// Codec in which batches are stored.
+/// The compression codec of stored batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StoredCompression {
-    /// As the producer sent them.
+    /// Keep the producer's codec.
     Producer,
     /// Not compressed.
     Uncompressed,
@@ -31,40 +31,40 @@ pub enum StoredCompression {
     Zstd,
 }
 
-/// Who sets the timestamps of records.
+/// The source of record timestamps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TimestampType {
-    /// The producer.
+    /// The producer sets them.
     CreateTime,
-    /// The broker, at append.
+    /// The broker sets them on append.
     LogAppendTime,
 }
 
-/// What a record acknowledged with acks=all has survived (`ack.durability`).
+/// The durability guarantee for a record acknowledged with acks=all (`ack.durability`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AckDurability {
-    /// Synced while `min.insync.replicas` is 1, replicated otherwise.
+    /// `Synced` if `min.insync.replicas` is 1, otherwise `Replicated`.
     Auto,
-    /// It is on all in-sync replicas.
+    /// The record is in the page cache of every in-sync replica.
     Replicated,
-    /// It is synced to the leader's disk as well.
+    /// The record is also synced to disk on every in-sync replica.
     Synced,
 }
 
-/// Replicas that are copied at a limited rate while they are not in sync (KIP-73).
+/// Replicas whose replication is throttled while they are out of sync (KIP-73).
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum ThrottledReplicas {
-    /// None of them.
+    /// No replica.
     #[default]
     None,
-    /// All of the topic's.
+    /// All replicas of the topic.
     All,
-    /// These, by the index of their partition.
+    /// The listed replicas, as pairs of partition index and broker id.
     Some(Vec<(i32, BrokerId)>),
 }
 
 impl ThrottledReplicas {
-    /// Whether the replica of the partition on the broker is one of them.
+    /// Returns `true` if the replica of `partition` on `broker` is throttled.
     #[must_use]
     pub fn contains(&self, partition: i32, broker: BrokerId) -> bool {
         match self {
@@ -75,9 +75,9 @@ impl ThrottledReplicas {
     }
 }
 
-/// All configs of one topic, resolved. Fields are named after their keys; sizes are in bytes.
+/// The resolved configs of one topic. Fields are named after their keys; sizes are in bytes.
 #[derive(Clone, Debug, PartialEq)]
-#[allow(missing_docs)] // Each field is its key; the table says what it means.
+#[allow(missing_docs)] // Each field is named after its key, which the config table documents.
 pub struct TopicConfig {
     pub ack_durability: AckDurability,
     pub cleanup_policy: CleanupPolicy,
@@ -114,7 +114,7 @@ pub struct TopicConfig {
 }
 
 impl TopicConfig {
-    /// The configs of a topic without any of its own on this broker.
+    /// Resolves the configs of a topic without overrides on this broker.
     #[must_use]
     pub fn defaults(layers: &ConfigLayers) -> Self {
         let mut config = Self::blank();
@@ -125,7 +125,7 @@ impl TopicConfig {
         config
     }
 
-    /// These defaults under the topic's own configs. Values that their key does not admit are passed over.
+    /// Returns these configs with the topic's `overrides` applied. Invalid values are ignored.
     #[must_use]
     pub fn with_overrides(&self, overrides: &ConfigMap) -> Self {
         let mut config = self.clone();
@@ -137,7 +137,7 @@ impl TopicConfig {
         config
     }
 
-    /// Whether an acks=all response must wait for a sync on the in-sync replicas.
+    /// Returns `true` if an acks=all response must wait for a sync on the in-sync replicas.
     #[must_use]
     pub fn ack_needs_sync(&self) -> bool {
         match self.ack_durability {
@@ -153,7 +153,8 @@ impl TopicConfig {
         }
     }
 
-    /// Every field has its key here; the test below proves that none is missing.
+    /// Sets the field for `key`. The test `every_implemented_key_sets_its_field` checks that no key is
+    /// missing.
     fn apply(&mut self, key: &str, value: &ConfigValue) {
         match (key, value) {
             ("ack.durability", ConfigValue::Text(text)) => self.ack_durability = ack_durability(text),
@@ -170,7 +171,7 @@ impl TopicConfig {
                 self.follower_replication_throttled_replicas = throttled_replicas(items);
             }
             ("index.interval.bytes", ConfigValue::Int(bytes)) => self.index_interval_bytes = *bytes,
-            // Set after segment.bytes if at all: the table is in name order and has no default for it.
+            // This key has no default, so it replaces `segment.bytes` only if it is set.
             ("internal.segment.bytes", ConfigValue::Int(bytes)) => self.segment_bytes = *bytes,
             ("leader.replication.throttled.replicas", ConfigValue::List(items)) => {
                 self.leader_replication_throttled_replicas = throttled_replicas(items);
@@ -208,7 +209,7 @@ impl TopicConfig {
         }
     }
 
-    /// Something to apply the defaults of the table to.
+    /// Returns placeholder values, which [`Self::defaults`] overwrites.
     const fn blank() -> Self {
         Self {
             ack_durability: AckDurability::Auto,
@@ -248,7 +249,7 @@ impl TopicConfig {
 }
 
 impl Default for TopicConfig {
-    /// The defaults of the table.
+    /// Returns the defaults of the config table.
     fn default() -> Self {
         Self::defaults(&ConfigLayers::default())
     }
@@ -306,7 +307,7 @@ mod tests {
     }
 
     #[test]
-    fn defaults_are_kafkas() {
+    fn defaults_match_kafka() {
         let config = TopicConfig::default();
         assert_eq!(config.cleanup_policy, CleanupPolicy { compact: false, delete: true });
         assert_eq!(config.retention_ms, 604_800_000);
@@ -317,8 +318,8 @@ mod tests {
         assert!(config.ack_needs_sync());
     }
 
-    /// Another valid value for a key, to see whether the struct takes it.
-    fn other_value(def: &ConfigDef) -> &'static str {
+    /// Returns a valid value for the key that differs from its default.
+    fn non_default_value(def: &ConfigDef) -> &'static str {
         match (def.name, def.value_type) {
             ("compression.type", _) => "zstd",
             ("message.timestamp.type", _) => "LogAppendTime",
@@ -336,18 +337,18 @@ mod tests {
     }
 
     #[test]
-    fn every_implemented_key_reaches_its_field() {
+    fn every_implemented_key_sets_its_field() {
         let defaults = TopicConfig::default();
         for def in topic_defs().filter(|def| def.status == Status::Implemented) {
-            let changed = defaults.with_overrides(&overrides(&[(def.name, other_value(def))]));
+            let changed = defaults.with_overrides(&overrides(&[(def.name, non_default_value(def))]));
             assert_ne!(changed, defaults, "{}", def.name);
         }
     }
 
     #[test]
-    fn the_topic_beats_the_broker_and_bad_values_are_passed_over() {
-        let fixed = [("log.retention.hours", "1"), ("message.max.bytes", "5")].into_iter().collect();
-        let defaults = TopicConfig::defaults(&ConfigLayers::of_static(Arc::new(fixed)));
+    fn topic_overrides_broker_default_unless_invalid() {
+        let static_config = [("log.retention.hours", "1"), ("message.max.bytes", "5")].into_iter().collect();
+        let defaults = TopicConfig::defaults(&ConfigLayers::of_static(Arc::new(static_config)));
         assert_eq!(defaults.retention_ms, 3_600_000);
         let config =
             defaults.with_overrides(&overrides(&[("retention.ms", "7"), ("max.message.bytes", "x")]));
@@ -355,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_durability_syncs_only_where_one_replica_may_acknowledge() {
+    fn auto_durability_syncs_only_with_min_isr_of_one() {
         let needs = |pairs: &[(&str, &str)]| {
             TopicConfig::default().with_overrides(&overrides(pairs)).ack_needs_sync()
         };

@@ -1,4 +1,4 @@
-//! Whether the configs of a resource, taken together, are valid. Refusals carry Kafka's codes and words.
+//! Validation of the complete set of configs of a resource. Errors use Kafka's codes and messages.
 //!
 //! Source: Kafka `LogConfig.validate`, `GroupConfig.validate`, `ClientMetricsConfigs.validate`,
 //! `DynamicBrokerConfig.validateConfigs`, `ControllerConfigurationValidator`.
@@ -23,12 +23,12 @@ use crate::api_error::ApiError;
 use crate::image::ConfigMap;
 use crate::topic_name;
 
-/// Config values by key, all of one resource.
+/// The config values of one resource, by key.
 pub type Configs = BTreeMap<String, String>;
 
 /// Checks the name of a topic resource.
 ///
-/// Errors: `INVALID_REQUEST` if it is empty, `INVALID_TOPIC_EXCEPTION` if no topic may have it.
+/// Errors: `INVALID_REQUEST` if it is empty, `INVALID_TOPIC_EXCEPTION` if it is not a valid topic name.
 pub fn topic_resource_name(name: &str) -> Result<(), ApiError> {
     if name.is_empty() {
         return Err(ApiError::invalid_request("Default topic resources are not allowed."));
@@ -36,7 +36,7 @@ pub fn topic_resource_name(name: &str) -> Result<(), ApiError> {
     topic_name::validate(name).map_err(|reason| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason))
 }
 
-/// Checks the name of a broker resource: empty, or a node id.
+/// Checks the name of a broker resource, which must be empty or a node id.
 ///
 /// Errors: `INVALID_REQUEST`.
 pub fn broker_resource_name(name: &str) -> Result<(), ApiError> {
@@ -50,12 +50,11 @@ pub fn broker_resource_name(name: &str) -> Result<(), ApiError> {
     }
 }
 
-/// Checks all configs that a topic is about to have, under the defaults of the layers.
+/// Validates the complete proposed configs of a topic. `layers` supplies the defaults of unset keys.
 ///
-/// `existing` are those that it has.
+/// `existing` holds the topic's current configs.
 ///
-/// Errors: `INVALID_CONFIG` for unknown keys, values that their key does not admit, and values that contradict each
-/// other.
+/// Errors: `INVALID_CONFIG` for unknown keys, invalid values, and values that conflict with each other.
 pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLayers) -> Result<(), ApiError> {
     let unknown = configs.keys().find(|name| topic_def(name).is_none());
     if let Some(name) = unknown {
@@ -74,7 +73,7 @@ pub fn topic_configs(configs: &Configs, existing: &ConfigMap, layers: &ConfigLay
     remote_storage(&values, existing)
 }
 
-/// The values of a topic about to be changed.
+/// The effective values that a topic would have with the proposed configs.
 struct TopicValues<'a> {
     configs: &'a Configs,
     layers: &'a ConfigLayers,
@@ -101,7 +100,7 @@ impl TopicValues<'_> {
     }
 }
 
-/// Tiered storage can only be switched off, on a topic for which Kafka has switched it on.
+/// Rejects enabling tiered storage. It can only be disabled, on a topic for which Kafka enabled it.
 fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), ApiError> {
     if values.boolean("remote.storage.enable") {
         return Err(ApiError::invalid_config(
@@ -121,7 +120,7 @@ fn remote_storage(values: &TopicValues<'_>, existing: &ConfigMap) -> Result<(), 
     Ok(())
 }
 
-/// Returns `true` if the text is the value `true` of a boolean key.
+/// Returns `true` if `text` parses as the boolean `true`.
 #[must_use]
 pub fn is_true(text: &str) -> bool {
     text.trim().eq_ignore_ascii_case("true")
@@ -136,10 +135,10 @@ fn local_limit(values: &TopicValues<'_>, local_key: &str, total_key: &str) -> Re
     Ok(())
 }
 
-/// Checks all configs that a client metrics subscription is about to have.
+/// Validates the complete proposed configs of a client metrics subscription.
 ///
-/// Errors: `INVALID_REQUEST` for an empty name, an unknown key or an interval out of bounds; `INVALID_CONFIG` for values
-/// of the wrong type and for match patterns that are not `selector=pattern`.
+/// Errors: `INVALID_REQUEST` for an empty name, an unknown key or an interval out of bounds; `INVALID_CONFIG`
+/// for values of the wrong type and for match patterns that are not `selector=pattern`.
 pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiError> {
     const SELECTORS: [&str; 6] = [
         "client_instance_id",
@@ -181,8 +180,8 @@ pub fn client_metrics_configs(name: &str, configs: &Configs) -> Result<(), ApiEr
     Ok(())
 }
 
-/// Returns `false` if Java cannot compile the pattern. Java's syntax is a superset of the parser's (look-around,
-/// back references, more escapes), so only the errors that both have count.
+/// Returns `false` if Java cannot compile the pattern. Java's syntax is a superset of that of `regex_syntax`
+/// (look-around, back references, more escapes), so only the errors common to both are reported.
 fn is_regex(pattern: &str) -> bool {
     use regex_syntax::ast::{ErrorKind, parse::Parser};
     let is_invalid = |kind: &ErrorKind| {
@@ -201,13 +200,12 @@ fn is_regex(pattern: &str) -> bool {
     !pattern.is_empty() && !Parser::new().parse(pattern.trim()).is_err_and(|error| is_invalid(error.kind()))
 }
 
-/// Checks the dynamic configs that a broker, or with `per_broker` false all brokers, are about to have. The broker that
-/// a client asks does this before the controller is asked.
+/// Validates the proposed dynamic configs of one broker or, if `per_broker` is `false`, the cluster-wide
+/// ones. The broker that receives the request does this before it forwards the request to the controller.
 ///
-/// Errors: `INVALID_REQUEST` for keys that cannot change while a broker runs, keys that need a broker's id, and values
-/// that their key does not admit.
+/// Errors: `INVALID_REQUEST` for read-only keys, per-broker keys set cluster-wide, and invalid values.
 pub fn dynamic_broker_configs(configs: &Configs, per_broker: bool) -> Result<(), ApiError> {
-    let refuse = |reason: &str, names: &[&str]| {
+    let reject = |reason: &str, names: &[&str]| {
         if names.is_empty() {
             return Ok(());
         }
@@ -217,11 +215,11 @@ pub fn dynamic_broker_configs(configs: &Configs, per_broker: bool) -> Result<(),
         configs.keys().map(String::as_str).filter(|name| predicate(name)).collect()
     };
     let mode = |name: &str| broker_def(name).map(|def| def.update_mode);
-    refuse(
+    reject(
         "Cannot update these configs dynamically",
         &with(&|name| mode(name) == Some(UpdateMode::ReadOnly)),
     )?;
-    refuse(
+    reject(
         "These security configs can be dynamically updated only per-listener using the listener prefix",
         &with(&|name| SECURITY_KEYS.contains(&name)),
     )?;
@@ -239,51 +237,53 @@ pub fn dynamic_broker_configs(configs: &Configs, per_broker: bool) -> Result<(),
         }
         None => mode(name) == Some(UpdateMode::PerBroker),
     };
-    refuse(
+    reject(
         "Cannot update these configs at default cluster level, broker id must be specified",
         &with(&needs_broker),
     )
 }
 
-/// Checks the configuration that this broker would have with other dynamic configs, its own or those of all, as a whole: a broker whose
-/// configs contradict each other would not start again.
+/// Validates the effective configuration that this broker would have if `configs` replaced its per-broker or
+/// cluster-wide dynamic configs. A broker with conflicting configs would fail to restart.
 ///
-/// Errors: `INVALID_REQUEST` with the contradiction. Source: Kafka `KafkaConfig.validateValues`.
-pub fn broker_as_a_whole(
-    present: &ConfigLayers,
+/// Errors: `INVALID_REQUEST` with a description of the conflict.
+///
+/// Source: Kafka `KafkaConfig.validateValues`.
+pub fn effective_broker_config(
+    current: &ConfigLayers,
     configs: &Configs,
     per_broker: bool,
 ) -> Result<(), ApiError> {
-    let refuse = |reason: String| Err(ApiError::invalid_request(reason));
+    let reject = |reason: String| Err(ApiError::invalid_request(reason));
     let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
-    let layers = &present.with_dynamic(configs, per_broker);
+    let layers = &current.with_dynamic(configs, per_broker);
     let config = match BrokerConfig::resolve(layers) {
         Ok(config) => config,
-        Err(error) if BrokerConfig::resolve(present).is_ok() => return refuse(error.to_string()),
-        // It is not these that are wrong.
+        Err(error) if BrokerConfig::resolve(current).is_ok() => return reject(error.to_string()),
+        // The current configuration is already invalid, so this change is not the cause.
         Err(_) => return Ok(()),
     };
     let violations = |layers| [broker_errors(layers), broker_warnings(layers)].concat();
-    let known = violations(present);
+    let known = violations(current);
     if let Some(violation) = violations(layers).into_iter().find(|violation| !known.contains(violation)) {
-        return refuse(violation);
+        return reject(violation);
     }
     if !per_broker {
-        // Others have other directories.
+        // The remaining checks depend on this broker's listeners and log directories.
         return Ok(());
     }
-    listeners::check_change(present, &config.node)?;
+    listeners::check_change(current, &config.node)?;
     let (cordoned, log_dirs) = (&config.node.cordoned_log_dirs, &config.node.log_dirs);
     if cordoned.iter().any(|dir| dir == "*") {
         if cordoned.len() > 1 {
-            return refuse("When cordoned.log.dirs is set to *, it must not contain other values".into());
+            return reject("When cordoned.log.dirs is set to *, it must not contain other values".into());
         }
         return Ok(());
     }
     let missing: Vec<&str> =
         cordoned.iter().filter(|dir| !log_dirs.contains(dir)).map(String::as_str).collect();
     if !missing.is_empty() {
-        return refuse(format!(
+        return reject(format!(
             "All entries in cordoned.log.dirs must be present in log.dirs or log.dir. Missing entries : {}",
             missing.join(", ")
         ));
@@ -291,26 +291,28 @@ pub fn broker_as_a_whole(
     Ok(())
 }
 
-/// Checks the dynamic configs that this broker, or with `per_broker` false all brokers, are about to have. The
-/// broker that receives the request does this before it forwards the request: the controller does not know the
-/// broker's static configuration, and a Kafka controller does not know what Ottla supports.
+/// Validates the proposed dynamic configs of this broker or, if `per_broker` is `false`, the cluster-wide
+/// ones. The broker that receives the request does this before it forwards the request: the controller does
+/// not know the broker's static configuration, and a Kafka controller does not know what Ottla supports.
 ///
 /// Errors: `INVALID_CONFIG` for a setting that Ottla cannot honor, `INVALID_REQUEST` for an invalid one.
-pub fn broker_update(present: &ConfigLayers, configs: &Configs, per_broker: bool) -> Result<(), ApiError> {
+pub fn broker_update(current: &ConfigLayers, configs: &Configs, per_broker: bool) -> Result<(), ApiError> {
     dynamic_broker_configs(configs, per_broker)?;
-    let existing = if per_broker { present.broker() } else { present.cluster_default() };
+    let existing = if per_broker { current.broker() } else { current.cluster_default() };
     for (key, value) in configs {
         if existing.get(key.as_str()).is_none_or(|old| **old != **value) {
             support::check_dynamic(key, value).map_err(ApiError::invalid_config)?;
         }
     }
-    broker_as_a_whole(present, configs, per_broker)?;
+    effective_broker_config(current, configs, per_broker)?;
     let configs = configs.iter().map(|(key, value)| (Arc::from(&**key), Arc::from(&**value))).collect();
-    broker::check_thread_counts(present, &present.with_dynamic(configs, per_broker))
+    broker::check_thread_counts(current, &current.with_dynamic(configs, per_broker))
         .map_err(ApiError::invalid_request)
 }
 
-/// Keys that hold secrets or files of a listener. Source: Kafka `DYNAMIC_SECURITY_CONFIGS`.
+/// Keys for the key store and trust store of a listener.
+///
+/// Source: Kafka `DYNAMIC_SECURITY_CONFIGS`.
 const SECURITY_KEYS: [&str; 10] = [
     "ssl.key.password",
     "ssl.keystore.certificate.chain",
@@ -324,7 +326,7 @@ const SECURITY_KEYS: [&str; 10] = [
     "ssl.truststore.type",
 ];
 
-/// The key in `listener.name.<listener>.<key>`.
+/// Returns the `<key>` in `listener.name.<listener>.<key>`.
 fn listener_key(name: &str) -> Option<&str> {
     name.strip_prefix("listener.name.")?.split_once('.').map(|(_, key)| key)
 }
@@ -334,13 +336,13 @@ fn parse(def: Option<&ConfigDef>, text: &str) -> Result<Option<ConfigValue>, Api
     parsed.map_err(|error| ApiError::invalid_config(error.to_string()))
 }
 
-/// Whether append and subtract work on a key of a broker, topic, group or subscription.
+/// Returns `true` if the key is a list, and so supports the APPEND and SUBTRACT operations.
 #[must_use]
 pub fn is_list(def: Option<&ConfigDef>) -> bool {
     def.is_some_and(|def| def.value_type == super::ConfigType::List)
 }
 
-/// Whether a key can stand in a configuration file.
+/// Returns `true` if the key can only be set dynamically, not in the configuration file.
 #[must_use]
 pub fn is_dynamic_only(name: &str) -> bool {
     DYNAMIC_ONLY_BROKER_CONFIGS.iter().any(|def| def.name == name)
@@ -356,14 +358,14 @@ mod tests {
         pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
     }
 
-    fn refusal(result: Result<(), ApiError>) -> (i16, String) {
+    fn code_and_text(result: Result<(), ApiError>) -> (i16, String) {
         result.map_or_else(|error| (error.code.0, error.text().to_string()), |()| (0, String::new()))
     }
 
     #[test]
-    fn topic_configs_are_checked_one_by_one_and_together() {
+    fn topic_configs_are_validated_individually_and_together() {
         let check = |pairs: &[(&str, &str)]| {
-            refusal(topic_configs(&configs(pairs), &ConfigMap::new(), &ConfigLayers::default()))
+            code_and_text(topic_configs(&configs(pairs), &ConfigMap::new(), &ConfigLayers::default()))
         };
         assert_eq!(check(&[("retention.ms", "1"), ("ack.durability", "synced")]).0, 0);
         assert_eq!(check(&[("nope", "1")]), (40, "Unknown topic config name: nope".into()));
@@ -380,16 +382,16 @@ mod tests {
     }
 
     #[test]
-    fn tiered_storage_cannot_be_enabled_even_if_the_broker_key_is_set() {
-        let fixed = [("remote.log.storage.system.enable", "true")].into_iter().collect();
-        let layers = ConfigLayers::of_static(Arc::new(fixed));
+    fn tiered_storage_cannot_be_enabled_even_with_broker_key_set() {
+        let static_config = [("remote.log.storage.system.enable", "true")].into_iter().collect();
+        let layers = ConfigLayers::of_static(Arc::new(static_config));
         let tiered = configs(&[("remote.storage.enable", "true")]);
-        assert_eq!(refusal(topic_configs(&tiered, &ConfigMap::new(), &layers)).0, 40);
+        assert_eq!(code_and_text(topic_configs(&tiered, &ConfigMap::new(), &layers)).0, 40);
     }
 
     #[test]
-    fn client_metrics_intervals_and_patterns_are_bounded() {
-        let check = |pairs: &[(&str, &str)]| refusal(client_metrics_configs("m", &configs(pairs))).0;
+    fn client_metrics_intervals_and_patterns_are_validated() {
+        let check = |pairs: &[(&str, &str)]| code_and_text(client_metrics_configs("m", &configs(pairs))).0;
         assert_eq!(check(&[("interval.ms", "100"), ("match", "client_id=a.*,client_software_name=x")]), 0);
         assert_eq!(check(&[("interval.ms", "99")]), 42);
         assert_eq!(check(&[("interval.ms", "x")]), 40);
@@ -402,11 +404,11 @@ mod tests {
     }
 
     #[test]
-    fn dynamic_broker_configs_must_go_with_what_the_broker_was_started_with() {
+    fn dynamic_broker_configs_must_be_consistent_with_static_config() {
         let text = "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=C\nlog.dirs=/a,/b\n\
                     listeners=PLAINTEXT://:1,C://:2";
-        let fixed = super::super::StaticConfig::from_properties(text).unwrap();
-        let layers = ConfigLayers::of_static(Arc::new(fixed));
+        let static_config = super::super::StaticConfig::from_properties(text).unwrap();
+        let layers = ConfigLayers::of_static(Arc::new(static_config));
         let zero = ("max.connections.per.ip", "0");
         for (pairs, code) in [
             (&[("listeners", "PLAINTEXT://:3")][..], 42),
@@ -420,15 +422,16 @@ mod tests {
             (&[("cordoned.log.dirs", "/a,*")], 42),
             (&[("cordoned.log.dirs", "/a")], 0),
         ] {
-            let refused = refusal(broker_as_a_whole(&layers, &configs(pairs), true));
-            assert_eq!(refused.0, code, "{pairs:?}: {}", refused.1);
+            let error = code_and_text(effective_broker_config(&layers, &configs(pairs), true));
+            assert_eq!(error.0, code, "{pairs:?}: {}", error.1);
         }
     }
 
     #[test]
     fn dynamic_broker_configs_respect_their_update_mode() {
-        let check =
-            |pairs: &[(&str, &str)], per_broker| refusal(dynamic_broker_configs(&configs(pairs), per_broker));
+        let check = |pairs: &[(&str, &str)], per_broker| {
+            code_and_text(dynamic_broker_configs(&configs(pairs), per_broker))
+        };
         assert_eq!(check(&[("log.retention.ms", "5")], false).0, 0);
         assert_eq!(check(&[("my.own.key", "5")], false).0, 0);
         assert_eq!(
@@ -446,9 +449,12 @@ mod tests {
 
     #[test]
     fn broker_names_are_node_ids() {
-        assert_eq!(refusal(broker_resource_name("")).0, 0);
-        assert_eq!(refusal(broker_resource_name("7")).0, 0);
-        assert_eq!(refusal(broker_resource_name("-7")).1, "Invalid negative broker ID.");
-        assert_eq!(refusal(broker_resource_name("x")).1, "Unable to parse broker name as a base 10 number.");
+        assert_eq!(code_and_text(broker_resource_name("")).0, 0);
+        assert_eq!(code_and_text(broker_resource_name("7")).0, 0);
+        assert_eq!(code_and_text(broker_resource_name("-7")).1, "Invalid negative broker ID.");
+        assert_eq!(
+            code_and_text(broker_resource_name("x")).1,
+            "Unable to parse broker name as a base 10 number."
+        );
     }
 }

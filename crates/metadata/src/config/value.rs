@@ -1,4 +1,4 @@
-//! How a value is parsed, checked against its key, and written.
+//! Parsing, validation and formatting of config values.
 //!
 //! Source: Kafka `ConfigDef.parseType`, its `Validator`s and `ConfigException`: the messages are the same.
 
@@ -28,7 +28,7 @@ pub enum ConfigValue {
     Password(String),
 }
 
-/// A value that its key does not admit, in the words of Kafka's `ConfigException`.
+/// An invalid config value, with the message of Kafka's `ConfigException`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidConfig(pub String);
@@ -40,9 +40,9 @@ impl InvalidConfig {
 }
 
 impl ConfigDef {
-    /// Parses a value and checks it.
+    /// Parses and validates a value.
     ///
-    /// Errors: the value is not of the key's type, or its validator refuses it.
+    /// Errors: the value is not of the key's type, or the key's validator rejects it.
     pub fn parse(&self, text: &str) -> Result<ConfigValue, InvalidConfig> {
         let value = self.parse_type(text)?;
         self.validate(&value)?;
@@ -74,7 +74,7 @@ impl ConfigDef {
         })
     }
 
-    /// Items of a list. A key whose list has a validator drops repeated items, as Kafka does.
+    /// Splits a list into items. As in Kafka, duplicates are dropped if the key has a list validator.
     fn parse_list(&self, trimmed: &str) -> Vec<String> {
         if trimmed.is_empty() {
             return Vec::new();
@@ -207,7 +207,7 @@ fn check_quorum_voters(name: &str, items: &[String]) -> Result<(), InvalidConfig
     Ok(())
 }
 
-/// Node ids are integers of 31 bits.
+/// Node ids are non-negative 32-bit integers.
 mod u31 {
     pub struct NodeId;
 
@@ -234,7 +234,7 @@ fn check_offset_reset(name: &str, text: &str) -> Result<(), InvalidConfig> {
 }
 
 impl fmt::Display for ConfigValue {
-    /// The value as Kafka's `ConfigDef.convertToString` writes it. Passwords show as `[hidden]`.
+    /// Formats the value like Kafka's `ConfigDef.convertToString`. Passwords appear as `[hidden]`.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Boolean(value) => value.fmt(f),
@@ -249,7 +249,7 @@ impl fmt::Display for ConfigValue {
     }
 }
 
-/// A number as Java's `Double.toString` writes it.
+/// Formats a number like Java's `Double.toString`.
 #[must_use]
 pub fn double_text(value: f64) -> String {
     let size = value.abs();
@@ -293,7 +293,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_are_in_kafkas_words() {
+    fn error_messages_match_kafka() {
         for (name, text, expected) in [
             (
                 "retention.ms",
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn broker_lists_may_not_be_empty_where_kafka_forbids_it() {
+    fn empty_list_is_rejected_as_in_kafka() {
         let error = broker_def("log.dirs").unwrap().parse("").unwrap_err().to_string();
         assert_eq!(
             error,
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn doubles_are_written_as_java_writes_them() {
+    fn doubles_are_formatted_as_in_java() {
         for (value, text) in [
             (0.5, "0.5"),
             (1.0, "1.0"),
@@ -366,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn every_default_is_valid_and_in_its_own_spelling() {
+    fn every_default_is_valid_and_canonical() {
         for def in crate::config::all_defs() {
             let Some(text) = def.default_text() else { continue };
             let value = def.parse(text).unwrap_or_else(|error| panic!("{error}"));

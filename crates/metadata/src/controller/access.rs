@@ -1,55 +1,55 @@
-//! What a request's principal may do: asked by decisions, answered by whoever knows ACLs and quotas.
+//! Authorization and quota hooks. The caller implements them for the principal of each request.
 
-/// What a principal may do with topics. The default is everything, as without an authorizer.
+/// A principal's permissions on topics. The default methods allow everything, as if there were no authorizer.
 pub trait TopicAccess {
-    /// Whether it may create this topic.
+    /// Returns `true` if the principal may create the topic.
     fn may_create(&self, _topic: &str) -> bool {
         true
     }
 
-    /// Whether it may know that this topic exists.
+    /// Returns `true` if the principal may describe the topic, and so learn that it exists.
     fn may_describe(&self, _topic: &str) -> bool {
         true
     }
 
-    /// Whether it may see this topic's configs.
+    /// Returns `true` if the principal may describe the topic's configs.
     fn may_describe_configs(&self, _topic: &str) -> bool {
         true
     }
 
-    /// Whether it may delete this topic.
+    /// Returns `true` if the principal may delete the topic.
     fn may_delete(&self, _topic: &str) -> bool {
         true
     }
 
-    /// Whether it may add partitions to this topic.
+    /// Returns `true` if the principal may add partitions to the topic.
     fn may_alter(&self, _topic: &str) -> bool {
         true
     }
 }
 
-/// A principal that may do everything.
+/// A [`TopicAccess`] that allows everything.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AllowAll;
 
 impl TopicAccess for AllowAll {}
 
-/// The budget is used up.
+/// The error for an exhausted mutation quota.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuotaExceeded {
-    /// How long to wait before the next try, in milliseconds.
+    /// Time to wait before retrying, in milliseconds.
     pub throttle_time_ms: i32,
 }
 
-/// A principal's budget of partition mutations (KIP-599).
+/// A principal's partition mutation quota (KIP-599).
 pub trait MutationQuota {
-    /// Takes the creation or deletion of `partitions` partitions out of the budget.
+    /// Charges the creation or deletion of `partitions` partitions to the quota.
     ///
-    /// Errors: the budget is used up; nothing is taken.
+    /// Errors: the quota is exhausted. Nothing is charged in that case.
     fn charge(&mut self, partitions: usize) -> Result<(), QuotaExceeded>;
 }
 
-/// A budget without bound.
+/// A [`MutationQuota`] without a limit.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Unlimited;
 

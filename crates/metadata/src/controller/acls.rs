@@ -1,4 +1,4 @@
-//! CreateAcls, DeleteAcls and DescribeAcls: access control entries are kept and found. Nothing here enforces them.
+//! CreateAcls, DeleteAcls and DescribeAcls. This module stores and looks up ACLs; it does not enforce them.
 //!
 //! Source: KIP-140, KIP-290, KIP-801; Kafka `AclApis`, `AclControlManager`.
 
@@ -27,7 +27,7 @@ use crate::config::StaticConfig;
 use crate::image::{AclsImage, StandardAcl};
 use filter::{ANY, Filter, LITERAL, MATCH, OPERATIONS, PERMISSIONS, PREFIXED, RESOURCE_TYPES};
 
-/// The type of the resource that is the cluster, and its only name.
+/// The type and the only valid name of the cluster resource.
 const CLUSTER: (i8, &str) = (4, "kafka-cluster");
 /// Maximum number of comparisons of an entry with a filter in one DeleteAcls request.
 const COMPARISONS_MAX: usize = 20_000_000;
@@ -35,10 +35,12 @@ const COMPARISONS_MAX: usize = 20_000_000;
 const MATCHED_BYTES_MAX: usize = 32 << 20;
 
 impl Controller {
-    /// Decides a CreateAcls request. Each entry is kept or refused alone; one that is there already is no error.
+    /// Handles a CreateAcls request. Each ACL succeeds or fails independently. Creating an existing ACL
+    /// succeeds.
     ///
-    /// Errors of the whole: `SECURITY_DISABLED` without `authorizer.class.name`; `UNKNOWN_SERVER_ERROR` if an entry has a value that
-    /// only filters may have; `POLICY_VIOLATION` for more than [`RECORDS_PER_REQUEST_MAX`] new entries.
+    /// Errors for the whole request: `SECURITY_DISABLED` without `authorizer.class.name`;
+    /// `UNKNOWN_SERVER_ERROR` if an ACL has a value that is valid only in filters; `POLICY_VIOLATION` for
+    /// more than [`RECORDS_PER_REQUEST_MAX`] new ACLs.
     #[must_use]
     pub fn create_acls(
         &self,
@@ -46,19 +48,21 @@ impl Controller {
         context: &mut RequestContext<'_>,
     ) -> Outcome<CreateAclsResponse> {
         self.try_create_acls(request, context.seed)
-            .unwrap_or_else(|error| Outcome::unchanged(refuse_create_acls(request, &error)))
+            .unwrap_or_else(|error| Outcome::unchanged(reject_create_acls(request, &error)))
     }
 
-    /// Decides a DeleteAcls request. Each filter is told all that it matches, whether or not another one does, too.
+    /// Handles a DeleteAcls request. The result of each filter lists all its matches, even those that another
+    /// filter also matches.
     ///
-    /// Errors of the whole: `SECURITY_DISABLED` without `authorizer.class.name`; `POLICY_VIOLATION` for more filters than
-    /// [`RECORDS_PER_REQUEST_MAX`]. A filter that takes the number of matches beyond that is refused with `INVALID_REQUEST`.
+    /// Errors for the whole request: `SECURITY_DISABLED` without `authorizer.class.name`; `POLICY_VIOLATION`
+    /// for more than [`RECORDS_PER_REQUEST_MAX`] filters. A filter that raises the total number of matches
+    /// above that limit is rejected with `INVALID_REQUEST`.
     #[must_use]
     pub fn delete_acls(&self, request: &DeleteAclsRequest) -> Outcome<DeleteAclsResponse> {
         if let Err(error) =
             check_authorizer(&self.config.static_config).and_then(|()| check_record_count(&request.filters))
         {
-            return Outcome::unchanged(refuse_delete_acls(request, &error));
+            return Outcome::unchanged(reject_delete_acls(request, &error));
         }
         let (mut removed, mut search) = (BTreeSet::new(), DeletionSearch::new(&self.latest.acls));
         let mut filter_results = Vec::new();
@@ -66,10 +70,10 @@ impl Controller {
             filter_results.push(match search.find(&Filter::from(filter)) {
                 Ok(found) => {
                     removed.extend(found.iter().map(|(id, _)| *id));
-                    let matching_acls = found.into_iter().map(|(_, acl)| deleted(acl)).collect();
+                    let matching_acls = found.into_iter().map(|(_, acl)| matching_acl(acl)).collect();
                     DeleteAclsFilterResult { error_code: 0, error_message: None, matching_acls }
                 }
-                Err(error) => refused_filter(&error),
+                Err(error) => filter_error(&error),
             });
         }
         let records = removed.into_iter().map(|id| RemoveAccessControlEntryRecord { id }.into()).collect();
@@ -82,17 +86,17 @@ impl Controller {
         seed: u64,
     ) -> Result<Outcome<CreateAclsResponse>, ApiError> {
         check_authorizer(&self.config.static_config)?;
-        if request.creations.iter().any(is_a_filter) {
+        if request.creations.iter().any(has_filter_value) {
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR.into());
         }
         let (mut missing, mut results) = (BTreeSet::new(), Vec::new());
         for creation in &request.creations {
-            results.push(match checked(creation) {
+            results.push(match validate_creation(creation) {
                 Ok(acl) => {
                     missing.insert(acl);
                     AclCreationResult::default()
                 }
-                Err(error) => refused_creation(&error),
+                Err(error) => creation_error(&error),
             });
         }
         for acl in self.latest.acls.by_id.values() {
@@ -150,7 +154,9 @@ impl<'a> DeletionSearch<'a> {
     }
 }
 
-/// Answers DescribeAcls from the committed entries; any node does. Errors: `SECURITY_DISABLED` without `authorizer.class.name`.
+/// Handles a DescribeAcls request from the committed ACLs. Any node can serve it.
+///
+/// Errors: `SECURITY_DISABLED` without `authorizer.class.name`.
 #[must_use]
 pub fn describe_acls(
     config: &StaticConfig,
@@ -177,19 +183,16 @@ pub fn describe_acls(
     DescribeAclsResponse { resources: resources.collect(), ..Default::default() }
 }
 
-/// The response that refuses every entry of a request.
+/// Builds a response that rejects every ACL of `request` with `error`.
 #[must_use]
-pub fn refuse_create_acls(request: &CreateAclsRequest, error: &ApiError) -> CreateAclsResponse {
-    CreateAclsResponse {
-        throttle_time_ms: 0,
-        results: vec![refused_creation(error); request.creations.len()],
-    }
+pub fn reject_create_acls(request: &CreateAclsRequest, error: &ApiError) -> CreateAclsResponse {
+    CreateAclsResponse { throttle_time_ms: 0, results: vec![creation_error(error); request.creations.len()] }
 }
 
-/// The response that refuses every filter of a request.
+/// Builds a response that rejects every filter of `request` with `error`.
 #[must_use]
-pub fn refuse_delete_acls(request: &DeleteAclsRequest, error: &ApiError) -> DeleteAclsResponse {
-    let filter_results = vec![refused_filter(error); request.filters.len()];
+pub fn reject_delete_acls(request: &DeleteAclsRequest, error: &ApiError) -> DeleteAclsResponse {
+    let filter_results = vec![filter_error(error); request.filters.len()];
     DeleteAclsResponse { throttle_time_ms: 0, filter_results }
 }
 
@@ -200,16 +203,16 @@ fn check_authorizer(config: &StaticConfig) -> Result<(), ApiError> {
     }
 }
 
-fn is_a_filter(creation: &AclCreation) -> bool {
+fn has_filter_value(creation: &AclCreation) -> bool {
     let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
     [resource_type, resource_pattern_type, operation, permission_type].contains(&ANY)
         || resource_pattern_type == MATCH
 }
 
-fn checked(creation: &AclCreation) -> Result<StandardAcl, ApiError> {
+fn validate_creation(creation: &AclCreation) -> Result<StandardAcl, ApiError> {
     let AclCreation { resource_type, resource_pattern_type, operation, permission_type, .. } = *creation;
     let AclCreation { resource_name, principal, host, .. } = creation.clone();
-    let complaint = if resource_type == CLUSTER.0 && resource_name != CLUSTER.1 {
+    let reason = if resource_type == CLUSTER.0 && resource_name != CLUSTER.1 {
         "The only valid name for the CLUSTER resource is kafka-cluster"
     } else if resource_name.is_empty() {
         "Invalid empty resource name"
@@ -238,10 +241,10 @@ fn checked(creation: &AclCreation) -> Result<StandardAcl, ApiError> {
             permission_type,
         });
     };
-    Err(ApiError::invalid_request(complaint))
+    Err(ApiError::invalid_request(reason))
 }
 
-fn deleted(acl: &StandardAcl) -> DeleteAclsMatchingAcl {
+fn matching_acl(acl: &StandardAcl) -> DeleteAclsMatchingAcl {
     DeleteAclsMatchingAcl {
         error_code: 0,
         error_message: None,
@@ -255,11 +258,11 @@ fn deleted(acl: &StandardAcl) -> DeleteAclsMatchingAcl {
     }
 }
 
-fn refused_creation(error: &ApiError) -> AclCreationResult {
+fn creation_error(error: &ApiError) -> AclCreationResult {
     AclCreationResult { error_code: error.code.into(), error_message: error.message.clone() }
 }
 
-fn refused_filter(error: &ApiError) -> DeleteAclsFilterResult {
+fn filter_error(error: &ApiError) -> DeleteAclsFilterResult {
     let (error_code, error_message) = (error.code.into(), error.message.clone());
     DeleteAclsFilterResult { error_code, error_message, matching_acls: Vec::new() }
 }

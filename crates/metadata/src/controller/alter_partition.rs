@@ -1,11 +1,13 @@
-//! AlterPartition: a leader changes its ISR, or tells that it has recovered.
+//! AlterPartition: a leader changes its ISR, or reports that it has recovered from an unclean election.
 //!
 //! Source: Kafka `ReplicationControlManager.alterPartition`, `validateAlterPartitionData`.
 
 use std::collections::BTreeSet;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData as Asked};
+use ottla_protocol::messages::alter_partition_request::{
+    AlterPartitionRequest, PartitionData as RequestedPartition,
+};
 use ottla_protocol::messages::alter_partition_response::{AlterPartitionResponse, PartitionData, TopicData};
 use ottla_protocol::messages::metadata_record::MetadataRecord;
 use ottla_protocol::planted::{Bug, has_bug};
@@ -15,7 +17,7 @@ use super::{Controller, Outcome, RequestContext};
 use crate::image::{BrokerEpoch, LeaderRecoveryState, PartitionRegistration, TopicImage, merge_partition};
 
 impl Controller {
-    /// Decides an AlterPartition request: partition by partition.
+    /// Handles an AlterPartition request. Each partition succeeds or fails independently.
     #[must_use]
     pub fn alter_partition(
         &self,
@@ -28,41 +30,41 @@ impl Controller {
         }
         let leader = BrokerId(request.broker_id);
         let (mut records, mut seen) = (Vec::new(), BTreeSet::new());
-        let topics = request.topics.iter().map(|asked| {
-            let topic = self.latest.topics.by_id(TopicId(asked.topic_id));
-            let partitions = asked.partitions.iter().map(|asked| {
+        let topics = request.topics.iter().map(|topic_data| {
+            let topic = self.latest.topics.by_id(TopicId(topic_data.topic_id));
+            let partitions = topic_data.partitions.iter().map(|requested| {
                 let altered = match topic {
                     // A second record would be based on a state that the first one has replaced.
-                    Some(topic) if !seen.insert((topic.id, asked.partition_index)) => {
+                    Some(topic) if !seen.insert((topic.id, requested.partition_index)) => {
                         Err(ErrorCode::INVALID_REQUEST)
                     }
                     Some(topic) => {
-                        self.alter_one_partition(leader, topic, asked, context.api_version, &mut records)
+                        self.alter_one_partition(leader, topic, requested, context.api_version, &mut records)
                     }
                     None => Err(ErrorCode::UNKNOWN_TOPIC_ID),
                 };
-                response_of(asked.partition_index, altered)
+                response_of(requested.partition_index, altered)
             });
-            TopicData { topic_id: asked.topic_id, partitions: partitions.collect() }
+            TopicData { topic_id: topic_data.topic_id, partitions: partitions.collect() }
         });
         let topics = topics.collect();
         Outcome::in_order(records, AlterPartitionResponse { topics, ..Default::default() })
     }
 
-    /// The partition as it is afterwards.
+    /// Validates the change to one partition, adds its record to `records`, and returns the resulting state.
     fn alter_one_partition(
         &self,
         leader: BrokerId,
         topic: &TopicImage,
-        asked: &Asked,
+        requested: &RequestedPartition,
         api_version: i16,
         records: &mut Vec<MetadataRecord>,
     ) -> Result<PartitionRegistration, ErrorCode> {
-        let index = asked.partition_index;
+        let index = requested.partition_index;
         let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let isr = proposed_isr(asked, api_version);
-        let recovery = LeaderRecoveryState::from_value(asked.leader_recovery_state).unwrap_or_default();
-        check_epochs(leader, partition, asked)?;
+        let isr = proposed_isr(requested, api_version);
+        let recovery = LeaderRecoveryState::from_value(requested.leader_recovery_state).unwrap_or_default();
+        check_epochs(leader, partition, requested)?;
         self.check_isr(partition, &isr, recovery)?;
         let layers = self.layers();
         let min_isr = self.configured_min_isr(topic, &layers);
@@ -73,12 +75,13 @@ impl Controller {
         change.set_isr(isr.into_iter().map(|(id, _)| id).collect());
         change.set_recovery_state(recovery);
         let Some(record) = change.build() else { return Ok(PartitionRegistration::clone(partition)) };
-        // The builder keeps replicas and directories in step, so the change always fits.
+        // The builder keeps replicas and directories consistent, so the merge cannot fail.
         let after =
             merge_partition(topic.id, partition, &record).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
         let leader_moves = record.leader != leader.0 && record.leader != super::leadership::NO_LEADER_CHANGE;
         records.push(record.into());
-        // A reassignment that this ISR completes may take the leadership away: the only error with a record.
+        // The new ISR may complete a reassignment that moves the leadership. This is the only error that
+        // comes with a record.
         if leader_moves { Err(ErrorCode::NEW_LEADER_ELECTED) } else { Ok(after) }
     }
 
@@ -119,7 +122,9 @@ impl Controller {
         }
     }
 
-    /// Whether a broker is registered with this epoch. Source: Kafka `ClusterControlManager.checkBrokerEpoch`.
+    /// Checks that a broker is registered with this epoch.
+    ///
+    /// Source: Kafka `ClusterControlManager.checkBrokerEpoch`.
     pub(super) fn check_broker_epoch(&self, id: i32, epoch: i64) -> Result<(), ErrorCode> {
         match self.latest.cluster.broker(BrokerId(id)) {
             Some(broker) if broker.epoch == BrokerEpoch(epoch) => Ok(()),
@@ -128,28 +133,32 @@ impl Controller {
     }
 }
 
-/// Before version 3 the members come without their epochs.
-fn proposed_isr(asked: &Asked, api_version: i16) -> Vec<(BrokerId, BrokerEpoch)> {
+/// Returns the proposed ISR with broker epochs. Requests before version 3 carry no epochs.
+fn proposed_isr(requested: &RequestedPartition, api_version: i16) -> Vec<(BrokerId, BrokerEpoch)> {
     if api_version < 3 {
-        return asked.new_isr.iter().map(|id| (BrokerId(*id), BrokerEpoch::UNKNOWN)).collect();
+        return requested.new_isr.iter().map(|id| (BrokerId(*id), BrokerEpoch::UNKNOWN)).collect();
     }
-    let members = asked.new_isr_with_epochs.iter();
+    let members = requested.new_isr_with_epochs.iter();
     members.map(|member| (BrokerId(member.broker_id), BrokerEpoch(member.broker_epoch))).collect()
 }
 
-fn check_epochs(leader: BrokerId, partition: &PartitionRegistration, asked: &Asked) -> Result<(), ErrorCode> {
-    let asked_epoch = LeaderEpoch(asked.leader_epoch);
-    // A leader that knows more than this controller talks to a former one.
-    if asked_epoch > partition.leader_epoch || asked.partition_epoch > partition.partition_epoch {
+fn check_epochs(
+    leader: BrokerId,
+    partition: &PartitionRegistration,
+    requested: &RequestedPartition,
+) -> Result<(), ErrorCode> {
+    let requested_epoch = LeaderEpoch(requested.leader_epoch);
+    // If the leader has newer epochs than this controller, this is no longer the active controller.
+    if requested_epoch > partition.leader_epoch || requested.partition_epoch > partition.partition_epoch {
         return Err(ErrorCode::NOT_CONTROLLER);
     }
-    if asked_epoch < partition.leader_epoch {
+    if requested_epoch < partition.leader_epoch {
         return Err(ErrorCode::FENCED_LEADER_EPOCH);
     }
     if leader != partition.leader {
         return Err(ErrorCode::INVALID_REQUEST);
     }
-    if asked.partition_epoch < partition.partition_epoch {
+    if requested.partition_epoch < partition.partition_epoch {
         return Err(ErrorCode::INVALID_UPDATE_VERSION);
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! From a list of replicas to a partition: checks of manual assignments, directories, the first ISR.
+//! Replica assignments: validation of manual assignments, and the initial directories and ISR of a new
+//! partition.
 //!
 //! Source: Kafka `ReplicationControlManager.validateManualPartitionAssignment`, `buildPartitionRegistration`,
 //! `ClusterControlManager.defaultDir`.
@@ -12,7 +13,8 @@ use crate::api_error::ApiError;
 use crate::image::{LeaderRecoveryState, PartitionRegistration};
 
 impl Controller {
-    /// Checks one partition's manual assignment, where `replication_factor` is that of the partitions before it.
+    /// Validates the manual assignment of one partition. `replication_factor` is that of the preceding
+    /// partitions.
     ///
     /// Errors: `INVALID_REPLICA_ASSIGNMENT`.
     pub(super) fn check_manual_assignment(
@@ -20,28 +22,28 @@ impl Controller {
         replicas: &[i32],
         replication_factor: Option<usize>,
     ) -> Result<(), ApiError> {
-        let refuse = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));
+        let reject = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));
         if replicas.is_empty() {
-            return refuse("The manual partition assignment includes an empty replica list.".into());
+            return reject("The manual partition assignment includes an empty replica list.".into());
         }
         let mut sorted = replicas.to_vec();
         sorted.sort_unstable();
         let mut previous = None;
         for id in sorted {
             if self.latest.cluster.broker(BrokerId(id)).is_none() {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes broker {id}, but no such broker is registered."
                 ));
             }
             if previous == Some(id) {
-                return refuse(format!(
+                return reject(format!(
                     "The manual partition assignment includes the broker {id} more than once."
                 ));
             }
             previous = Some(id);
         }
         match replication_factor {
-            Some(factor) if factor != replicas.len() => refuse(format!(
+            Some(factor) if factor != replicas.len() => reject(format!(
                 "The manual partition assignment includes a partition with {} replica(s), but this is not consistent \
                  with previous partitions, which have {factor} replica(s).",
                 replicas.len()
@@ -50,8 +52,8 @@ impl Controller {
         }
     }
 
-    /// A new partition with these replicas: the active ones are in sync, the first of them leads. `None` if none is
-    /// active.
+    /// Builds a new partition. The active replicas form the ISR, and the first of them is the leader. Returns
+    /// `None` if no replica is active.
     pub(super) fn new_partition(&self, replicas: Vec<BrokerId>) -> Option<PartitionRegistration> {
         let isr: Vec<_> = replicas.iter().copied().filter(|id| self.latest.cluster.is_active(*id)).collect();
         Some(PartitionRegistration {
@@ -66,7 +68,8 @@ impl Controller {
         })
     }
 
-    /// Directory of a replica that is new on a broker: the only one, or for the broker to choose.
+    /// Returns the directory for a new replica on a broker: its only log directory, or `UNASSIGNED` if it has
+    /// several and must choose.
     pub(super) fn default_directory(&self, id: BrokerId) -> DirectoryId {
         if !self.metadata_version().is_directory_assignment_supported() {
             return DirectoryId::MIGRATING;
@@ -78,17 +81,18 @@ impl Controller {
         }
     }
 
-    /// Brokers that may get new replicas. A broker is excluded during its controlled shutdown; once it has
-    /// stopped, it is a fenced broker like any other. Source: Kafka `BrokerHeartbeatManager.usableBrokers`,
-    /// `touch`.
+    /// Returns the brokers that may get new replicas. A broker is excluded during its controlled shutdown;
+    /// once it has stopped, it is a fenced broker like any other.
+    ///
+    /// Source: Kafka `BrokerHeartbeatManager.usableBrokers`, `touch`.
     pub(super) fn usable_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         self.uncordoned_brokers().filter(|usable| {
             self.latest.cluster.broker(usable.id).is_some_and(|it| it.fenced || !it.in_controlled_shutdown)
         })
     }
 
-    /// Registered brokers with a log directory that is not cordoned. Those that are shutting down count as
-    /// fenced.
+    /// Returns the registered brokers that have an uncordoned log directory. Brokers in controlled shutdown
+    /// are reported as fenced.
     pub(super) fn uncordoned_brokers(&self) -> impl Iterator<Item = UsableBroker> {
         let with_cordoned = self.metadata_version().is_cordoned_log_dirs_supported();
         let brokers = self.latest.cluster.brokers.values();

@@ -1,6 +1,7 @@
 //! Registration, heartbeats, fencing and unregistration of brokers; registration of controllers.
 //!
-//! Source: Kafka `ClusterControlManager`, `BrokerHeartbeatManager`, `ReplicationControlManager.processBrokerHeartbeat`.
+//! Source: Kafka `ClusterControlManager`, `BrokerHeartbeatManager`,
+//! `ReplicationControlManager.processBrokerHeartbeat`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -32,7 +33,7 @@ use crate::config::{ConfigValue, broker_def};
 use crate::features::{METADATA_VERSION, VersionRange};
 use crate::image::{BrokerEpoch, BrokerRegistration};
 
-/// What a broker is allowed to be (Kafka `BrokerControlState`).
+/// The state of a broker as the controller sees it (Kafka `BrokerControlState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BrokerState {
     Fenced,
@@ -42,9 +43,11 @@ enum BrokerState {
 }
 
 impl Controller {
-    /// Decides a BrokerRegistration request, where `next_offset` is the offset that the first record of the outcome will
-    /// get. A new life of a broker starts fenced, with that offset as its epoch; records that clean up after its former
-    /// life stand before its registration.
+    /// Handles a BrokerRegistration request. `next_offset` is the offset that the first record of the outcome
+    /// will get.
+    ///
+    /// A new incarnation starts fenced, with that offset as its broker epoch. Records that clean up after the
+    /// previous incarnation precede the registration record.
     pub fn register_broker(
         &self,
         request: &BrokerRegistrationRequest,
@@ -52,7 +55,8 @@ impl Controller {
         context: &RequestContext<'_>,
     ) -> Outcome<BrokerRegistrationResponse> {
         match self.registration_records(request, next_offset, context.now.mono) {
-            // A failing controller may append a part only; the registration is last, so the broker registers again then.
+            // A controller that fails may append only a prefix of the records. The registration comes last,
+            // so the broker then registers again.
             Ok((records, epoch)) => {
                 let response = BrokerRegistrationResponse { broker_epoch: epoch.0, ..Default::default() };
                 Outcome::in_order(records, response)
@@ -64,25 +68,28 @@ impl Controller {
         }
     }
 
-    /// Begins the broker's session once [`Self::register_broker`]'s records are appended.
+    /// Starts the broker's session. Call this once the records of [`Self::register_broker`] are appended.
     pub fn broker_registered(&mut self, id: BrokerId, now: Monotonic) {
         if let Some(broker) = self.latest.cluster.broker(id) {
             self.heartbeats.register(id, broker.epoch, now);
         }
     }
 
-    /// Ends a broker's session at once, for when its former life is known to be over: a node that has just started, with
-    /// its data directory locked, knows it of its own broker. Without this a killed broker waits for
-    /// `broker.session.timeout.ms` before it may register again.
+    /// Ends a broker's session immediately, when its previous incarnation is known to be dead. For example, a
+    /// combined node that has just started and locked its log directories knows this of its own broker.
+    /// Otherwise a killed broker must wait for `broker.session.timeout.ms` before it can register again.
     pub fn end_session(&mut self, id: BrokerId) {
         self.heartbeats.remove(id);
     }
 
-    /// Whether the request comes from a new life of a registered broker that has one of the former life's log directories.
-    /// A process locks them, so no two lives have them at one time, unless somebody has copied a disk: ask whether the
-    /// former life is still connected, too.
+    /// Returns `true` if the request comes from a new incarnation of a registered broker and lists one of the
+    /// previous incarnation's log directories.
+    ///
+    /// A process locks its directories, so two incarnations cannot hold one at the same time unless the disk
+    /// was copied. To rule that out, the caller should also check that the previous incarnation is
+    /// disconnected.
     #[must_use]
-    pub fn succeeds_itself(&self, request: &BrokerRegistrationRequest) -> bool {
+    pub fn is_restart_with_same_directory(&self, request: &BrokerRegistrationRequest) -> bool {
         self.latest.cluster.broker(BrokerId(request.broker_id)).is_some_and(|broker| {
             broker.incarnation_id != request.incarnation_id
                 && broker.log_dirs.iter().any(|directory| request.log_dirs.contains(&directory.0))
@@ -102,9 +109,9 @@ impl Controller {
             let reason = format!("Expected cluster ID {expected}, but got cluster ID {got}");
             return Err(ApiError::new(ErrorCode::INCONSISTENT_CLUSTER_ID, reason));
         }
-        let same_life = existing.is_some_and(|broker| broker.incarnation_id == request.incarnation_id);
+        let same_incarnation = existing.is_some_and(|broker| broker.incarnation_id == request.incarnation_id);
         if let Some(broker) = existing
-            && !same_life
+            && !same_incarnation
             && self.heartbeats.has_valid_session(id, broker.epoch, self.session_timeout(), now)
         {
             return Err(ErrorCode::DUPLICATE_BROKER_REGISTRATION.into());
@@ -119,7 +126,7 @@ impl Controller {
         self.check_features(request)?;
         let mut records = Vec::new();
         let mut record = registration_record(request, with_directories);
-        if let Some(broker) = existing.filter(|_| same_life) {
+        if let Some(broker) = existing.filter(|_| same_incarnation) {
             record.fenced = broker.fenced;
             record.in_controlled_shutdown = broker.in_controlled_shutdown;
             record.broker_epoch = broker.epoch.0;
@@ -134,22 +141,22 @@ impl Controller {
     }
 
     fn check_directories(&self, id: BrokerId, log_dirs: &[Uuid]) -> Result<(), ApiError> {
-        let refuse = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, reason));
+        let reject = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REGISTRATION, reason));
         if log_dirs.is_empty() {
-            return refuse("No directories specified in request".into());
+            return reject("No directories specified in request".into());
         }
         if log_dirs.iter().any(|directory| directory.as_u128() < 100) {
-            return refuse("Reserved directory ID in request".into());
+            return reject("Reserved directory ID in request".into());
         }
         let distinct: BTreeSet<_> = log_dirs.iter().collect();
         if distinct.len() != log_dirs.len() {
-            return refuse("Duplicate directory ID in request".into());
+            return reject("Duplicate directory ID in request".into());
         }
         let others = self.latest.cluster.brokers.values().filter(|broker| broker.id != id);
         for other in others {
             let taken = other.log_dirs.iter().find(|directory| distinct.contains(&directory.0));
             if let Some(directory) = taken {
-                return refuse(format!(
+                return reject(format!(
                     "Broker {} is already registered with directory {directory}",
                     other.id
                 ));
@@ -158,7 +165,7 @@ impl Controller {
         Ok(())
     }
 
-    /// Every finalized level must lie in the broker's range of that feature.
+    /// Checks that the broker supports every finalized feature level.
     fn check_features(&self, request: &BrokerRegistrationRequest) -> Result<(), ApiError> {
         let range = |name: &str| {
             request.features.iter().find(|feature| feature.name == name).map(|feature| VersionRange {
@@ -189,12 +196,13 @@ impl Controller {
         Ok(())
     }
 
-    /// Records that take a broker's former life out of ISRs, and after an unclean shutdown out of ELRs too.
+    /// Returns the records that remove a broker's previous incarnation from all ISRs and, after an unclean
+    /// shutdown, from all ELRs.
     fn shutdown_records(&self, id: BrokerId, is_clean: bool) -> Vec<MetadataRecord> {
         if has_bug(Bug::TrustUncleanReplicas) {
             return Vec::new();
         }
-        // Also with the feature disabled: an ELR from before then still elects leaders.
+        // This applies even if ELR is disabled, because an ELR from before that can still elect a leader.
         if !is_clean && (self.latest.features.is_elr_enabled() || !has_bug(Bug::AbandonElr)) {
             let transition = BrokerTransition { unclean_shutdown: Some(id), ..Default::default() };
             return self.leader_and_isr_updates(transition, |_, partition| {
@@ -205,43 +213,43 @@ impl Controller {
         self.leader_and_isr_updates(transition, |_, partition| partition.isr.contains(&id))
     }
 
-    /// Decides a BrokerHeartbeat request. It is the one request that changes state beside the log: when the broker was
-    /// last heard of.
+    /// Handles a BrokerHeartbeat request. It is the only request that changes state outside the metadata log:
+    /// the broker's session.
     pub fn broker_heartbeat(
         &mut self,
         request: &BrokerHeartbeatRequest,
         context: &RequestContext<'_>,
     ) -> Outcome<BrokerHeartbeatResponse> {
         let id = BrokerId(request.broker_id);
-        let refuse = |code: ErrorCode| {
+        let reject = |code: ErrorCode| {
             Outcome::unchanged(BrokerHeartbeatResponse { error_code: code.into(), ..Default::default() })
         };
         if let Err(code) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
-            return refuse(code);
+            return reject(code);
         }
         let Some(broker) = self.latest.cluster.broker(id).cloned() else {
-            return refuse(ErrorCode::STALE_BROKER_EPOCH);
+            return reject(ErrorCode::STALE_BROKER_EPOCH);
         };
         let metadata_offset = Offset(request.current_metadata_offset);
         let register_offset = self.register_offsets.get(&id).copied().unwrap_or(Offset(broker.epoch.0));
         let is_caught_up = metadata_offset >= register_offset;
         let current = current_state(&broker);
         let next = self.next_state(&broker, current, request, is_caught_up);
-        // A controller that failed may have left a shutdown half done.
-        let is_left_over = next == BrokerState::ControlledShutdown && self.has_leaderships(id);
-        let mut records = if next == current && !is_left_over {
+        // The previous controller may have failed partway through a controlled shutdown.
+        let is_shutdown_incomplete = next == BrokerState::ControlledShutdown && self.has_leaderships(id);
+        let mut records = if next == current && !is_shutdown_incomplete {
             Vec::new()
         } else {
             self.transition_records(&broker, next)
         };
         self.heartbeats.touch(id, broker.epoch, metadata_offset, context.now.mono);
         if next == BrokerState::ControlledShutdown {
-            // Brokers tell the last offset that they have read, not the one after it.
+            // Brokers report the last offset that they have replayed, not the next one.
             let last_offset = self.next_offset().plus(i64::try_from(records.len()).unwrap_or(0) - 1);
             self.heartbeats.set_controlled_shutdown_offset(id, last_offset);
         }
         if next == BrokerState::ShutdownNow {
-            // Kafka's next life of the broker waits here until the session times out.
+            // End the session now. In Kafka, the next incarnation has to wait for the session to time out.
             self.heartbeats.remove(id);
         }
         self.directory_records(&broker, request, &mut records);
@@ -291,7 +299,7 @@ impl Controller {
             .any(|partition| partition.leader == id)
     }
 
-    /// How far the slowest other active broker has read the metadata log; `None` if there is none.
+    /// Returns the lowest metadata offset among the other active brokers, or `None` if there are none.
     fn lowest_active_offset(&self, except: BrokerId) -> Option<Offset> {
         let brokers = self.latest.cluster.brokers.values();
         let others = brokers.filter(|broker| broker.is_active() && broker.id != except);
@@ -330,7 +338,7 @@ impl Controller {
         self.leader_and_isr_updates(transition, |_, partition| partition.isr.contains(&id))
     }
 
-    /// Records for directories that went offline or were cordoned.
+    /// Adds the records for log directories that went offline, and for changes to the cordoned directories.
     fn directory_records(
         &self,
         broker: &BrokerRegistration,
@@ -361,8 +369,8 @@ impl Controller {
         }
     }
 
-    /// Fences one broker whose session has ended, if there is one. Call it again until it gives no records: what each
-    /// fencing changes must be replayed before the next.
+    /// Fences one broker whose session has expired, if there is one. Call it repeatedly until it returns no
+    /// records, and replay the records of each call before the next.
     #[must_use]
     pub fn fence_stale_broker(&self, now: Monotonic) -> Outcome<Option<BrokerId>> {
         let timeout = self.session_timeout();
@@ -377,18 +385,18 @@ impl Controller {
         }
     }
 
-    /// When [`Self::fence_stale_broker`] may have something to do at the earliest.
+    /// Returns the earliest time at which [`Self::fence_stale_broker`] may fence a broker.
     #[must_use]
-    pub fn next_session_end(&self) -> Monotonic {
+    pub fn next_session_expiration(&self) -> Monotonic {
         let timeout = self.session_timeout();
         let ends = self.latest.cluster.unfenced_brokers().map(|broker| {
-            // A broker without a session is stale already.
+            // A broker without a session is already stale.
             self.heartbeats.expires_at(broker.id, broker.epoch, timeout).unwrap_or(Monotonic(0))
         });
         ends.min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Decides an UnregisterBroker request.
+    /// Handles an UnregisterBroker request.
     #[must_use]
     pub fn unregister_broker(&self, request: &UnregisterBrokerRequest) -> Outcome<UnregisterBrokerResponse> {
         let id = BrokerId(request.broker_id);
@@ -407,7 +415,7 @@ impl Controller {
         Outcome::in_order(records, UnregisterBrokerResponse::default())
     }
 
-    /// Decides a ControllerRegistration request.
+    /// Handles a ControllerRegistration request.
     #[must_use]
     pub fn register_controller(
         &self,
@@ -449,12 +457,13 @@ impl Controller {
         Outcome::atomic(vec![record.into()], ControllerRegistrationResponse::default())
     }
 
-    /// Has the session of a broker that led the quorum begin when it was last heard of: the election has taken a part of it. Half is
-    /// left to it in any case, for it may be this node that heard nothing.
-    pub fn count_silence(&mut self, id: BrokerId, heard_at: Monotonic, now: Monotonic) {
+    /// Backdates the session of the broker that was the previous quorum leader to `last_contact`, so that the
+    /// time spent on the election counts toward its session timeout. At least half of the timeout remains,
+    /// because it may be this node that was disconnected.
+    pub fn backdate_session(&mut self, id: BrokerId, last_contact: Monotonic, now: Monotonic) {
         if let Some(broker) = self.latest.cluster.broker(id).filter(|broker| !broker.fenced) {
-            let excess = now.since(heard_at).saturating_sub(self.session_timeout() / 2);
-            self.heartbeats.register(id, broker.epoch, heard_at + excess);
+            let excess = now.since(last_contact).saturating_sub(self.session_timeout() / 2);
+            self.heartbeats.register(id, broker.epoch, last_contact + excess);
         }
     }
 

@@ -30,12 +30,13 @@ use crate::image::{ConfigMap, ConfigResource, ConfigResourceType};
 
 const MIN_INSYNC_REPLICAS: &str = "min.insync.replicas";
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
-/// Longest value in bytes. A record cannot hold more.
+/// Maximum length of a config value in bytes. A `ConfigRecord` cannot hold more.
 const VALUE_LENGTH_MAX: usize = 32_767;
-/// All records of a change must fit one batch of the metadata log: of more leaderless partitions the others forget who was eligible.
+/// Maximum number of leaderless partitions whose ELR survives a change of `min.insync.replicas`. All records
+/// of the change must fit one batch of the metadata log, so any further partitions lose their ELR.
 const KEPT_ELRS_MAX: usize = 8_000;
 
-/// What to do with one value.
+/// An IncrementalAlterConfigs operation on one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum AlterOperation {
     Set,
@@ -65,7 +66,7 @@ impl AlterOperation {
     }
 }
 
-/// A change of one value.
+/// A requested change to one key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ConfigChange {
     pub(super) name: String,
@@ -73,12 +74,12 @@ pub(super) struct ConfigChange {
     pub(super) value: Option<String>,
 }
 
-/// New values by key; `None` deletes.
+/// New values by key; `None` deletes the key.
 type NewValues = BTreeMap<String, Option<String>>;
 
 impl Controller {
-    /// Decides an IncrementalAlterConfigs request. A resource is changed whole or not at all; resources that are refused
-    /// do not keep the others from being changed. Authorization, and broker loggers, are the caller's.
+    /// Handles an IncrementalAlterConfigs request. Each resource is changed atomically, and succeeds or fails
+    /// independently. The caller handles authorization and broker loggers.
     #[must_use]
     pub fn incremental_alter_configs(
         &self,
@@ -111,7 +112,7 @@ impl Controller {
         Outcome::atomic(records, IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses })
     }
 
-    /// Decides an AlterConfigs request: the values given replace all values of the resource.
+    /// Handles an AlterConfigs request. The given values replace all configs of the resource.
     #[must_use]
     pub fn alter_configs(
         &self,
@@ -147,7 +148,7 @@ impl Controller {
         Outcome::atomic(records, AlterConfigsResponse { throttle_time_ms: 0, responses })
     }
 
-    /// Records that set the configs of a topic that is being created.
+    /// Returns the records that set the configs of a topic that is being created.
     pub(super) fn alter_new_resource(
         &self,
         resource: &ConfigResource,
@@ -203,7 +204,7 @@ impl Controller {
         Ok(to_records(resource, values))
     }
 
-    /// Checks the values that the resource will have.
+    /// Validates the configs that the resource will have once `values` are applied.
     fn check(
         &self,
         resource: &ConfigResource,
@@ -212,13 +213,14 @@ impl Controller {
         is_forwarded: bool,
         layers: &ConfigLayers,
     ) -> Result<(), ApiError> {
-        // A directory of an older Kafka may hold configs that no longer exist. They stay, for the way back, and count for nothing.
-        let counts = |name: &str| {
+        // Metadata written by an older Kafka may contain configs that no longer exist. They are kept to allow
+        // a rollback, but are not validated.
+        let is_validated = |name: &str| {
             resource.kind == ConfigResourceType::Broker || describe::def_of(resource.kind, name).is_some()
         };
-        let counting = existing.iter().filter(|(name, _)| counts(name));
+        let validated = existing.iter().filter(|(name, _)| is_validated(name));
         let mut all: validate::Configs =
-            counting.map(|(name, value)| (name.to_string(), value.to_string())).collect();
+            validated.map(|(name, value)| (name.to_string(), value.to_string())).collect();
         for (name, value) in values {
             self.check_value(resource, existing, name, value.as_deref(), is_forwarded)?;
             match value {
@@ -235,9 +237,10 @@ impl Controller {
             ConfigResourceType::Broker => {
                 validate::broker_resource_name(name)?;
                 validate::dynamic_broker_configs(&all, !name.is_empty())?;
-                // What another broker was started with nobody knows here; it keeps its old configs if these contradict them.
+                // The static config of another broker is unknown here. That broker keeps its old configs if
+                // the new ones conflict with it.
                 if name.is_empty() || *name == *self.config.node_id.to_string() {
-                    validate::broker_as_a_whole(layers, &all, !name.is_empty())?;
+                    validate::effective_broker_config(layers, &all, !name.is_empty())?;
                 }
                 Ok(())
             }
@@ -257,10 +260,10 @@ impl Controller {
         value: Option<&str>,
         is_forwarded: bool,
     ) -> Result<(), ApiError> {
-        let refuse = |reason: String| Err(ApiError::invalid_config(reason));
+        let reject = |reason: String| Err(ApiError::invalid_config(reason));
         let is_broker = resource.kind == ConfigResourceType::Broker;
-        // The broker that forwards a change of its own configs has validated it, and may be Apache Kafka. Any other
-        // change can reach an Ottla broker, which would ignore it and then fail its next start.
+        // The broker that forwards a change of its own configs has validated it, and may be Apache Kafka. Any
+        // other change can reach an Ottla broker, which would ignore it and then fail its next start.
         if is_broker
             && (resource.name.is_empty() || !is_forwarded)
             && let Some(value) = value.filter(|value| existing.get(name).is_none_or(|old| **old != **value))
@@ -269,12 +272,12 @@ impl Controller {
         }
         if is_broker && name == MIN_INSYNC_REPLICAS && self.latest.features.is_elr_enabled() {
             if !resource.name.is_empty() {
-                return refuse(
+                return reject(
                     "Broker-level min.insync.replicas cannot be altered while ELR is enabled.".into(),
                 );
             }
             if value.is_none() {
-                return refuse(
+                return reject(
                     "Cluster-level min.insync.replicas cannot be removed while ELR is enabled.".into(),
                 );
             }
@@ -282,13 +285,13 @@ impl Controller {
         if is_broker && name == CORDONED_LOG_DIRS {
             if !self.metadata_version().is_cordoned_log_dirs_supported() {
                 let needed = MetadataVersion::from_level(30).map_or("", MetadataVersion::name);
-                return refuse(format!(
+                return reject(format!(
                     "The cordoned.log.dirs configuration value cannot be set because it requires metadata.version >= \
                      {needed}"
                 ));
             }
-            if !is_forwarded && !shrinks(existing.get(name).map(|text| &**text), value) {
-                return refuse(
+            if !is_forwarded && !is_subset(existing.get(name).map(|text| &**text), value) {
+                return reject(
                     "When updating cordoned.log.dirs via controllers,  the new value must be a subset of the current \
                      configuration value."
                         .into(),
@@ -296,7 +299,7 @@ impl Controller {
             }
         }
         if value.is_some_and(|value| value.len() > VALUE_LENGTH_MAX) {
-            return refuse(format!(
+            return reject(format!(
                 "The configuration value cannot be added because it exceeds the maximum value size of \
                  {VALUE_LENGTH_MAX} bytes."
             ));
@@ -308,7 +311,7 @@ impl Controller {
         let exists = match resource.kind {
             ConfigResourceType::Topic => self.latest.topics.by_name(&resource.name).is_some(),
             ConfigResourceType::Broker if !resource.name.is_empty() => {
-                // The name was checked to be a number.
+                // The name has already been validated as a number.
                 let id = resource.name.parse().map(BrokerId);
                 let known = id.is_ok_and(|id| {
                     self.latest.cluster.broker(id).is_some() || self.config.quorum_node_ids.contains(&id)
@@ -328,8 +331,11 @@ impl Controller {
         Err(ApiError::new(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, reason))
     }
 
-    /// With eligible leader replicas on, another `min.insync.replicas` makes what they promise void. But where nobody leads, nothing is
-    /// committed meanwhile: there they keep their place, or nobody could lead again. Apache Kafka forgets them, too.
+    /// Returns the records that clear ELRs if `records` change `min.insync.replicas`, which invalidates the
+    /// guarantee that ELR members have every committed record.
+    ///
+    /// Partitions with an empty ISR get their ELR restored: they commit nothing while they have no leader,
+    /// and without the ELR they could not elect one again. Apache Kafka clears those too.
     fn clear_elr_records(&self, records: &[MetadataRecord]) -> Vec<MetadataRecord> {
         let mut cleared = self.cleared_elrs(records);
         // ELRs outlive the feature until their partitions have recovered.
@@ -345,15 +351,15 @@ impl Controller {
                 _ => None,
             })
             .collect();
-        // The empty name stands for all topics.
+        // An empty name means all topics.
         let topics: Vec<_> = if names.contains("") {
             self.latest.topics.iter().collect()
         } else {
             names.iter().filter_map(|name| self.latest.topics.by_name(name)).collect()
         };
         let kept = topics.into_iter().flat_map(|topic| {
-            let waiting = topic.partitions.iter().filter(|(_, partition)| partition.isr.is_empty());
-            waiting.map(|(index, partition)| {
+            let leaderless = topic.partitions.iter().filter(|(_, partition)| partition.isr.is_empty());
+            leaderless.map(|(index, partition)| {
                 let ids = |brokers: &[BrokerId]| Some(brokers.iter().map(|id| id.0).collect());
                 MetadataRecord::from(PartitionChangeRecord {
                     partition_id: *index,
@@ -382,7 +388,7 @@ impl Controller {
     }
 }
 
-/// Checks one broker resource of an IncrementalAlterConfigs request on the broker that received it.
+/// Validates one broker resource of an IncrementalAlterConfigs request on the broker that received it.
 ///
 /// Errors: those of [`validate::broker_update`], or the changes are malformed.
 pub fn check_broker_changes(layers: &ConfigLayers, request: &AlterConfigsResource) -> Result<(), ApiError> {
@@ -437,7 +443,8 @@ fn resource_of(resource_type: i8, name: &str) -> Result<ConfigResource, ApiError
     }
 }
 
-/// The values that change. Those of brokers are written even if they are the same: that makes brokers load files anew.
+/// Returns the values that change. Broker configs are included even if they are unchanged, because rewriting
+/// them makes brokers reload files.
 fn new_values(
     resource: &ConfigResource,
     changes: &[ConfigChange],
@@ -491,8 +498,8 @@ fn altered_list(
     Ok(items.join(","))
 }
 
-/// Whether each item of the new list is one of the current list.
-fn shrinks(current: Option<&str>, new: Option<&str>) -> bool {
+/// Returns `true` if the list `new` is a subset of the list `current`.
+fn is_subset(current: Option<&str>, new: Option<&str>) -> bool {
     let items =
         |text: &str| -> BTreeSet<String> { text.split(',').map(|item| item.trim().to_string()).collect() };
     match new.map(str::trim) {

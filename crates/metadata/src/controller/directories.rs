@@ -1,4 +1,4 @@
-//! AssignReplicasToDirs: a broker tells in which directories it has put its replicas (KIP-858).
+//! AssignReplicasToDirs: a broker reports the log directory of each of its replicas (KIP-858).
 //!
 //! Source: Kafka `ReplicationControlManager.handleAssignReplicasToDirs`.
 
@@ -16,30 +16,30 @@ use super::leadership::BrokerTransition;
 use super::{Controller, Outcome};
 
 impl Controller {
-    /// Decides an AssignReplicasToDirs request. Replicas that are put into a directory that is offline lose their place
-    /// in ISRs and their leaderships.
+    /// Handles an AssignReplicasToDirs request. A replica that is assigned to an offline directory leaves the
+    /// ISR and loses its leadership.
     #[must_use]
     pub fn assign_replicas_to_dirs(
         &self,
         request: &AssignReplicasToDirsRequest,
     ) -> Outcome<AssignReplicasToDirsResponse> {
-        let refuse = |code: ErrorCode| {
+        let reject = |code: ErrorCode| {
             let error_code = code.into();
             Outcome::unchanged(AssignReplicasToDirsResponse { error_code, ..Default::default() })
         };
         if !self.metadata_version().is_directory_assignment_supported() {
-            return refuse(ErrorCode::UNSUPPORTED_VERSION);
+            return reject(ErrorCode::UNSUPPORTED_VERSION);
         }
         if let Err(code) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
-            return refuse(code);
+            return reject(code);
         }
         let id = BrokerId(request.broker_id);
         let (mut records, mut offline, mut seen) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        let directories = request.directories.iter().map(|asked| {
-            let directory = DirectoryId(asked.id);
+        let directories = request.directories.iter().map(|requested| {
+            let directory = DirectoryId(requested.id);
             let is_online =
                 self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
-            let topics = asked.topics.iter().map(|topic| {
+            let topics = requested.topics.iter().map(|topic| {
                 let partitions = topic.partitions.iter().map(|partition| {
                     let partition = PartitionId {
                         topic_id: TopicId(topic.topic_id),
@@ -60,7 +60,7 @@ impl Controller {
                 });
                 TopicData { topic_id: topic.topic_id, partitions: partitions.collect() }
             });
-            DirectoryData { id: asked.id, topics: topics.collect() }
+            DirectoryData { id: requested.id, topics: topics.collect() }
         });
         let directories = directories.collect();
         if !offline.is_empty() {
@@ -70,7 +70,7 @@ impl Controller {
         Outcome::in_order(records, AssignReplicasToDirsResponse { directories, ..Default::default() })
     }
 
-    /// The record that puts the replica there; `None` if it is there.
+    /// Returns the record that assigns the replica to `directory`, or `None` if nothing changes.
     fn assign_replica(
         &self,
         id: BrokerId,
@@ -80,26 +80,28 @@ impl Controller {
         let topic = self.latest.topics.by_id(partition_id.topic_id).ok_or(ErrorCode::UNKNOWN_TOPIC_ID)?;
         let index = partition_id.partition;
         let partition = topic.partition(index).ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        let replica = partition.replicas.iter().position(|replica| *replica == id);
-        let replica = replica.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
+        let replica_index = partition.replicas.iter().position(|replica| *replica == id);
+        let replica_index = replica_index.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         let min_isr = self.configured_min_isr(topic, &self.layers());
         let is_lost = partition.directory(id) == Some(DirectoryId::LOST) && partition.replicas.len() > 1;
-        let is_there = self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
-        // A broker takes back a replica's assignment if its log may be incomplete (docs/decisions/0019). The replica
-        // then gives way to any other that is eligible; the last one stays, so that the partition gets a leader.
+        let is_dir_online =
+            self.latest.cluster.broker(id).is_some_and(|broker| broker.has_online_dir(directory));
+        // A broker withdraws a replica's assignment if its log may be incomplete (docs/decisions/0019). The
+        // replica then leaves the ISR and ELR if another replica is electable. The last electable replica
+        // stays, so that the partition can get a leader.
         let is_withdrawn = directory == DirectoryId::UNASSIGNED && partition.directory(id) != Some(directory);
         let successor = partition.other_electable_replica(id).filter(|_| is_withdrawn);
         let has_replica = |other: BrokerId| match other == id {
             true if successor.is_some() => false,
-            true => (is_there && !is_lost) || self.has_online_replica(partition, id),
+            true => (is_dir_online && !is_lost) || self.has_online_replica(partition, id),
             false => self.has_online_replica(partition, other),
         };
         let is_acceptable = |other: BrokerId| self.latest.cluster.is_active(other) && has_replica(other);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
-        change.set_directory(replica, directory);
+        change.set_directory(replica_index, directory);
         if is_lost {
-            // The broker has said that it no longer has what it had: the replica begins anew, and must not lead for it. Of an only replica
-            // nobody else has anything: it may.
+            // The broker has reported the log as lost, so the replica restarts empty and is no longer
+            // electable. A sole replica is exempt, because no other copy exists.
             change.set_unclean_shutdown(id);
         }
         if successor.is_some() {

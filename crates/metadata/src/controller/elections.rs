@@ -17,8 +17,8 @@ const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
 
 impl Controller {
-    /// Decides an ElectLeaders request. Without a list of partitions all are asked, and those that need no election are
-    /// left out of the response.
+    /// Handles an ElectLeaders request. A request without a partition list applies to all partitions, and its
+    /// response omits those that need no election.
     #[must_use]
     pub fn elect_leaders(&self, request: &ElectLeadersRequest) -> Outcome<ElectLeadersResponse> {
         let election = match request.election_type {
@@ -32,7 +32,7 @@ impl Controller {
         let (mut records, mut elected) = (Vec::new(), BTreeSet::new());
         let mut elect = |topic: &str, index: i32| {
             let result = self.elect_one(topic, index, election).map(|record| {
-                // A partition that is named many times has one election.
+                // A partition that is listed more than once gets only one record.
                 records.extend(elected.insert((topic.to_owned(), index)).then_some(record));
             });
             let (error_code, error_message) = code_and_message(&result);

@@ -1,6 +1,6 @@
 //! UpdateFeatures. Source: Kafka `FeatureControlManager`, `QuorumController.updateFeatures`.
 //!
-//! `kraft.version` is the quorum's: to raise it writes control records, which this crate does not know.
+//! The quorum owns `kraft.version`. Upgrading it writes control records, which are outside this crate.
 
 use std::collections::BTreeMap;
 
@@ -25,17 +25,18 @@ const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
 const UNSAFE_DOWNGRADE: i8 = 3;
 
-/// What the controller must know of `kraft.version`.
+/// The quorum's state of `kraft.version`, as input to [`Controller::update_features`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct KRaftFeature {
-    /// The level that counts.
+    /// The current level.
     pub level: i16,
-    /// Why the quorum cannot have the level that is asked for, if so.
-    pub refusal: Option<String>,
+    /// The reason why the quorum cannot upgrade to the requested level, or `None` if it can.
+    pub rejection: Option<String>,
 }
 
 impl Controller {
-    /// Decides an UpdateFeatures request: all updates, or none. Whoever calls this raises `kraft.version`, if nothing is refused.
+    /// Handles an UpdateFeatures request. Either all updates are applied or none. If the request succeeds,
+    /// the caller performs any upgrade of `kraft.version`.
     #[must_use]
     pub fn update_features(
         &self,
@@ -52,7 +53,7 @@ impl Controller {
         for update in &request.feature_updates {
             match self.update_feature(update, kraft, context.api_version, &proposed) {
                 Ok(record) => records.extend(record),
-                Err(error) => return refused(&error),
+                Err(error) => return error_outcome(&error),
             }
         }
         let enables_elr = |update: &FeatureUpdateKey| {
@@ -66,7 +67,7 @@ impl Controller {
         if request.validate_only {
             records.clear();
         }
-        // From version 2 on the top-level code says it all.
+        // From version 2 on, the response has only the top-level error code.
         let shown = request.feature_updates.iter().filter(|_| context.api_version <= 1);
         let results = shown.map(|update| UpdatableFeatureResult {
             feature: update.feature.clone(),
@@ -84,66 +85,66 @@ impl Controller {
         proposed: &BTreeMap<String, i16>,
     ) -> Result<Option<MetadataRecord>, ApiError> {
         let (name, level) = (update.feature.as_str(), update.max_version_level);
-        let refuse = |reason: &str| {
+        let reject = |reason: &str| {
             let message = format!("Invalid update version {level} for feature {name}. {reason}");
             Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message))
         };
-        // Version 0 knows only a flag.
+        // Version 0 has only the `allow_downgrade` flag.
         let upgrade_type = match (api_version, update.allow_downgrade) {
             (0, true) => SAFE_DOWNGRADE,
             (0, false) => UPGRADE,
             _ => update.upgrade_type,
         };
         if !(UPGRADE..=UNSAFE_DOWNGRADE).contains(&upgrade_type) {
-            return refuse("The controller does not support the given upgrade type.");
+            return reject("The controller does not support the given upgrade type.");
         }
         if level < 0 {
-            return refuse("A feature version cannot be less than 0.");
+            return reject("A feature version cannot be less than 0.");
         }
         if let Some(reason) = self.reason_not_supported(name, level) {
-            return refuse(&reason);
+            return reject(&reason);
         }
         let is_kraft_version = name == KRAFT_VERSION;
         let current = if is_kraft_version { kraft.level } else { self.latest.features.level(name) };
         if level < current && upgrade_type == UPGRADE {
-            return refuse(
+            return reject(
                 "Can't downgrade the version of this feature without setting the upgrade type to either safe or unsafe \
                  downgrade.",
             );
         }
         if level > current && upgrade_type != UPGRADE {
-            return refuse("Can't downgrade to a newer version.");
+            return reject("Can't downgrade to a newer version.");
         }
         if is_kraft_version {
             return match upgrade_type {
-                // There must be something in the log to wait for.
+                // Write a `NoOpRecord`, so that the response has a commit to wait for.
                 UPGRADE => kraft
-                    .refusal
+                    .rejection
                     .as_ref()
-                    .map_or_else(|| Ok(Some(NoOpRecord::default().into())), |reason| refuse(reason)),
+                    .map_or_else(|| Ok(Some(NoOpRecord::default().into())), |reason| reject(reason)),
                 _ if level == current => Ok(None),
-                _ => refuse("Can't downgrade the version of this feature."),
+                _ => reject("Can't downgrade the version of this feature."),
             };
         }
         if name == METADATA_VERSION {
             self.check_metadata_version(level, upgrade_type)?;
         } else {
             let Some(feature) = feature_by_name(name) else {
-                return refuse("This feature cannot be changed here.");
+                return reject("This feature cannot be changed here.");
             };
             if let Some(reason) = feature.unmet_dependency(level, proposed) {
-                return refuse(&reason);
+                return reject(&reason);
             }
         }
         Ok(Some(FeatureLevelRecord { name: name.to_string(), feature_level: level }.into()))
     }
 
     fn check_metadata_version(&self, level: i16, upgrade_type: i8) -> Result<(), ApiError> {
-        let refuse = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
+        let reject = |message: String| Err(ApiError::new(ErrorCode::INVALID_UPDATE_VERSION, message));
         let current = self.metadata_version();
         let Some(new) = MetadataVersion::from_level(level) else {
             let (min, max) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST_TESTING.level());
-            return refuse(format!(
+            return reject(format!(
                 "Invalid metadata.version {level}. Valid versions are from {min} to {max}."
             ));
         };
@@ -155,13 +156,14 @@ impl Controller {
         } else {
             "Refusing to perform the requested downgrade because it might delete metadata information."
         };
-        refuse(format!(
+        reject(format!(
             "Unsupported metadata.version downgrade from {} to {level}. {reason}",
             current.level()
         ))
     }
 
-    /// Why not every node supports the level, if so: this controller, every registered broker, every other controller.
+    /// Returns the reason if this controller, a registered broker or another controller does not support the
+    /// level.
     fn reason_not_supported(&self, name: &str, level: i16) -> Option<String> {
         let own = supported_features().get(name).copied();
         let local = format!("Local controller {}", self.config.node_id);
@@ -193,7 +195,8 @@ impl Controller {
         Some(format!("controller {missing} has not registered, and may not support this feature"))
     }
 
-    /// With eligible leader replicas, `min.insync.replicas` may only stand at the cluster's level.
+    /// Returns the records that prepare for enabling ELR, which requires `min.insync.replicas` to be set
+    /// cluster-wide and not per broker.
     fn elr_safety_records(&self) -> Vec<MetadataRecord> {
         const KEY: &str = "min.insync.replicas";
         let mut records = Vec::new();
@@ -230,7 +233,7 @@ fn reason_out_of_range(node: &str, range: Option<VersionRange>, level: i16) -> O
     Some(format!("{node} only supports versions {range}"))
 }
 
-fn refused(error: &ApiError) -> Outcome<UpdateFeaturesResponse> {
+fn error_outcome(error: &ApiError) -> Outcome<UpdateFeaturesResponse> {
     let message = format!(
         "The update failed for all features since the following feature had an error: {}",
         error.text()

@@ -1,4 +1,4 @@
-//! When each broker was last heard of: the only state of the controller that is not in the metadata log.
+//! Broker sessions: the last contact with each broker. This state is not stored in the metadata log.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -8,14 +8,14 @@ use ottla_protocol::types::{BrokerId, Offset};
 
 use crate::image::BrokerEpoch;
 
-/// What the controller knows of one broker's session.
+/// The session of one broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Session {
     epoch: BrokerEpoch,
     last_contact: Monotonic,
-    /// How far the broker has read the metadata log.
+    /// The last metadata offset that the broker has replayed.
     metadata_offset: Offset,
-    /// The metadata offset that all active brokers must reach before this one may stop.
+    /// The metadata offset that all active brokers must reach before this broker may shut down.
     controlled_shutdown_offset: Option<Offset>,
 }
 
@@ -26,7 +26,7 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// A session begins, or begins anew if the broker has another epoch.
+    /// Starts or renews a session. A new broker epoch resets the session's offsets.
     pub(super) fn register(&mut self, id: BrokerId, epoch: BrokerEpoch, now: Monotonic) {
         let session = self.sessions.entry(id).or_insert(Session {
             epoch,
@@ -42,7 +42,7 @@ impl Heartbeats {
         session.last_contact = now;
     }
 
-    /// The broker was heard of, and has read the metadata log up to `metadata_offset`.
+    /// Records a heartbeat from a broker that has replayed the metadata log up to `metadata_offset`.
     pub(super) fn touch(
         &mut self,
         id: BrokerId,
@@ -60,7 +60,8 @@ impl Heartbeats {
         self.sessions.remove(&id);
     }
 
-    /// Remembers that the broker may stop once all others know what was decided up to `offset`.
+    /// Records that the broker may shut down once all other active brokers have reached `offset`. Only the
+    /// first call in a session has an effect.
     pub(super) fn set_controlled_shutdown_offset(&mut self, id: BrokerId, offset: Offset) {
         if let Some(session) = self.sessions.get_mut(&id) {
             session.controlled_shutdown_offset.get_or_insert(offset);
@@ -71,12 +72,12 @@ impl Heartbeats {
         self.sessions.get(&id)?.controlled_shutdown_offset
     }
 
-    /// How far the broker has read the metadata log, as it last said.
+    /// Returns the metadata offset in the broker's last heartbeat.
     pub(super) fn metadata_offset(&self, id: BrokerId) -> Offset {
         self.sessions.get(&id).map_or(Offset::UNKNOWN, |session| session.metadata_offset)
     }
 
-    /// Whether the broker with this epoch was heard of within `timeout`.
+    /// Returns `true` if the last contact with this epoch of the broker was within `timeout`.
     pub(super) fn has_valid_session(
         &self,
         id: BrokerId,
@@ -89,7 +90,7 @@ impl Heartbeats {
             .is_some_and(|session| session.epoch == epoch && now.since(session.last_contact) < timeout)
     }
 
-    /// When the session of the broker with this epoch ends, if there is one.
+    /// Returns the expiration time of the session, or `None` if this epoch of the broker has no session.
     pub(super) fn expires_at(
         &self,
         id: BrokerId,

@@ -1,4 +1,4 @@
-//! What becomes of a partition when brokers come, go, or change: leader, ISR, ELR, reassignment.
+//! Partition changes: leader election, ISR and ELR updates, and the completion of reassignments.
 //!
 //! Source: Kafka `PartitionChangeBuilder`, `ReplicationControlManager.generateLeaderAndIsrUpdates`, KIP-966.
 
@@ -14,32 +14,32 @@ use crate::config::{ConfigLayers, ConfigValue};
 use crate::features::MetadataVersion;
 use crate::image::{LeaderRecoveryState, PartitionRegistration, TopicImage};
 
-/// The leader in a change record that leaves it as it is.
+/// The `leader` value of a `PartitionChangeRecord` that leaves the leader unchanged.
 pub(super) const NO_LEADER_CHANGE: i32 = -2;
 
-/// How far an election may go.
+/// The type of a leader election.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Election {
-    /// The preferred leader, if it is valid.
+    /// Elect the preferred replica if it is a valid leader, otherwise as `Online`.
     Preferred,
-    /// Any valid leader.
+    /// Keep the current leader if it is valid, otherwise elect any valid leader.
     Online,
-    /// Any replica that is up if there is no valid leader; committed records may be lost.
+    /// Elect any online replica if there is no valid leader. Committed records may be lost.
     Unclean,
 }
 
-/// What happens to brokers, for whom the cluster image is not up to date yet.
+/// A change of broker state that the cluster image does not reflect yet.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct BrokerTransition {
-    /// A broker that is fenced, shuts down or leaves: it leaves ISRs, and cannot lead.
+    /// A broker that is being fenced, shut down or unregistered. It leaves the ISRs and cannot lead.
     pub(super) removed: Option<BrokerId>,
-    /// A broker that is unfenced: it can lead.
+    /// A broker that is being unfenced. It can lead.
     pub(super) added: Option<BrokerId>,
-    /// A broker that came back after an unclean shutdown: it leaves ISRs and ELRs, and cannot lead.
+    /// A broker that restarted after an unclean shutdown. It leaves the ISRs and ELRs and cannot lead.
     pub(super) unclean_shutdown: Option<BrokerId>,
 }
 
-/// One partition about to change.
+/// Builder for the `PartitionChangeRecord` of one partition.
 pub(super) struct PartitionChange<'a> {
     partition: &'a PartitionRegistration,
     id: PartitionId,
@@ -64,27 +64,27 @@ struct Elected {
 }
 
 impl PartitionChange<'_> {
-    /// How far an election may go; the default is [`Election::Online`].
+    /// Sets the election type. The default is [`Election::Online`].
     pub(super) fn set_election(&mut self, election: Election) {
         self.election = election;
     }
 
-    /// The broker has lost what it had of the partition.
+    /// Marks the replica on broker `id` as having lost data, which excludes it from the ELR.
     pub(super) fn set_unclean_shutdown(&mut self, id: BrokerId) {
         self.unclean_shutdown = Some(id);
     }
 
-    /// The ISR that the leader wants.
+    /// Sets the target ISR.
     pub(super) fn set_isr(&mut self, isr: Vec<BrokerId>) {
         self.isr = isr;
     }
 
-    /// Whether the leader has recovered.
+    /// Sets the target leader recovery state.
     pub(super) fn set_recovery_state(&mut self, state: LeaderRecoveryState) {
         self.recovery_state = state;
     }
 
-    /// The replicas to have; those that are new are in the directory that `default` says.
+    /// Sets the target replicas. `default` returns the directory for a new replica.
     pub(super) fn set_replicas(
         &mut self,
         replicas: Vec<BrokerId>,
@@ -95,24 +95,24 @@ impl PartitionChange<'_> {
         self.replicas = replicas;
     }
 
-    /// Replicas that leave when a reassignment ends.
+    /// Sets the replicas to remove when the reassignment completes.
     pub(super) fn set_removing(&mut self, removing: Vec<BrokerId>) {
         self.removing = removing;
     }
 
-    /// Replicas that a reassignment adds.
+    /// Sets the replicas that the reassignment adds.
     pub(super) fn set_adding(&mut self, adding: Vec<BrokerId>) {
         self.adding = adding;
     }
 
-    /// Directory of the replica with this index.
+    /// Sets the directory of the replica at this index of the replica list.
     pub(super) fn set_directory(&mut self, replica: usize, directory: DirectoryId) {
         if let Some(slot) = self.directories.get_mut(replica) {
             *slot = directory;
         }
     }
 
-    /// The record that makes the change, or `None` if nothing changes.
+    /// Returns the record for the change, or `None` if nothing changes.
     pub(super) fn build(mut self) -> Option<PartitionChangeRecord> {
         let mut record = PartitionChangeRecord {
             partition_id: self.id.partition,
@@ -144,8 +144,9 @@ impl PartitionChange<'_> {
         (record != unchanged).then_some(record)
     }
 
-    /// A reassignment is complete once all added replicas are in the ISR and somebody stays in it. Where the replication
-    /// factor goes down, all replicas that stay must be in the ISR, so that it does not become smaller than need be.
+    /// Completes the reassignment if all adding replicas are in the ISR and the ISR would not become empty.
+    /// If the replication factor decreases, all remaining replicas must be in the ISR, so that it does not
+    /// shrink more than necessary.
     fn complete_reassignment(&mut self) {
         if self.removing.is_empty() && self.adding.is_empty() {
             return;
@@ -154,10 +155,10 @@ impl PartitionChange<'_> {
             ids.iter().copied().filter(|id| !self.removing.contains(id)).collect()
         };
         let (isr, replicas) = (without_removed(&self.isr), without_removed(&self.replicas));
-        let nobody_stays = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
+        let none_remain = !self.removing.is_empty() && (isr.is_empty() || replicas.is_empty());
         let all_added = self.adding.iter().all(|id| isr.contains(id));
         let shrinks = self.adding.len() < self.removing.len();
-        if nobody_stays || !all_added || (shrinks && !replicas.iter().all(|id| isr.contains(id))) {
+        if none_remain || !all_added || (shrinks && !replicas.iter().all(|id| isr.contains(id))) {
             return;
         }
         // The removed replicas delete their logs, so enough copies of the acknowledged records must stay.
@@ -174,7 +175,8 @@ impl PartitionChange<'_> {
         self.adding.clear();
     }
 
-    /// Members that leave an ISR below `min.insync.replicas` stay eligible: they hold everything committed.
+    /// Updates the ELR. Replicas that leave the ISR while it is below `min.insync.replicas` stay eligible,
+    /// because they have every committed record.
     fn update_elr(&mut self) {
         if !self.elr_enabled {
             return;
@@ -184,11 +186,12 @@ impl PartitionChange<'_> {
             return;
         }
         let candidates = self.partition.elr.iter().chain(&self.partition.isr).copied();
-        // Whoever is no replica has deleted its log, or will; if it becomes one again, it begins with nothing. Apache Kafka keeps it here.
+        // A removed replica deletes its log, and starts empty if it is added again, so it must leave the ELR.
+        // Apache Kafka keeps it there.
         let is_replica = |id: &BrokerId| self.replicas.contains(id) && self.partition.replicas.contains(id);
-        let holds_everything =
+        let has_committed_records =
             |id: &BrokerId| !self.isr.contains(id) && self.unclean_shutdown != Some(*id) && is_replica(id);
-        let mut elr: Vec<_> = candidates.filter(holds_everything).collect();
+        let mut elr: Vec<_> = candidates.filter(has_committed_records).collect();
         elr.sort_unstable();
         elr.dedup();
         self.elr = elr;
@@ -207,7 +210,7 @@ impl PartitionChange<'_> {
         if let Some(leader) = candidates.into_iter().find(|id| self.is_valid_leader(*id)) {
             return clean(leader);
         }
-        // The last known leader holds more than any other replica, yet maybe not all that was committed.
+        // The last known leader has more data than any other replica, but may still lack committed records.
         let last_known = match *self.partition.last_known_elr {
             [only] if self.elr_enabled && self.elr.is_empty() && self.isr.is_empty() => {
                 Some(only).filter(|_| self.unclean_shutdown != Some(only))
@@ -239,7 +242,7 @@ impl PartitionChange<'_> {
         }
     }
 
-    /// Replicas that leave must notice it, even if the leader stays.
+    /// Bumps the leader epoch if replicas are removed, so that they notice even if the leader is unchanged.
     fn bump_epoch_for_reassignment(&self, record: &mut PartitionChangeRecord) {
         let all_stay = self.partition.replicas.iter().all(|id| self.replicas.contains(id));
         if record.leader == NO_LEADER_CHANGE && !all_stay {
@@ -247,7 +250,8 @@ impl PartitionChange<'_> {
         }
     }
 
-    /// Brokers before 3.6 lose track of a shrinking ISR unless the epoch rises (KAFKA-15021).
+    /// Bumps the leader epoch on an ISR shrink before 3.6, whose brokers miss the shrink otherwise
+    /// (KAFKA-15021).
     fn bump_epoch_for_isr_shrink(&self, record: &mut PartitionChangeRecord) {
         if !self.metadata_version.is_leader_epoch_bump_required_on_isr_shrink()
             || record.leader != NO_LEADER_CHANGE
@@ -273,7 +277,7 @@ impl PartitionChange<'_> {
         }
     }
 
-    /// `LastKnownElr` holds the last leader while there is none.
+    /// Stores the last leader in `LastKnownElr` while the partition has no leader.
     fn record_last_known_leader(&self, record: &mut PartitionChangeRecord) {
         if !self.elr_enabled {
             return;
@@ -310,26 +314,26 @@ fn ids(brokers: &[BrokerId]) -> Vec<i32> {
 }
 
 impl Controller {
-    /// Records that elect leaders and shrink ISRs as the transition demands, in all partitions that `concerns` picks.
-    /// O(partitions).
+    /// Returns the records that elect leaders and shrink ISRs for `transition`, in all partitions selected by
+    /// `is_affected`. O(partitions).
     pub(super) fn leader_and_isr_updates(
         &self,
         transition: BrokerTransition,
-        concerns: impl Fn(PartitionId, &PartitionRegistration) -> bool,
+        is_affected: impl Fn(PartitionId, &PartitionRegistration) -> bool,
     ) -> Vec<MetadataRecord> {
         let layers = self.layers();
         let mut records = Vec::new();
         for topic in self.latest.topics.iter() {
-            let is_concerned = |(index, partition): &(&i32, &Arc<PartitionRegistration>)| {
-                concerns(PartitionId { topic_id: topic.id, partition: **index }, partition)
+            let is_selected = |(index, partition): &(&i32, &Arc<PartitionRegistration>)| {
+                is_affected(PartitionId { topic_id: topic.id, partition: **index }, partition)
             };
-            let mut concerned = topic.partitions.iter().filter(is_concerned).peekable();
-            if concerned.peek().is_none() {
+            let mut affected = topic.partitions.iter().filter(is_selected).peekable();
+            if affected.peek().is_none() {
                 continue;
             }
             let min_isr = self.configured_min_isr(topic, &layers);
             let election = self.automatic_election(topic, &layers);
-            for (index, partition) in concerned {
+            for (index, partition) in affected {
                 let is_up = |id: BrokerId| {
                     let lost = [transition.removed, transition.unclean_shutdown].contains(&Some(id));
                     !lost && (transition.added == Some(id) || self.latest.cluster.is_active(id))
@@ -347,7 +351,7 @@ impl Controller {
         records
     }
 
-    /// The record of an election that somebody asked for; `None` if nothing changes.
+    /// Runs an election in one partition. Returns its record, or `None` if nothing changes.
     pub(super) fn elect_leader(
         &self,
         topic: &TopicImage,
@@ -363,7 +367,7 @@ impl Controller {
         change.build().map(MetadataRecord::from)
     }
 
-    /// Whether the broker's replica of the partition is in a directory that is online.
+    /// Returns `true` if the broker's replica of the partition is in an online directory.
     pub(super) fn has_online_replica(&self, partition: &PartitionRegistration, id: BrokerId) -> bool {
         let broker = self.latest.cluster.broker(id);
         let directory = partition.directory(id);
@@ -378,8 +382,8 @@ impl Controller {
         min_isr: usize,
         is_acceptable_leader: &'a dyn Fn(BrokerId) -> bool,
     ) -> PartitionChange<'a> {
-        // A partition that depends on its ELR keeps it after the feature is disabled, until its ISR has recovered:
-        // nothing else records which replicas have the acknowledged records.
+        // A partition that depends on its ELR keeps it after the feature is disabled, until its ISR has
+        // recovered: nothing else records which replicas have the acknowledged records.
         let depends_on_elr = !partition.elr.is_empty() || partition.isr.is_empty();
         PartitionChange {
             partition,
@@ -401,7 +405,8 @@ impl Controller {
         }
     }
 
-    /// The topic's `min.insync.replicas`. A partition with fewer replicas requires all of them instead.
+    /// Returns the topic's `min.insync.replicas`. A partition with fewer replicas requires all of them
+    /// instead.
     pub(super) fn configured_min_isr(&self, topic: &TopicImage, layers: &ConfigLayers) -> usize {
         match self.topic_config(layers, &topic.name, "min.insync.replicas") {
             Some(ConfigValue::Int(count)) => usize::try_from(count).unwrap_or(1),

@@ -1,4 +1,5 @@
-//! CreatePartitions. Source: Kafka `ReplicationControlManager.createPartitions`, `ControllerApis.createPartitions`.
+//! CreatePartitions. Source: Kafka `ReplicationControlManager.createPartitions`,
+//! `ControllerApis.createPartitions`.
 
 use std::collections::BTreeMap;
 
@@ -19,8 +20,8 @@ use crate::snapshot::partition_record;
 use crate::topic_name;
 
 impl Controller {
-    /// Decides a CreatePartitions request. Topics that are refused do not keep the others from growing; the records of
-    /// all are one batch.
+    /// Handles a CreatePartitions request. Each topic succeeds or fails independently, and all records form
+    /// one batch.
     pub fn create_partitions(
         &self,
         request: &CreatePartitionsRequest,
@@ -64,7 +65,8 @@ impl Controller {
     ) -> Result<Vec<MetadataRecord>, ApiError> {
         let topic = self.latest.topics.by_name(&request.name);
         let topic = topic.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-        // Kafka allows this, and loses the groups and transactions whose ids hash to another partition afterwards.
+        // Kafka allows this, and loses the groups and transactions whose ids hash to another partition
+        // afterwards.
         if topic_name::is_internal(&request.name) {
             return Err(ApiError::invalid_request(format!(
                 "The partition count of internal topic {} cannot be changed: it determines which partition stores \
@@ -116,21 +118,21 @@ impl Controller {
     }
 }
 
-fn additional_count(request: &CreatePartitionsTopic, present: i32) -> Result<usize, ApiError> {
+fn additional_count(request: &CreatePartitionsTopic, current: i32) -> Result<usize, ApiError> {
     let invalid = |reason: String| Err(ApiError::new(ErrorCode::INVALID_PARTITIONS, reason));
     let (name, count) = (&request.name, request.count);
-    if count == present {
-        return invalid(format!("Topic already has {present} partition(s)."));
+    if count == current {
+        return invalid(format!("Topic already has {current} partition(s)."));
     }
-    if count < present {
+    if count < current {
         return invalid(format!(
-            "The topic {name} currently has {present} partition(s); {count} would not be an increase."
+            "The topic {name} currently has {current} partition(s); {count} would not be an increase."
         ));
     }
-    Ok(usize::try_from(count - present).unwrap_or(0))
+    Ok(usize::try_from(count - current).unwrap_or(0))
 }
 
-/// The batch of one request is bounded.
+/// Enforces the limit on the number of records for one request.
 fn check_count(records: usize) -> Result<(), ApiError> {
     if records > super::RECORDS_PER_REQUEST_MAX {
         let reason = "Excessively large number of partitions per request.";
@@ -139,7 +141,7 @@ fn check_count(records: usize) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// The replication factor of the topic's first partition.
+/// Returns the replication factor of the topic's first partition.
 fn replication_factor(topic: &TopicImage) -> Result<i16, ApiError> {
     let first = topic.partitions.values().next().ok_or_else(|| {
         let reason = format!("Invalid state: topic {} appears to have no partitions.", topic.name);

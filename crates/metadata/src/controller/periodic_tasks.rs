@@ -1,5 +1,5 @@
-//! What the controller does of its own accord: it fences brokers that have fallen silent, gives leaderships back to
-//! preferred replicas, and elects leaders uncleanly where topics allow it.
+//! Periodic tasks of the active controller: fencing brokers whose session has expired, preferred and unclean
+//! leader elections, and adding replicas to internal topics.
 //!
 //! Source: Kafka `ReplicationControlManager.maybeFenceOneStaleBroker`, `maybeBalancePartitionLeaders`,
 //! `maybeElectUncleanLeaders`; `QuorumController.registerElectPreferred`, `registerElectUnclean`.
@@ -15,22 +15,23 @@ use crate::config::{ConfigValue, broker_def};
 use crate::image::{PartitionRegistration, TopicImage};
 use crate::topic_name::INTERNAL_TOPICS;
 
-/// Most elections of one round, so that a round does not keep requests waiting. Source: Kafka
-/// `QuorumController.DEFAULT_MAX_ELECTIONS_PER_IMBALANCE` (1000).
+/// Maximum number of elections in one round, so that a round does not delay requests for long.
+///
+/// Source: Kafka `QuorumController.DEFAULT_MAX_ELECTIONS_PER_IMBALANCE` (1000).
 pub const ELECTIONS_PER_ROUND_MAX: usize = 1000;
 
 /// Delay before a new controller grows internal topics. A controller is rebuilt after each write to a full
 /// disk, and would otherwise retry in a busy loop.
 const GROWTH_DELAY: Duration = Duration::from_secs(1);
 
-/// Something that the controller looks at now and then, as long as there is something to look at.
+/// The schedule of one periodic task. The task runs only while it has work to do.
 #[derive(Clone, Copy, Debug)]
-struct Round {
+struct Schedule {
     is_needed: bool,
     not_before: Monotonic,
 }
 
-impl Round {
+impl Schedule {
     const NONE: Self = Self { is_needed: false, not_before: Monotonic::NEVER };
 
     fn due(self) -> Monotonic {
@@ -38,96 +39,99 @@ impl Round {
     }
 }
 
-/// When the controller looks after leaderships again.
+/// The schedules of the periodic tasks that scan partitions.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Rounds {
-    /// Partitions that another replica leads than the preferred one.
-    preferred: Round,
-    /// Partitions that nobody leads.
-    unclean: Round,
-    /// Partitions of internal topics that have too few replicas.
-    growth: Round,
+pub(super) struct PeriodicTasks {
+    /// Preferred leader election, for partitions that are not led by their preferred replica.
+    preferred: Schedule,
+    /// Unclean leader election, for partitions without a leader.
+    unclean: Schedule,
+    /// Adding replicas to partitions of internal topics that have too few.
+    growth: Schedule,
 }
 
-impl Rounds {
-    /// Nothing is due before [`Controller::begin_rounds`].
-    pub(super) const NONE: Self = Self { preferred: Round::NONE, unclean: Round::NONE, growth: Round::NONE };
+impl PeriodicTasks {
+    /// The state before [`Controller::schedule_periodic_tasks`], in which no task is due.
+    pub(super) const NONE: Self =
+        Self { preferred: Schedule::NONE, unclean: Schedule::NONE, growth: Schedule::NONE };
 
-    /// A partition has changed, or is new.
+    /// Schedules the elections that a new or changed partition needs.
     pub(super) fn partition_changed(&mut self, partition: &PartitionRegistration) {
         self.preferred.is_needed |= partition.leader != partition.preferred_leader();
         self.unclean.is_needed |= !partition.has_leader();
     }
 
-    /// A broker or an internal topic has changed.
+    /// Schedules a check of the internal topics, after a broker or an internal topic has changed.
     pub(super) fn check_internal_topics(&mut self) {
         self.growth.is_needed = true;
     }
 
-    /// Unclean elections have just been allowed somewhere: leaderless partitions need not wait for the next round.
-    pub(super) fn hasten_unclean(&mut self) {
+    /// Makes unclean elections due immediately. Called when `unclean.leader.election.enable` changes, so that
+    /// leaderless partitions need not wait for the next round.
+    pub(super) fn expedite_unclean_election(&mut self) {
         self.unclean.not_before = Monotonic(0);
     }
 }
 
 impl Controller {
-    /// One step of what is due at `now`. Append its records and call it again as long as the response is `true`: each
-    /// step builds on what the one before has changed.
-    pub fn upkeep(&mut self, now: Monotonic) -> Outcome<bool> {
+    /// Runs one step of the periodic tasks that are due at `now`. While the response is `true`, append and
+    /// replay the records and call this again: each step builds on the previous one.
+    pub fn run_periodic_tasks(&mut self, now: Monotonic) -> Outcome<bool> {
         let Outcome { records, response, .. } = self.fence_stale_broker(now);
         if response.is_some() {
             return Outcome::in_order(records, true);
         }
-        if self.rounds.preferred.due() <= now {
+        if self.tasks.preferred.due() <= now {
             let records = self.elections(|_, partition| {
                 (partition.leader != partition.preferred_leader()).then_some(Election::Preferred)
             });
             if records.len() < ELECTIONS_PER_ROUND_MAX {
-                self.rounds.preferred.not_before = self.next_preferred_round(now);
-                self.rounds.preferred.is_needed =
+                self.tasks.preferred.not_before = self.next_preferred_round(now);
+                self.tasks.preferred.is_needed =
                     self.has_partition(|partition| partition.leader != partition.preferred_leader());
             }
             return Outcome::in_order(records, true);
         }
-        if self.rounds.unclean.due() <= now {
+        if self.tasks.unclean.due() <= now {
             let layers = self.layers();
             let records = self.elections(|topic, partition| {
                 let is_allowed = || self.automatic_election(topic, &layers) == Election::Unclean;
                 (!partition.has_leader() && is_allowed()).then_some(Election::Unclean)
             });
             if records.len() < ELECTIONS_PER_ROUND_MAX {
-                self.rounds.unclean.not_before = self.next_unclean_round(now);
-                self.rounds.unclean.is_needed = self.has_partition(|partition| !partition.has_leader());
+                self.tasks.unclean.not_before = self.next_unclean_round(now);
+                self.tasks.unclean.is_needed = self.has_partition(|partition| !partition.has_leader());
             }
             return Outcome::in_order(records, true);
         }
-        if self.rounds.growth.due() <= now {
-            self.rounds.growth.is_needed = false;
+        if self.tasks.growth.due() <= now {
+            self.tasks.growth.is_needed = false;
             return Outcome::in_order(self.grow_internal_topics(), true);
         }
         Outcome::unchanged(false)
     }
 
-    /// When [`Self::upkeep`] may have something to do at the earliest.
+    /// Returns the earliest time at which [`Self::run_periodic_tasks`] may have work to do.
     #[must_use]
-    pub fn next_upkeep(&self) -> Monotonic {
-        self.next_session_end().min(self.next_round())
+    pub fn periodic_tasks_deadline(&self) -> Monotonic {
+        self.next_session_expiration().min(self.partition_tasks_deadline())
     }
 
-    /// When the controller looks after leaderships again.
+    /// Returns the earliest time at which an election round or the growth of internal topics is due. Unlike
+    /// [`Self::periodic_tasks_deadline`], this ignores broker sessions.
     #[must_use]
-    pub fn next_round(&self) -> Monotonic {
-        self.rounds.preferred.due().min(self.rounds.unclean.due()).min(self.rounds.growth.due())
+    pub fn partition_tasks_deadline(&self) -> Monotonic {
+        self.tasks.preferred.due().min(self.tasks.unclean.due()).min(self.tasks.growth.due())
     }
 
-    pub(super) fn begin_rounds(&mut self, now: Monotonic) {
-        self.rounds = Rounds {
-            preferred: Round { is_needed: false, not_before: self.next_preferred_round(now) },
-            unclean: Round { is_needed: false, not_before: self.next_unclean_round(now) },
-            growth: Round { is_needed: true, not_before: self.first_growth_round(now) },
+    pub(super) fn schedule_periodic_tasks(&mut self, now: Monotonic) {
+        self.tasks = PeriodicTasks {
+            preferred: Schedule { is_needed: false, not_before: self.next_preferred_round(now) },
+            unclean: Schedule { is_needed: false, not_before: self.next_unclean_round(now) },
+            growth: Schedule { is_needed: true, not_before: self.first_growth_round(now) },
         };
         for partition in self.latest.topics.iter().flat_map(|topic| topic.partitions.values()) {
-            self.rounds.partition_changed(partition);
+            self.tasks.partition_changed(partition);
         }
     }
 
@@ -154,7 +158,7 @@ impl Controller {
         now + self.duration("leader.imbalance.check.interval.seconds", 1000)
     }
 
-    /// The value of a key that counts in units of so many milliseconds.
+    /// Returns the value of a duration key whose unit is `unit_ms` milliseconds.
     fn duration(&self, key: &str, unit_ms: u64) -> Duration {
         let units = match broker_def(key).and_then(|def| self.layers().value(def)) {
             Some(ConfigValue::Long(units)) => units.max(1).unsigned_abs(),
@@ -163,7 +167,8 @@ impl Controller {
         Duration::from_millis(units.saturating_mul(unit_ms))
     }
 
-    /// Elections in partitions for which `wanted` names one, as far as they change anything. O(partitions).
+    /// Runs the election that `wanted` selects for each partition, and returns up to
+    /// [`ELECTIONS_PER_ROUND_MAX`] records. O(partitions).
     fn elections(
         &self,
         wanted: impl Fn(&TopicImage, &PartitionRegistration) -> Option<Election>,

@@ -1,4 +1,4 @@
-//! Which brokers get the replicas of new partitions: striped over racks, and within a rack over brokers.
+//! Replica placement for new partitions: striped across racks, and across the brokers within each rack.
 //!
 //! Source: Kafka `StripedReplicaPlacer`.
 
@@ -16,9 +16,9 @@ pub(super) struct UsableBroker {
     pub(super) is_fenced: bool,
 }
 
-/// Replicas of `partition_count` new partitions, the preferred leader of each first.
+/// Returns the replica lists of `partition_count` new partitions, each with the preferred leader first.
 ///
-/// Errors: why `replication_factor` replicas are not to be had, in Kafka's words.
+/// Errors: Kafka's message if `replication_factor` is invalid or there are too few usable brokers.
 pub(super) fn place(
     brokers: impl Iterator<Item = UsableBroker>,
     partition_count: usize,
@@ -44,7 +44,8 @@ pub(super) fn place(
     Ok((0..partition_count).map(|_| racks.place(replica_count, random)).collect())
 }
 
-/// Brokers of one rack that are all fenced, or all not. Reads begin anew, one broker further on, in each epoch.
+/// The fenced or the unfenced brokers of one rack. In each epoch the iteration restarts, one broker later
+/// than in the previous epoch.
 #[derive(Debug, Default)]
 struct BrokerList {
     brokers: Vec<BrokerId>,
@@ -90,9 +91,9 @@ struct RackList {
     racks: Vec<Rack>,
     total_count: usize,
     unfenced_count: usize,
-    /// Count of partitions placed since the last shuffle.
+    /// Number of partitions placed since the last shuffle.
     epoch: usize,
-    /// Where the next partition begins.
+    /// Index of the first rack for the next partition.
     offset: usize,
 }
 
@@ -117,7 +118,8 @@ impl RackList {
         Self { racks, total_count, unfenced_count, epoch: 0, offset }
     }
 
-    /// Replicas of the next partition. There is an unfenced broker, and there are `replica_count` brokers in all.
+    /// Returns the replicas of the next partition. Requires at least one unfenced broker, and at least
+    /// `replica_count` brokers in total.
     fn place(&mut self, replica_count: usize, random: &mut Random) -> Vec<BrokerId> {
         if self.epoch == self.unfenced_count && self.unfenced_count > 1 {
             self.shuffle(random);
@@ -139,7 +141,7 @@ impl RackList {
         let mut index = self.offset;
         while replicas.len() < replica_count {
             if skipped == Some(index) {
-                // The rack of the first replica has had its turn, once.
+                // Skip the rack of the first replica once, because it already has a replica.
                 skipped = None;
             } else {
                 let rack = &mut self.racks[index];
@@ -168,7 +170,7 @@ mod tests {
 
     use super::*;
 
-    /// `id`, or `id@rack`, with `!` behind it if the broker is fenced.
+    /// Parses brokers of the form `id` or `id@rack`. A trailing `!` marks a fenced broker.
     fn brokers(text: &str) -> Vec<UsableBroker> {
         text.split_whitespace()
             .map(|item| {
@@ -186,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn no_broker_twice_and_no_fenced_broker_first() {
+    fn replicas_are_distinct_and_preferred_leader_is_unfenced() {
         for seed in 0..200 {
             for text in ["1 2! 3 4! 5", "1@a 2@a 3@b! 4@b 5@c!", "1! 2@a 3@b 4@b 5@b!"] {
                 for replicas in placed(text, 12, 4, seed).unwrap() {
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn one_rack_gives_consecutive_brokers_from_a_start_that_moves() {
+    fn single_rack_yields_consecutive_brokers_with_rotating_start() {
         for seed in 0..50 {
             let placed = placed("1 2 3 4", 4, 3, seed).unwrap();
             let next = |id: i32| id % 4 + 1;
@@ -215,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn the_leader_rack_rotates_and_replicas_spread_over_racks() {
+    fn leader_rack_rotates_and_replicas_spread_across_racks() {
         let rack_of = |id: i32| (id - 1) / 2;
         for seed in 0..50 {
             let placed = placed("1@a 2@a 3@b 4@b 5@c 6@c", 3, 3, seed).unwrap();
@@ -229,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn leaders_are_even_over_many_partitions() {
+    fn leaders_are_balanced_over_many_partitions() {
         let placed = placed("1 2 3", 300, 2, 7).unwrap();
         for broker in 1..=3 {
             assert_eq!(placed.iter().filter(|replicas| replicas[0] == broker).count(), 100);
@@ -237,12 +239,12 @@ mod tests {
     }
 
     #[test]
-    fn a_single_broker_gets_everything() {
+    fn single_broker_gets_every_partition() {
         assert_eq!(placed("7", 3, 1, 1).unwrap(), [[7], [7], [7]]);
     }
 
     #[test]
-    fn impossible_factors_are_refused_in_kafkas_words() {
+    fn invalid_replication_factors_are_rejected_with_kafka_messages() {
         assert_eq!(
             placed("1 2", 1, 3, 0).unwrap_err(),
             "The target replication factor of 3 cannot be reached because only 2 broker(s) are registered or some \

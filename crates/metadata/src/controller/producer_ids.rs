@@ -7,26 +7,26 @@ use ottla_protocol::messages::producer_ids_record::ProducerIdsRecord;
 
 use super::{Controller, Outcome};
 
-/// Count of ids in a block.
+/// Number of producer ids in a block.
 pub const PRODUCER_ID_BLOCK_SIZE: i32 = 1000;
 
 impl Controller {
-    /// Hands a block of producer ids to a broker.
+    /// Handles an AllocateProducerIds request: allocates the next block of producer ids to a broker.
     #[must_use]
     pub fn allocate_producer_ids(
         &self,
         request: &AllocateProducerIdsRequest,
     ) -> Outcome<AllocateProducerIdsResponse> {
-        let refuse = |code: ErrorCode| {
+        let reject = |code: ErrorCode| {
             Outcome::unchanged(AllocateProducerIdsResponse { error_code: code.into(), ..Default::default() })
         };
         if let Err(code) = self.check_broker_epoch(request.broker_id, request.broker_epoch) {
-            return refuse(code);
+            return reject(code);
         }
         let first = self.latest.producer_ids.next_producer_id.map_or(0, |next| next.0);
         let Some(next) = first.checked_add(i64::from(PRODUCER_ID_BLOCK_SIZE)) else {
-            // 9.2 × 10¹⁸ ids are gone: no broker lives that long, but a forged log may say so.
-            return refuse(ErrorCode::UNKNOWN_SERVER_ERROR);
+            // No real cluster exhausts 9.2 × 10¹⁸ ids, but a forged log could claim to have.
+            return reject(ErrorCode::UNKNOWN_SERVER_ERROR);
         };
         let record = ProducerIdsRecord {
             broker_id: request.broker_id,

@@ -1,4 +1,5 @@
-//! AlterClientQuotas and DescribeClientQuotas. Source: Kafka `ClientQuotaControlManager`, `ClientQuotasImage.describe`.
+//! AlterClientQuotas and DescribeClientQuotas. Source: Kafka `ClientQuotaControlManager`,
+//! `ClientQuotasImage.describe`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -25,7 +26,8 @@ const USER: &str = "user";
 const CLIENT_ID: &str = "client-id";
 const IP: &str = "ip";
 
-/// Largest whole value of each quota key, `None` where fractions are valid.
+/// Quota keys of users and client ids, each with its maximum integer value, or `None` if it may be
+/// fractional.
 const USER_AND_CLIENT_KEYS: [(&str, Option<f64>); 4] = [
     ("consumer_byte_rate", Some(i64::MAX as f64)),
     ("controller_mutation_rate", None),
@@ -35,7 +37,7 @@ const USER_AND_CLIENT_KEYS: [(&str, Option<f64>); 4] = [
 const IP_KEYS: [(&str, Option<f64>); 1] = [("connection_creation_rate", Some(i32::MAX as f64))];
 
 impl Controller {
-    /// Decides an AlterClientQuotas request. An entity is changed whole or not at all.
+    /// Handles an AlterClientQuotas request. Each entity is changed atomically.
     #[must_use]
     pub fn alter_client_quotas(
         &self,
@@ -105,21 +107,21 @@ fn quota_record(entity: &ClientQuotaEntity, key: &str, value: f64, remove: bool)
 }
 
 fn checked_entity(data: &[RequestEntity]) -> Result<ClientQuotaEntity, ApiError> {
-    let refuse = |reason: String| Err(ApiError::invalid_request(reason));
+    let reject = |reason: String| Err(ApiError::invalid_request(reason));
     let mut entries = BTreeMap::new();
     for RequestEntity { entity_type, entity_name } in data {
         if ![USER, CLIENT_ID, IP].contains(&entity_type.as_str()) {
-            return refuse(format!("Unhandled client quota entity type: {entity_type}"));
+            return reject(format!("Unhandled client quota entity type: {entity_type}"));
         }
         if entity_name.as_deref() == Some("") {
-            return refuse(format!("Empty {entity_type} not supported"));
+            return reject(format!("Empty {entity_type} not supported"));
         }
         if entries.insert(entity_type.clone(), entity_name.clone()).is_some() {
-            return refuse(format!("Invalid client quota entity, duplicate entity entry {entity_type}"));
+            return reject(format!("Invalid client quota entity, duplicate entity entry {entity_type}"));
         }
     }
     if entries.is_empty() {
-        return refuse("Invalid empty client quota entity".into());
+        return reject("Invalid empty client quota entity".into());
     }
     Ok(ClientQuotaEntity { entries })
 }
@@ -131,7 +133,7 @@ fn keys_of(entity: &ClientQuotaEntity) -> Result<&'static [(&'static str, Option
             "Invalid quota entity combination, IP entity shouldnot be combined with User or ClientId",
         ));
     }
-    // Kafka resolves host names here; a decision may not wait for a name server.
+    // Kafka resolves host names here, but the controller must not block on DNS.
     if let Some(ip) = ip.as_ref().filter(|ip| ip.parse::<IpAddr>().is_err()) {
         return Err(ApiError::invalid_request(format!("{ip} is not a valid IP or resolvable host.")));
     }
@@ -139,25 +141,25 @@ fn keys_of(entity: &ClientQuotaEntity) -> Result<&'static [(&'static str, Option
 }
 
 fn check_value(keys: &[(&str, Option<f64>)], key: &str, value: f64) -> Result<(), ApiError> {
-    let refuse = |reason: String| Err(ApiError::invalid_request(reason));
-    let Some((_, whole_max)) = keys.iter().find(|(name, _)| *name == key) else {
-        return refuse(format!("Invalid configuration key {key}"));
+    let reject = |reason: String| Err(ApiError::invalid_request(reason));
+    let Some((_, integer_max)) = keys.iter().find(|(name, _)| *name == key) else {
+        return reject(format!("Invalid configuration key {key}"));
     };
     if value.is_nan() || value <= 0.0 {
-        return refuse(format!("Quota {key} must be greater than 0"));
+        return reject(format!("Quota {key} must be greater than 0"));
     }
-    let Some(max) = whole_max else { return Ok(()) };
+    let Some(max) = integer_max else { return Ok(()) };
     if value > *max {
         let kind = if *max > f64::from(i32::MAX) { "a LONG" } else { "an INT" };
-        return refuse(format!("Proposed value for {key} is too large for {kind}."));
+        return reject(format!("Proposed value for {key} is too large for {kind}."));
     }
     if (value % 1.0).abs() > 1e-6 {
-        return refuse(format!("{key} cannot be a fractional value."));
+        return reject(format!("{key} cannot be a fractional value."));
     }
     Ok(())
 }
 
-/// Answers DescribeClientQuotas from an image.
+/// Handles a DescribeClientQuotas request from an image.
 #[must_use]
 pub fn describe_client_quotas(
     quotas: &ClientQuotasImage,
@@ -192,26 +194,26 @@ pub fn describe_client_quotas(
 }
 
 struct Filter {
-    /// Types with the name that they must have.
+    /// Entity types that must be present with exactly this name.
     exact: BTreeMap<String, Option<String>>,
-    /// Types that must be there, with any name.
+    /// Entity types that must be present, with any name.
     specified: BTreeSet<String>,
-    /// Whether other types may not be there.
+    /// Whether entities with additional types are excluded.
     is_strict: bool,
 }
 
 impl Filter {
     fn of(request: &DescribeClientQuotasRequest) -> Result<Self, ApiError> {
-        let refuse = |reason: String| Err(ApiError::invalid_request(reason));
+        let reject = |reason: String| Err(ApiError::invalid_request(reason));
         let mut filter =
             Self { exact: BTreeMap::new(), specified: BTreeSet::new(), is_strict: request.strict };
         for component in &request.components {
             let entity_type = &component.entity_type;
             if entity_type.is_empty() {
-                return refuse("Invalid empty entity type.".into());
+                return reject("Invalid empty entity type.".into());
             }
             if filter.has(entity_type) {
-                return refuse(format!(
+                return reject(format!(
                     "Entity type {entity_type} cannot appear more than once in the filter."
                 ));
             }
@@ -224,7 +226,7 @@ impl Filter {
                     filter.exact.insert(entity_type.clone(), Some(name.clone()));
                 }
                 (0, None) => {
-                    return refuse(
+                    return reject(
                         "Request specified MATCH_TYPE_EXACT, but set match string to null.".into(),
                     );
                 }
@@ -232,7 +234,7 @@ impl Filter {
                     filter.exact.insert(entity_type.clone(), None);
                 }
                 (1, Some(_)) => {
-                    return refuse(
+                    return reject(
                         "Request specified MATCH_TYPE_DEFAULT, but also specified a match string.".into(),
                     );
                 }
@@ -240,15 +242,15 @@ impl Filter {
                     filter.specified.insert(entity_type.clone());
                 }
                 (2, Some(_)) => {
-                    return refuse(
+                    return reject(
                         "Request specified MATCH_TYPE_SPECIFIED, but also specified a match string.".into(),
                     );
                 }
-                (other, _) => return refuse(format!("Unknown match type {other}")),
+                (other, _) => return reject(format!("Unknown match type {other}")),
             }
         }
         if filter.has(IP) && (filter.has(USER) || filter.has(CLIENT_ID)) {
-            return refuse(
+            return reject(
                 "Invalid entity filter component combination. IP filter component should not be used with user or \
                  clientId filter component."
                     .into(),

@@ -1,7 +1,9 @@
 //! AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
 //!
-//! A reassignment first adds all new replicas, and ends, in whatever changes the partition, once they are in the ISR: see
-//! `leadership`. Source: Kafka `ReplicationControlManager.alterPartitionReassignments`, `PartitionReassignmentReplicas`,
+//! A reassignment first adds all new replicas. It completes as part of whichever partition change brings them
+//! into the ISR; see the `leadership` module.
+//!
+//! Source: Kafka `ReplicationControlManager.alterPartitionReassignments`, `PartitionReassignmentReplicas`,
 //! `PartitionReassignmentRevert`.
 
 use std::collections::BTreeSet;
@@ -24,7 +26,7 @@ use crate::api_error::{ApiError, code_and_message};
 use crate::image::{PartitionRegistration, TopicImage, TopicsImage};
 
 impl Controller {
-    /// Decides an AlterPartitionReassignments request: partition by partition.
+    /// Handles an AlterPartitionReassignments request. Each partition succeeds or fails independently.
     #[must_use]
     pub fn alter_partition_reassignments(
         &self,
@@ -33,15 +35,15 @@ impl Controller {
         let allow_replication_factor_change = request.allow_replication_factor_change;
         let (mut records, mut changed) = (Vec::new(), BTreeSet::new());
         let responses = request.topics.iter().map(|topic| {
-            let partitions = topic.partitions.iter().map(|asked| {
-                let target = asked.replicas.as_deref();
+            let partitions = topic.partitions.iter().map(|requested| {
+                let target = requested.replicas.as_deref();
                 let record = self.reassign(
                     &topic.name,
-                    asked.partition_index,
+                    requested.partition_index,
                     target,
                     allow_replication_factor_change,
                 );
-                let key = (topic.name.as_str(), asked.partition_index);
+                let key = (topic.name.as_str(), requested.partition_index);
                 let result = match record {
                     // The second record would be based on a state that the first one has replaced.
                     _ if changed.contains(&key) => Err(ApiError::invalid_request("Duplicate partition.")),
@@ -54,7 +56,7 @@ impl Controller {
                 };
                 let (error_code, error_message) = code_and_message(&result);
                 ReassignablePartitionResponse {
-                    partition_index: asked.partition_index,
+                    partition_index: requested.partition_index,
                     error_code,
                     error_message,
                 }
@@ -112,11 +114,12 @@ impl Controller {
             left
         };
         let mut removing = without(&partition.replicas, &target);
-        // Whoever was on its way here and is not wanted any more has nothing that must be kept until the others have come.
+        // An adding replica that is no longer in the target is dropped immediately, unless it is in the ISR
+        // or ELR: otherwise it has no data that must be kept until the new replicas catch up.
         let is_complete = |id: &BrokerId| partition.isr.contains(id) || partition.elr.contains(id);
         removing.retain(|id| !partition.adding_replicas.contains(id) || is_complete(id));
         let mut adding = without(&target, &partition.replicas);
-        // Whoever is on its way already has not arrived.
+        // Replicas that the previous reassignment was still adding remain adding replicas.
         adding.extend(partition.adding_replicas.iter().copied().filter(|id| target.contains(id)));
         adding.sort_unstable();
         let replicas: Vec<_> = target.into_iter().chain(removing.iter().copied()).collect();
@@ -125,8 +128,10 @@ impl Controller {
             |id: BrokerId| self.latest.cluster.is_active(id) && self.has_online_replica(partition, id);
         let mut change = self.partition_change(topic.id, index, partition, min_isr, &is_acceptable);
         change.set_replicas(replicas, |id| self.default_directory(id));
-        // Also if there are none: those of a reassignment that this one replaces must not stay. In Apache Kafka they do, and a move that is
-        // taken back by naming the old replicas never ends; it also forgets who is on its way, and may drop the old ones too early.
+        // Set both lists even if they are empty, to overwrite those of a replaced reassignment. Apache Kafka
+        // keeps the old lists in that case, so a reassignment that is reverted by naming the original
+        // replicas never completes. It also forgets replicas that are still being added, and may remove the
+        // original ones too early.
         change.set_removing(removing);
         change.set_adding(adding);
         change.build().map(MetadataRecord::from)
@@ -148,13 +153,13 @@ impl Controller {
         };
         let (replicas, mut isr) = (old(&partition.replicas), old(&partition.isr));
         if isr.is_empty() {
-            // Only new replicas are in sync: to go back may lose records.
-            let refuse = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));
+            // Only adding replicas are in sync, so reverting may lose records.
+            let reject = |reason: String| Err(ApiError::new(ErrorCode::INVALID_REPLICA_ASSIGNMENT, reason));
             let Some(first) = replicas.first() else {
-                return refuse("Invalid replica assignment: addingReplicas contains all replicas.".into());
+                return reject("Invalid replica assignment: addingReplicas contains all replicas.".into());
             };
             if election != Election::Unclean {
-                return refuse(format!(
+                return reject(format!(
                     "Unable to revert partition assignment for {}:{index} because it would require an unclean leader \
                      election.",
                     topic.name
@@ -164,7 +169,8 @@ impl Controller {
         }
         let min_isr = self.configured_min_isr(topic, &layers);
         if isr.len() < min_isr.min(replicas.len()) && election != Election::Unclean {
-            // New replicas may hold what was acknowledged and too few of the old ones have: they go when those have caught up.
+            // The adding replicas may hold acknowledged records that too few original replicas have. Remove
+            // them only once the original replicas have caught up.
             let old: Vec<i32> = replicas.iter().map(|id| id.0).collect();
             return Ok(self.change_reassignment(topic, index, partition, &old));
         }
@@ -180,35 +186,38 @@ impl Controller {
     }
 }
 
-/// The target must have as many replicas as the partition has, or will have.
+/// Checks that the target has as many replicas as the partition will have after any ongoing reassignment.
 fn check_replication_factor(partition: &PartitionRegistration, target: usize) -> Result<(), ApiError> {
-    let stays = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
-    if stays == target {
+    let remaining = partition.replicas.iter().filter(|id| !partition.removing_replicas.contains(id)).count();
+    if remaining == target {
         return Ok(());
     }
-    let reason = format!("The replication factor is changed from {stays} to {target}");
+    let reason = format!("The replication factor is changed from {remaining} to {target}");
     Err(ApiError::new(ErrorCode::INVALID_REPLICATION_FACTOR, reason))
 }
 
-/// Answers ListPartitionReassignments from an image.
+/// Handles a ListPartitionReassignments request from an image.
 #[must_use]
 pub fn list_partition_reassignments(
     topics: &TopicsImage,
     request: &ListPartitionReassignmentsRequest,
 ) -> ListPartitionReassignmentsResponse {
-    let ongoing = |topic: &TopicImage, asked: Option<&[i32]>| {
-        let is_asked = |index: &i32| asked.is_none_or(|indexes| indexes.contains(index));
-        let moving = topic.partitions.iter().filter(|(index, p)| p.is_reassigning() && is_asked(index));
+    let ongoing = |topic: &TopicImage, requested: Option<&[i32]>| {
+        let is_requested = |index: &i32| requested.is_none_or(|indexes| indexes.contains(index));
+        let reassigning =
+            topic.partitions.iter().filter(|(index, p)| p.is_reassigning() && is_requested(index));
         let partitions: Vec<_> =
-            moving.map(|(index, partition)| ongoing_partition(*index, partition)).collect();
+            reassigning.map(|(index, partition)| ongoing_partition(*index, partition)).collect();
         (!partitions.is_empty())
             .then(|| OngoingTopicReassignment { name: topic.name.to_string(), partitions })
     };
     let topics: Vec<_> = match &request.topics {
         None => topics.iter().filter_map(|topic| ongoing(topic, None)).collect(),
-        Some(asked) => asked
+        Some(requested) => requested
             .iter()
-            .filter_map(|asked| ongoing(topics.by_name(&asked.name)?, Some(&asked.partition_indexes)))
+            .filter_map(|requested| {
+                ongoing(topics.by_name(&requested.name)?, Some(&requested.partition_indexes))
+            })
             .collect(),
     };
     ListPartitionReassignmentsResponse { topics, error_message: None, ..Default::default() }

@@ -14,8 +14,8 @@ use crate::image::TopicImage;
 use crate::topic_name::INTERNAL_TOPICS;
 
 impl Controller {
-    /// The replication factor of `topic`, or `None` if Kafka's keys set it. Brokers that are down count, so
-    /// that an outage leaves no topic with too few replicas.
+    /// Returns the automatic replication factor of `topic`, or `None` if Kafka's keys determine it. Offline
+    /// brokers are counted, so that a topic created during an outage does not get too few replicas.
     pub(super) fn automatic_replication_factor(&self, topic: &str, layers: &ConfigLayers) -> Option<usize> {
         let max = layers.automatic_replication_factor_max(topic)?;
         // The first broker of a new cluster serves clients a moment before the other seeds have registered.
@@ -27,7 +27,7 @@ impl Controller {
         Some((self.uncordoned_brokers().count() + missing).clamp(1, max))
     }
 
-    /// Reassignments that add active brokers to the partitions of internal topics that have too few replicas.
+    /// Returns reassignments that add active brokers to partitions of internal topics with too few replicas.
     /// O(partitions of internal topics).
     pub(super) fn grow_internal_topics(&self) -> Vec<MetadataRecord> {
         let layers = self.layers();
@@ -49,7 +49,7 @@ impl Controller {
         for id in topic.partitions.values().flat_map(|partition| &partition.replicas) {
             *replica_counts.entry(*id).or_default() += 1;
         }
-        // A move that an operator has started completes first.
+        // Let a reassignment that an operator started complete first.
         let partitions = topic.partitions.iter().filter(|(_, it)| it.removing_replicas.is_empty());
         for (index, partition) in partitions {
             let mut replicas = partition.replicas.clone();

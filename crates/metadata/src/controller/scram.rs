@@ -1,4 +1,5 @@
-//! AlterUserScramCredentials: passwords of users, of which only hashes are kept.
+//! AlterUserScramCredentials: creates, updates and deletes SCRAM credentials. Only hashes of passwords are
+//! stored.
 //!
 //! Source: KIP-554; Kafka `ScramControlManager`.
 
@@ -21,24 +22,26 @@ use super::{Controller, Outcome};
 use crate::api_error::{ApiError, code_and_message};
 use crate::image::ScramMechanism;
 
-/// How often a password is hashed.
+/// Valid iteration counts for the password hash.
 const ITERATIONS: RangeInclusive<i32> = 4096..=16384;
 
 impl Controller {
-    /// Decides an AlterUserScramCredentials request. Each user is named once at most, and changed or refused alone.
+    /// Handles an AlterUserScramCredentials request. A user may appear only once, and each user succeeds or
+    /// fails independently.
     ///
-    /// `credential` makes what is kept of a salted password.
+    /// `credential` derives the stored credential from a salted password.
     #[must_use]
     pub fn alter_user_scram_credentials(
         &self,
         request: &AlterUserScramCredentialsRequest,
         credential: impl Fn(&ScramCredentialUpsertion) -> UserScramCredentialRecord,
     ) -> Outcome<AlterUserScramCredentialsResponse> {
-        let deletions = request.deletions.iter().map(|asked| (&asked.name, self.delete_credential(asked)));
-        let upsertions = request.upsertions.iter().map(|asked| {
-            let checked = self.check_credential(&asked.name, asked.mechanism);
-            let checked = checked.and_then(|()| check_iterations(asked.iterations));
-            (&asked.name, checked.map(|()| credential(asked).into()))
+        let deletions =
+            request.deletions.iter().map(|deletion| (&deletion.name, self.delete_credential(deletion)));
+        let upsertions = request.upsertions.iter().map(|upsertion| {
+            let checked = self.check_credential(&upsertion.name, upsertion.mechanism);
+            let checked = checked.and_then(|()| check_iterations(upsertion.iterations));
+            (&upsertion.name, checked.map(|()| credential(upsertion).into()))
         });
         let mut users = BTreeMap::<&String, Result<MetadataRecord, ApiError>>::new();
         for (user, altered) in deletions.chain(upsertions) {
@@ -48,7 +51,7 @@ impl Controller {
                     let text = "A user credential cannot be altered twice in the same request";
                     Err(ApiError::new(ErrorCode::DUPLICATE_RESOURCE, text))
                 }
-                Some(refused) => refused,
+                Some(first_error) => first_error,
             };
             users.insert(user, altered);
         }
@@ -60,14 +63,15 @@ impl Controller {
         Outcome::atomic(records, AlterUserScramCredentialsResponse { throttle_time_ms: 0, results })
     }
 
-    fn delete_credential(&self, asked: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
-        self.check_credential(&asked.name, asked.mechanism)?;
-        let key = (ScramMechanism(asked.mechanism), Arc::from(asked.name.as_str()));
+    fn delete_credential(&self, deletion: &ScramCredentialDeletion) -> Result<MetadataRecord, ApiError> {
+        self.check_credential(&deletion.name, deletion.mechanism)?;
+        let key = (ScramMechanism(deletion.mechanism), Arc::from(deletion.name.as_str()));
         if !self.latest.scram.credentials.contains_key(&key) {
             let text = "Attempt to delete a user credential that does not exist";
             return Err(ApiError::new(ErrorCode::RESOURCE_NOT_FOUND, text));
         }
-        Ok(RemoveUserScramCredentialRecord { name: asked.name.clone(), mechanism: asked.mechanism }.into())
+        Ok(RemoveUserScramCredentialRecord { name: deletion.name.clone(), mechanism: deletion.mechanism }
+            .into())
     }
 
     fn check_credential(&self, user: &str, mechanism: i8) -> Result<(), ApiError> {

@@ -28,12 +28,12 @@ use crate::image::{ConfigMap, ConfigResource, PartitionRegistration};
 use crate::snapshot::partition_record;
 use crate::topic_name;
 
-/// Most partitions that one CreateTopics may ask for in all.
+/// Maximum total number of partitions in one CreateTopics request.
 const PARTITIONS_PER_REQUEST_MAX: i64 = 10_000;
 
 impl Controller {
-    /// Decides a CreateTopics request. Topics that are refused do not keep the others from being created; the records of
-    /// all are one batch.
+    /// Handles a CreateTopics request. Each topic succeeds or fails independently, and all records form one
+    /// batch.
     pub fn create_topics(
         &self,
         request: &CreateTopicsRequest,
@@ -51,29 +51,29 @@ impl Controller {
             records: Vec::new(),
             throttle_time_ms: 0,
         };
-        let is_taken = |topic: &&CreatableTopic| {
+        let is_accepted = |topic: &&CreatableTopic| {
             counts[topic.name.as_str()] == 1
                 && topic.name != topic_name::CLUSTER_METADATA
                 && context.access.may_create(&topic.name)
         };
-        let taken: Vec<&CreatableTopic> = request.topics.iter().filter(is_taken).collect();
-        let mut topics = match creation.create_all(&taken, context) {
+        let accepted: Vec<&CreatableTopic> = request.topics.iter().filter(is_accepted).collect();
+        let mut topics = match creation.create_all(&accepted, context) {
             Ok(topics) => topics,
             Err(error) => {
                 creation.records.clear();
-                taken.iter().map(|topic| refused(&topic.name, &error)).collect()
+                accepted.iter().map(|topic| error_result(&topic.name, &error)).collect()
             }
         };
         for (name, _) in counts.iter().filter(|(_, count)| **count > 1) {
-            topics.push(refused(name, &ApiError::invalid_request("Duplicate topic name.")));
+            topics.push(error_result(name, &ApiError::invalid_request("Duplicate topic name.")));
         }
         for (name, _) in counts.iter().filter(|(_, count)| **count == 1) {
             if *name == topic_name::CLUSTER_METADATA {
                 let reason = format!("Creation of internal topic {name} is prohibited.");
-                topics.push(refused(name, &ApiError::invalid_request(reason)));
+                topics.push(error_result(name, &ApiError::invalid_request(reason)));
             } else if !context.access.may_create(name) {
                 let error = ApiError::new(ErrorCode::TOPIC_AUTHORIZATION_FAILED, "Authorization failed.");
-                topics.push(refused(name, &error));
+                topics.push(error_result(name, &error));
             }
         }
         let throttle_time_ms = creation.throttle_time_ms;
@@ -81,8 +81,8 @@ impl Controller {
         Outcome::atomic(records, CreateTopicsResponse { throttle_time_ms, topics })
     }
 
-    /// Decides a DeleteTopics request. The order of the results is random, so that it tells nothing about topics that the
-    /// principal may not see.
+    /// Handles a DeleteTopics request. The results are shuffled, so that their order reveals nothing about
+    /// topics that the principal may not describe.
     pub fn delete_topics(
         &self,
         request: &DeleteTopicsRequest,
@@ -92,7 +92,7 @@ impl Controller {
         let enabled = broker_def("delete.topic.enable").and_then(|def| self.layers().value(def));
         let mut records = Vec::new();
         if enabled == Some(ConfigValue::Boolean(false)) {
-            deletion.refuse_all(request, context.api_version);
+            deletion.reject_all(request, context.api_version);
         } else {
             deletion.resolve(request, context);
             records = deletion.delete(context);
@@ -111,7 +111,7 @@ fn total_partitions(topics: &[&CreatableTopic], default_num_partitions: i32) -> 
     topics.iter().map(count).fold(0, i64::saturating_add)
 }
 
-fn refused(name: &str, error: &ApiError) -> CreatableTopicResult {
+fn error_result(name: &str, error: &ApiError) -> CreatableTopicResult {
     CreatableTopicResult {
         name: name.to_string(),
         error_code: error.code.into(),
@@ -124,7 +124,7 @@ pub(super) fn quota_exceeded(_: QuotaExceeded) -> ApiError {
     ErrorCode::THROTTLING_QUOTA_EXCEEDED.into()
 }
 
-/// One CreateTopics request on its way.
+/// The working state of one CreateTopics request.
 struct Creation<'a> {
     controller: &'a Controller,
     layers: &'a ConfigLayers,
@@ -134,9 +134,9 @@ struct Creation<'a> {
 }
 
 impl Creation<'_> {
-    /// Creates what can be created.
+    /// Creates the valid topics, and returns a result for every topic.
     ///
-    /// Errors: the request is too large as a whole.
+    /// Errors: the request has too many partitions, or generates too many records.
     fn create_all(
         &mut self,
         topics: &[&CreatableTopic],
@@ -149,7 +149,7 @@ impl Creation<'_> {
         let mut results = Vec::with_capacity(topics.len());
         for topic in topics {
             let created = self.create(topic, context);
-            results.push(created.unwrap_or_else(|error| refused(&topic.name, &error)));
+            results.push(created.unwrap_or_else(|error| error_result(&topic.name, &error)));
             check_record_count(&self.records)?;
         }
         Ok(results)
@@ -171,7 +171,7 @@ impl Creation<'_> {
         let topic_id = TopicId(self.random.uuid());
         let record = TopicRecord { name: topic.name.clone(), topic_id: topic_id.0 };
         self.records.push(record.into());
-        // Configs stand before the partitions, so that a broker opens their logs with them.
+        // Config records precede the partition records, so that brokers open the logs with the right configs.
         self.records.extend(config_records);
         for (index, partition) in (0..).zip(&partitions) {
             self.records.push(partition_record(topic_id, index, partition).into());
@@ -188,7 +188,7 @@ impl Creation<'_> {
     fn check_name(&self, name: &str) -> Result<(), ApiError> {
         let invalid = |reason: String| ApiError::new(ErrorCode::INVALID_TOPIC_EXCEPTION, reason);
         let existing = self.controller.latest.topics.by_name(name);
-        // A name that exists is of course its own collision; Kafka says then that it exists.
+        // An existing name also collides with itself. Kafka reports `TOPIC_ALREADY_EXISTS` in that case.
         let already_exists =
             || ApiError::new(ErrorCode::TOPIC_ALREADY_EXISTS, format!("Topic '{name}' already exists."));
         topic_name::validate(name).map_err(invalid)?;
@@ -205,7 +205,7 @@ impl Creation<'_> {
         Ok(())
     }
 
-    /// The topic's own configs, and their records.
+    /// Validates the topic's config overrides, and returns them with their records.
     fn configs(
         &self,
         topic: &CreatableTopic,
@@ -355,7 +355,8 @@ impl Creation<'_> {
                 name: entry.name,
                 value: entry.value,
                 read_only: entry.read_only,
-                // Unlike DescribeConfigs, this names the layer of the value even where a synonym in another unit sets it.
+                // Unlike DescribeConfigs, this reports the layer of the value even if a synonym in another
+                // unit sets it.
                 config_source: def.map_or(entry.source, |resolved| resolved.source).id(),
                 is_sensitive: entry.is_sensitive,
             }
@@ -370,7 +371,7 @@ impl Creation<'_> {
     }
 }
 
-/// One DeleteTopics request on its way.
+/// The working state of one DeleteTopics request.
 struct Deletion<'a> {
     controller: &'a Controller,
     responses: Vec<DeletableTopicResult>,
@@ -388,7 +389,7 @@ impl Deletion<'_> {
         self.responses.push(DeletableTopicResult { name, topic_id: id, error_code, error_message });
     }
 
-    fn refuse_all(&mut self, request: &DeleteTopicsRequest, api_version: i16) {
+    fn reject_all(&mut self, request: &DeleteTopicsRequest, api_version: i16) {
         let error = if api_version < 3 {
             ApiError::invalid_request("This version does not support topic deletion.")
         } else {
@@ -402,7 +403,7 @@ impl Deletion<'_> {
         }
     }
 
-    /// Finds the topics that may be deleted, and answers for the others.
+    /// Collects the topics to delete in `ids`, and adds an error response for each of the others.
     fn resolve(&mut self, request: &DeleteTopicsRequest, context: &RequestContext<'_>) {
         let mut names: BTreeMap<&str, usize> = BTreeMap::new();
         let mut ids: BTreeMap<Uuid, usize> = BTreeMap::new();
@@ -454,12 +455,12 @@ impl Deletion<'_> {
         ids: &BTreeMap<Uuid, usize>,
         context: &RequestContext<'_>,
     ) {
-        let refuse = |error: ApiError| Err(error);
+        let reject = |error: ApiError| Err(error);
         if count > 1 {
             let error = ApiError::invalid_request("Duplicate topic name.");
-            return self.respond(Some(name), Uuid::ZERO, refuse(error));
+            return self.respond(Some(name), Uuid::ZERO, reject(error));
         }
-        let denied = || refuse(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into());
+        let denied = || reject(ErrorCode::TOPIC_AUTHORIZATION_FAILED.into());
         if !context.access.may_describe(name) {
             return self.respond(Some(name), Uuid::ZERO, denied());
         }
@@ -467,7 +468,7 @@ impl Deletion<'_> {
             return self.respond(
                 Some(name),
                 Uuid::ZERO,
-                refuse(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
+                reject(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into()),
             );
         };
         if !context.access.may_delete(name) {
@@ -477,7 +478,7 @@ impl Deletion<'_> {
             self.ids.remove(&topic.id);
             let error =
                 ApiError::invalid_request("The provided topic name maps to an ID that was already supplied.");
-            return self.respond(Some(name), topic.id.0, refuse(error));
+            return self.respond(Some(name), topic.id.0, reject(error));
         }
         self.ids.insert(topic.id, Arc::clone(&topic.name));
     }

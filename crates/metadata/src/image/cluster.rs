@@ -9,7 +9,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 
 use crate::features::VersionRange;
 
-/// Number of a security protocol as it stands in records and on the wire (Kafka `SecurityProtocol.id`).
+/// The id of a security protocol in records and on the wire (Kafka `SecurityProtocol.id`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SecurityProtocol(pub i16);
 
@@ -23,7 +23,7 @@ impl SecurityProtocol {
     /// SASL over TLS.
     pub const SASL_SSL: Self = Self(3);
 
-    /// The protocol of this name in any case, such as `SASL_SSL`.
+    /// Returns the protocol with this case-insensitive name, such as `SASL_SSL`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::PLAINTEXT, Self::SSL, Self::SASL_PLAINTEXT, Self::SASL_SSL]
@@ -31,7 +31,7 @@ impl SecurityProtocol {
             .find(|protocol| protocol.name().eq_ignore_ascii_case(name))
     }
 
-    /// Kafka's name of the protocol.
+    /// Returns Kafka's name for the protocol.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -44,7 +44,7 @@ impl SecurityProtocol {
     }
 }
 
-/// Where a node listens.
+/// An advertised listener of a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endpoint {
     /// Name of the listener, such as `PLAINTEXT`.
@@ -57,14 +57,16 @@ pub struct Endpoint {
     pub security_protocol: SecurityProtocol,
 }
 
-/// One broker as it registered, with the changes since. Source: Kafka `BrokerRegistration`.
+/// A broker's registration, with all later changes applied.
+///
+/// Source: Kafka `BrokerRegistration`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BrokerRegistration {
     /// Node id.
     pub id: BrokerId,
-    /// Number of this registration.
+    /// The broker epoch, which identifies this registration.
     pub epoch: BrokerEpoch,
-    /// Id of this life of the broker's process.
+    /// Id of this incarnation of the broker process.
     pub incarnation_id: Uuid,
     /// Advertised listeners, in the order of the record.
     pub endpoints: Vec<Endpoint>,
@@ -72,44 +74,46 @@ pub struct BrokerRegistration {
     pub features: BTreeMap<String, VersionRange>,
     /// Name of the rack, if one is configured.
     pub rack: Option<Arc<str>>,
-    /// Whether the broker is kept out of all ISRs and leaderships.
+    /// Whether the broker is fenced, which excludes it from ISRs and leadership.
     pub fenced: bool,
-    /// Whether the broker is shutting down in order.
+    /// Whether the broker is in controlled shutdown.
     pub in_controlled_shutdown: bool,
-    /// Whether the broker came from ZooKeeper; only in upgraded logs.
+    /// Whether the broker was migrating from ZooKeeper. Only set in the logs of migrated clusters.
     pub is_migrating_zk_broker: bool,
-    /// Ids of the online log directories; empty before directory assignment.
+    /// Ids of the online log directories. Empty if the metadata version does not support directory
+    /// assignment.
     pub log_dirs: Vec<DirectoryId>,
-    /// Log directories that get no new replicas; `None` where the metadata version does not carry them.
+    /// Log directories that get no new replicas. `None` if the metadata version does not support cordoning.
     pub cordoned_log_dirs: Option<Vec<DirectoryId>>,
 }
 
 impl BrokerRegistration {
-    /// Whether the broker may be in ISRs: neither fenced nor shutting down.
+    /// Returns `true` if the broker may join ISRs: it is neither fenced nor in controlled shutdown.
     #[must_use]
     pub fn is_active(&self) -> bool {
         !self.fenced && !self.in_controlled_shutdown
     }
 
-    /// The endpoint of this listener.
+    /// Returns the endpoint with this listener name.
     #[must_use]
     pub fn endpoint(&self, listener: &str) -> Option<&Endpoint> {
         self.endpoints.iter().find(|endpoint| endpoint.listener == listener)
     }
 
-    /// Whether a replica in this directory is reachable: the directory is online, or not known.
+    /// Returns `true` if a replica in `directory` counts as online: the directory is online, or not yet
+    /// assigned.
     /// Source: Kafka `BrokerRegistration.hasOnlineDir`, `DirectoryId.isOnline`.
     #[must_use]
     pub fn has_online_dir(&self, directory: DirectoryId) -> bool {
         match directory {
             DirectoryId::UNASSIGNED | DirectoryId::MIGRATING => true,
             DirectoryId::LOST => false,
-            // Registrations from before directories had ids list none: every directory counts as online.
+            // Registrations that predate directory ids list none, so every directory counts as online.
             _ => self.log_dirs.is_empty() || self.log_dirs.contains(&directory),
         }
     }
 
-    /// Whether the broker has a directory that takes new replicas.
+    /// Returns `true` if the broker has a log directory that accepts new replicas.
     #[must_use]
     pub fn has_uncordoned_dir(&self) -> bool {
         match &self.cordoned_log_dirs {
@@ -121,14 +125,14 @@ impl BrokerRegistration {
     }
 }
 
-/// One controller as it registered (KIP-919).
+/// A controller's registration (KIP-919).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControllerRegistration {
     /// Node id.
     pub id: BrokerId,
-    /// Id of this life of the controller's process.
+    /// Id of this incarnation of the controller process.
     pub incarnation_id: Uuid,
-    /// Whether it was ready for a migration from ZooKeeper; only in upgraded logs.
+    /// Whether the controller was ready for a ZooKeeper migration. Only set in the logs of migrated clusters.
     pub zk_migration_ready: bool,
     /// Listeners, in the order of the record.
     pub endpoints: Vec<Endpoint>,
@@ -139,26 +143,26 @@ pub struct ControllerRegistration {
 /// Registered nodes.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ClusterImage {
-    /// Registered brokers, fenced ones too.
+    /// Registered brokers, including fenced ones.
     pub brokers: OrdMap<BrokerId, Arc<BrokerRegistration>>,
     /// Registered controllers.
     pub controllers: OrdMap<BrokerId, Arc<ControllerRegistration>>,
 }
 
 impl ClusterImage {
-    /// The registration of a broker.
+    /// Returns the registration of a broker.
     #[must_use]
     pub fn broker(&self, id: BrokerId) -> Option<&Arc<BrokerRegistration>> {
         self.brokers.get(&id)
     }
 
-    /// Whether the broker is registered, unfenced and not shutting down.
+    /// Returns `true` if the broker is registered, unfenced and not in controlled shutdown.
     #[must_use]
     pub fn is_active(&self, id: BrokerId) -> bool {
         self.broker(id).is_some_and(|broker| broker.is_active())
     }
 
-    /// Brokers that are not fenced, by id.
+    /// Returns the unfenced brokers, sorted by id.
     pub fn unfenced_brokers(&self) -> impl Iterator<Item = &Arc<BrokerRegistration>> {
         self.brokers.values().filter(|broker| !broker.fenced)
     }

@@ -1,4 +1,4 @@
-//! Dynamic configs by resource, as the metadata log holds them: not resolved, not parsed.
+//! Dynamic configs by resource, as unparsed strings from the metadata log.
 
 use std::fmt;
 use std::sync::Arc;
@@ -6,13 +6,14 @@ use std::sync::Arc;
 use imbl::OrdMap;
 use ottla_protocol::types::BrokerId;
 
-/// What a config belongs to (Kafka `ConfigResource.Type`). The number is the one in records and on the wire.
+/// The type of a config resource (Kafka `ConfigResource.Type`). The discriminant is the id in records and on
+/// the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(i8)]
 pub enum ConfigResourceType {
     /// A topic.
     Topic = 2,
-    /// A broker, or with an empty name all brokers.
+    /// A broker or, if the name is empty, the cluster-wide broker defaults.
     Broker = 4,
     /// The log levels of a broker. Never stored.
     BrokerLogger = 8,
@@ -23,7 +24,7 @@ pub enum ConfigResourceType {
 }
 
 impl ConfigResourceType {
-    /// The type with this number.
+    /// Returns the type with this id.
     #[must_use]
     pub const fn from_id(id: i8) -> Option<Self> {
         match id {
@@ -36,13 +37,13 @@ impl ConfigResourceType {
         }
     }
 
-    /// The number in records and on the wire.
+    /// Returns the id used in records and on the wire.
     #[must_use]
     pub const fn id(self) -> i8 {
         self as i8
     }
 
-    /// Kafka's name of the type, as it stands in messages.
+    /// Returns Kafka's name for the type, as used in error messages.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -55,41 +56,41 @@ impl ConfigResourceType {
     }
 }
 
-/// The owner of configs.
+/// A resource that can have configs.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConfigResource {
-    /// What it is.
+    /// The resource type.
     pub kind: ConfigResourceType,
-    /// Its name. Empty with [`ConfigResourceType::Broker`]: the default of all brokers.
+    /// The resource name. For [`ConfigResourceType::Broker`], an empty name means the cluster-wide defaults.
     pub name: Arc<str>,
 }
 
 impl ConfigResource {
-    /// The configs of all brokers.
+    /// Returns the resource for the cluster-wide broker defaults.
     #[must_use]
     pub fn cluster_default() -> Self {
         Self { kind: ConfigResourceType::Broker, name: "".into() }
     }
 
-    /// The configs of one broker.
+    /// Returns the resource for one broker.
     #[must_use]
     pub fn broker(id: BrokerId) -> Self {
         Self { kind: ConfigResourceType::Broker, name: id.to_string().into() }
     }
 
-    /// The configs of one topic.
+    /// Returns the resource for one topic.
     #[must_use]
     pub fn topic(name: &str) -> Self {
         Self { kind: ConfigResourceType::Topic, name: name.into() }
     }
 
-    /// The configs of one group.
+    /// Returns the resource for one group.
     #[must_use]
     pub fn group(name: &str) -> Self {
         Self { kind: ConfigResourceType::Group, name: name.into() }
     }
 
-    /// The configs of one client metrics subscription.
+    /// Returns the resource for one client metrics subscription.
     #[must_use]
     pub fn client_metrics(name: &str) -> Self {
         Self { kind: ConfigResourceType::ClientMetrics, name: name.into() }
@@ -105,31 +106,31 @@ impl fmt::Display for ConfigResource {
 /// Config values by key.
 pub type ConfigMap = OrdMap<Arc<str>, Arc<str>>;
 
-/// All dynamic configs. A resource without any is absent.
+/// All dynamic configs. Resources without configs have no entry.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ConfigsImage {
     resources: OrdMap<ConfigResource, ConfigMap>,
 }
 
 impl ConfigsImage {
-    /// The configs set on exactly this resource; `None` if there is none.
+    /// Returns the configs set on exactly this resource, or `None` if there are none.
     #[must_use]
     pub fn get(&self, resource: &ConfigResource) -> Option<&ConfigMap> {
         self.resources.get(resource)
     }
 
-    /// The configs set on exactly this resource, as a cheap copy; empty if there is none.
+    /// Returns a cheap copy of the configs set on exactly this resource, which may be empty.
     #[must_use]
     pub fn get_or_empty(&self, resource: &ConfigResource) -> ConfigMap {
         self.get(resource).cloned().unwrap_or_default()
     }
 
-    /// Every resource that has configs, in order of type and name.
+    /// Returns every resource that has configs, sorted by type and name.
     pub fn iter(&self) -> impl Iterator<Item = (&ConfigResource, &ConfigMap)> {
         self.resources.iter()
     }
 
-    /// Sets or, with `None`, deletes one value.
+    /// Sets one value, or deletes it if `value` is `None`.
     pub(crate) fn set(&mut self, resource: ConfigResource, key: &str, value: Option<&str>) {
         let mut configs = self.get_or_empty(&resource);
         match value {
@@ -143,7 +144,7 @@ impl ConfigsImage {
         }
     }
 
-    /// Deletes all values of a resource; whether there were any.
+    /// Deletes all configs of a resource. Returns `true` if it had any.
     pub(crate) fn remove_resource(&mut self, resource: &ConfigResource) -> bool {
         self.resources.remove(resource).is_some()
     }

@@ -12,18 +12,18 @@ use crate::features::{ELIGIBLE_LEADER_REPLICAS_VERSION, METADATA_VERSION, Metada
 pub struct FeaturesImage {
     /// Level of `metadata.version`; `None` only before the bootstrap records are replayed.
     pub metadata_version: Option<MetadataVersion>,
-    /// Levels of all other features; a feature at level 0 is absent.
+    /// Levels of all other features. Features at level 0 have no entry.
     pub levels: OrdMap<Arc<str>, i16>,
 }
 
 impl FeaturesImage {
-    /// The metadata version, or the oldest one while the log has not said.
+    /// Returns the metadata version, or the minimum version if the log has not set one yet.
     #[must_use]
     pub fn metadata_version_or_minimum(&self) -> MetadataVersion {
         self.metadata_version.unwrap_or(MetadataVersion::MINIMUM)
     }
 
-    /// Level of a feature; 0 if it is off or unknown.
+    /// Returns the level of a feature, or 0 if it is disabled or unknown.
     #[must_use]
     pub fn level(&self, name: &str) -> i16 {
         match name {
@@ -32,13 +32,13 @@ impl FeaturesImage {
         }
     }
 
-    /// Whether eligible leader replicas are kept and used (KIP-966).
+    /// Returns `true` if eligible leader replicas are enabled (KIP-966).
     #[must_use]
     pub fn is_elr_enabled(&self) -> bool {
         self.level(ELIGIBLE_LEADER_REPLICAS_VERSION) >= 1
     }
 
-    /// Every finalized level, `metadata.version` included, as ApiVersions shows them.
+    /// Returns every finalized level, including `metadata.version`, as reported by ApiVersions.
     #[must_use]
     pub fn finalized(&self) -> BTreeMap<String, i16> {
         let mut levels: BTreeMap<_, _> =

@@ -1,4 +1,5 @@
-//! Applies one record to an image: the only writer of state, at start-up and at run time, in brokers and controllers.
+//! Replay of one record into an image. This is the only writer of image state, at startup and at run time, in
+//! both brokers and controllers.
 //!
 //! Source: Kafka `MetadataDelta` and the deltas of its parts, `PartitionRegistration.merge`.
 
@@ -26,26 +27,27 @@ use super::{
 use crate::delta::MetadataChanges;
 use crate::features::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, VersionRange};
 
-/// A record that does not fit the state before it: the log is not what this program, or Kafka, wrote.
+/// A record that is inconsistent with the preceding state. Neither Ottla nor a supported Kafka version writes
+/// such a log.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReplayError {
-    /// A level of `metadata.version` that this program does not know: a newer one wrote the log.
-    #[error("metadata.version level {0} is not known; it comes from a newer version")]
+    /// An unknown level of `metadata.version`: a newer release wrote the log.
+    #[error("unknown metadata.version level {0}: the log was written by a newer release")]
     UnknownMetadataVersion(i16),
-    /// A record about a topic that does not exist.
-    #[error("there is no topic with id {0}")]
+    /// A record refers to an unknown topic id.
+    #[error("unknown topic id {0}")]
     UnknownTopic(TopicId),
-    /// A record about a topic that does not exist.
-    #[error("there is no topic named `{0}`")]
+    /// A record refers to an unknown topic name.
+    #[error("unknown topic `{0}`")]
     UnknownTopicName(String),
-    /// A change of a partition that does not exist.
-    #[error("there is no partition {1} of the topic with id {0}")]
+    /// A record changes an unknown partition.
+    #[error("unknown partition {1} of topic id {0}")]
     UnknownPartition(TopicId, i32),
-    /// A change of a broker that is not registered with this epoch.
+    /// A record changes a broker that is not registered with this epoch.
     #[error("broker {0} is not registered with epoch {1}")]
     UnknownBroker(BrokerId, BrokerEpoch),
-    /// A field with a value that has no meaning.
-    #[error("{record} has {field} {value}")]
+    /// A field has an invalid value.
+    #[error("invalid {field} {value} in {record}")]
     InvalidField {
         /// Name of the record.
         record: &'static str,
@@ -54,15 +56,16 @@ pub enum ReplayError {
         /// The value.
         value: i64,
     },
-    /// Directories that do not match the replicas.
+    /// The number of directories differs from the number of replicas.
     #[error("a partition of the topic with id {0} has {1} replicas and {2} directories")]
     DirectoryCount(TopicId, usize, usize),
 }
 
 impl MetadataImage {
-    /// Applies a record and marks what it changed. Begin, End and AbortTransaction change nothing here.
+    /// Applies a record and adds what it changed to `changes`. Transaction markers are ignored; the caller
+    /// handles them.
     ///
-    /// Errors: the record does not fit the image, which is then as it was.
+    /// Errors: the record is inconsistent with the image. The image is unchanged in that case.
     pub(crate) fn replay(
         &mut self,
         record: &MetadataRecord,
@@ -242,7 +245,7 @@ impl MetadataImage {
         if self.configs.remove_resource(&resource) {
             changes.configs.insert(resource);
         }
-        // A topic that came and went between two images was never there for whoever reads the changes.
+        // A topic that was created and deleted between two images is not reported at all.
         let change = changes.topics.remove(&id).unwrap_or_default();
         if !change.is_new {
             changes.deleted_topics.insert(id, topic);
@@ -374,7 +377,8 @@ impl MetadataImage {
                     MetadataVersion::from_level(level).ok_or(ReplayError::UnknownMetadataVersion(level))?;
                 self.features.metadata_version = Some(version);
             }
-            // The quorum's control records decide it; old logs may hold such a record by mistake.
+            // The quorum's control records determine this level, but old logs may contain such a record by
+            // mistake.
             KRAFT_VERSION => return Ok(()),
             name if level == 0 => {
                 self.features.levels.remove(name);
@@ -388,8 +392,9 @@ impl MetadataImage {
     }
 }
 
-/// The partition behind a change record: each field that is present replaces; naming a leader, even the same, raises
-/// the leader epoch; every change raises the partition epoch.
+/// Returns the partition after applying a change record. Each field that is present replaces the old value. A
+/// record that names a leader, even the same one, bumps the leader epoch. Every record bumps the partition
+/// epoch.
 pub(crate) fn merge_partition(
     topic_id: TopicId,
     before: &PartitionRegistration,
@@ -426,7 +431,7 @@ pub(crate) fn merge_partition(
     })
 }
 
-/// One directory for each replica; none listed means that they are not known yet.
+/// Returns one directory per replica. An empty `listed` means that the directories are not known yet.
 fn directories_of(
     topic_id: TopicId,
     replica_count: usize,

@@ -1,4 +1,4 @@
-//! Access control entries, SCRAM credentials and delegation tokens, as the metadata log holds them.
+//! Access control entries, SCRAM credentials and delegation tokens, as stored in the metadata log.
 
 use std::sync::Arc;
 
@@ -7,8 +7,8 @@ use imbl::OrdMap;
 use ottla_protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use ottla_protocol::types::Uuid;
 
-/// One access control entry. The small numbers are those of the records (Kafka `ResourceType`, `PatternType`,
-/// `AclOperation`, `AclPermissionType`).
+/// One access control entry. The `i8` fields hold the codes used in records (Kafka `ResourceType`,
+/// `PatternType`, `AclOperation`, `AclPermissionType`).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct StandardAcl {
     /// Type of the resource, such as 2 for a topic.
@@ -23,12 +23,12 @@ pub struct StandardAcl {
     pub host: String,
     /// Operation, such as 3 for Read.
     pub operation: i8,
-    /// 2 denies, 3 allows.
+    /// 2 for DENY, 3 for ALLOW.
     pub permission_type: i8,
 }
 
 impl StandardAcl {
-    /// The record that makes this entry, under an id.
+    /// Returns the record that creates this entry with the given id.
     #[must_use]
     pub fn record(&self, id: Uuid) -> AccessControlEntryRecord {
         AccessControlEntryRecord {
@@ -51,7 +51,7 @@ pub struct AclsImage {
     pub by_id: OrdMap<Uuid, Arc<StandardAcl>>,
 }
 
-/// Number of a SCRAM mechanism in records and on the wire.
+/// The id of a SCRAM mechanism in records and on the wire.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ScramMechanism(pub i8);
 
@@ -62,7 +62,7 @@ impl ScramMechanism {
     pub const SHA_512: Self = Self(2);
 }
 
-/// What a broker keeps of a SCRAM password.
+/// The stored form of a SCRAM password.
 #[derive(Clone, PartialEq, Eq)]
 pub struct ScramCredential {
     /// Salt of the hash.
@@ -76,7 +76,7 @@ pub struct ScramCredential {
 }
 
 impl std::fmt::Debug for ScramCredential {
-    /// Keys stay out of logs.
+    /// Omits the salt and the keys, to keep them out of logs.
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("ScramCredential").field("iterations", &self.iterations).finish_non_exhaustive()
     }
@@ -94,11 +94,11 @@ pub struct ScramImage {
 pub struct DelegationToken {
     /// Principal that owns the token.
     pub owner: String,
-    /// Principal that asked for it.
+    /// Principal that requested the token.
     pub requester: String,
     /// Principals that may renew it.
     pub renewers: Vec<String>,
-    /// Time of issue in milliseconds since 1970.
+    /// Issue time in milliseconds since the Unix epoch.
     pub issue_timestamp: i64,
     /// Time after which it cannot be renewed.
     pub max_timestamp: i64,

@@ -1,4 +1,6 @@
-//! The bytes of a `.checkpoint` file. Source: Kafka `RecordsSnapshotWriter`, `RecordsSnapshotReader`, `RecordsIterator`.
+//! Encoding and decoding of `.checkpoint` files.
+//!
+//! Source: Kafka `RecordsSnapshotWriter`, `RecordsSnapshotReader`, `RecordsIterator`.
 
 use ottla_protocol::messages::Message;
 use ottla_protocol::messages::kraft_version_record::KRaftVersionRecord;
@@ -24,52 +26,52 @@ const KRAFT_VOTERS: i16 = 6;
 
 /// Size at which a data batch is closed, in bytes.
 const BATCH_BYTES: usize = 1 << 20;
-/// Most bytes that one batch may decompress to.
+/// Maximum decompressed size of one batch, in bytes.
 const DECOMPRESSED_BYTES_MAX: usize = 64 << 20;
 
-/// What a snapshot file holds.
+/// The contents of a snapshot file.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct Snapshot {
     /// Append time of the last record that the snapshot contains; 0 in a bootstrap file.
     pub last_contained_log_timestamp: Timestamp,
-    /// `kraft.version`, if the quorum is dynamic (from 1 on).
+    /// The level of `kraft.version` if the quorum is dynamic (level 1 or higher).
     pub kraft_version: Option<i16>,
     /// The voters, if the quorum is dynamic.
     pub voters: Option<VotersRecord>,
-    /// The data.
+    /// The metadata records.
     pub records: Vec<MetadataRecord>,
 }
 
-/// A file that is not a whole, sound snapshot.
+/// The error for an incomplete or corrupt snapshot file.
 #[derive(Clone, Debug, PartialEq, thiserror::Error)]
 pub enum SnapshotError {
-    /// Bytes that are no batch, or a batch that is cut off.
+    /// A batch is malformed or truncated.
     #[error("snapshot batch: {0}")]
     Batch(#[from] BatchError),
-    /// A batch whose bytes have changed.
+    /// A batch is corrupt, or follows the footer.
     #[error("snapshot batch at offset {offset}: {reason}")]
     Corrupt {
         /// Base offset of the batch.
         offset: Offset,
-        /// What is wrong.
+        /// Description of the corruption.
         reason: String,
     },
-    /// A record that cannot be read.
+    /// A record cannot be decoded.
     #[error("snapshot record: {0}")]
     Record(#[from] DecodeError),
     /// The file does not begin with a header.
     #[error("the snapshot does not begin with a SnapshotHeader record")]
     NoHeader,
-    /// The file does not end with a footer: it was not written to its end.
+    /// The file does not end with a footer, so it was only partly written.
     #[error("the snapshot does not end with a SnapshotFooter record")]
     NoFooter,
 }
 
-/// The bytes of the file.
+/// Encodes a snapshot file.
 ///
-/// `epoch` is the snapshot's epoch, 0 in a bootstrap file; `now` is the time of writing, which every batch carries.
+/// `epoch` is the snapshot's epoch, or 0 for a bootstrap file. `now` becomes the timestamp of every batch.
 ///
-/// Panics if one record exceeds 2 GiB, which no decoded or decided record does.
+/// Panics if one record exceeds 2 GiB, which no decoded or controller-generated record does.
 #[must_use]
 pub fn encode(snapshot: &Snapshot, epoch: LeaderEpoch, now: Timestamp) -> Vec<u8> {
     let mut file = FileWriter { bytes: Vec::new(), next_offset: Offset::ZERO, epoch, now };
@@ -124,7 +126,7 @@ impl FileWriter {
     fn control_batch(&mut self, controls: &[(i16, Vec<u8>)]) {
         let mut batch = self.builder(true);
         for (control_type, value) in controls {
-            // The key is the version of the key, 0, and the type.
+            // The key of a control record is a 16-bit version (0) followed by the 16-bit type.
             let mut key = [0; 4];
             key[2..].copy_from_slice(&control_type.to_be_bytes());
             self.append(&mut batch, Some(&key), value);
@@ -148,9 +150,9 @@ impl FileWriter {
     }
 }
 
-/// Reads a whole file.
+/// Decodes a complete snapshot file.
 ///
-/// Errors: the file is cut off, changed, or not a snapshot.
+/// Errors: the file is truncated, corrupt, or not a snapshot.
 pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
     let mut snapshot = Snapshot::default();
     let mut seen = Seen::Nothing;
@@ -167,7 +169,11 @@ pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
             return Err(SnapshotError::NoHeader);
         }
         for_each_record(&batch, |key, value| {
-            if is_control { snapshot.take_control(key, value, &mut seen) } else { snapshot.take_data(value) }
+            if is_control {
+                snapshot.decode_control(key, value, &mut seen)
+            } else {
+                snapshot.decode_data(value)
+            }
         })?;
     }
     match seen {
@@ -177,16 +183,17 @@ pub fn decode(bytes: &[u8]) -> Result<Snapshot, SnapshotError> {
     }
 }
 
-/// The append time of the last record that a snapshot contains, from the beginning of its file: the first batch says so.
+/// Returns the append time of the last record that a snapshot contains. The time is in the header, so
+/// `beginning` only needs to hold the first batch of the file.
 ///
-/// Errors: the batch is cut off, changed, or not that of a snapshot.
+/// Errors: the batch is truncated, corrupt, or not a snapshot header.
 pub fn decode_timestamp(beginning: &[u8]) -> Result<Timestamp, SnapshotError> {
     let batch = BatchView::first_of(beginning)?;
     let offset = batch.header().base_offset;
     batch.verify_crc().map_err(|error| SnapshotError::Corrupt { offset, reason: error.to_string() })?;
     let mut snapshot = Snapshot::default();
     let mut seen = Seen::Nothing;
-    for_each_record(&batch, |key, value| snapshot.take_control(key, value, &mut seen))?;
+    for_each_record(&batch, |key, value| snapshot.decode_control(key, value, &mut seen))?;
     if seen == Seen::Nothing {
         Err(SnapshotError::NoHeader)
     } else {
@@ -202,13 +209,13 @@ enum Seen {
 }
 
 impl Snapshot {
-    fn take_data(&mut self, value: &[u8]) -> Result<(), SnapshotError> {
+    fn decode_data(&mut self, value: &[u8]) -> Result<(), SnapshotError> {
         let (record, _) = MetadataRecord::decode(value)?;
         self.records.push(record);
         Ok(())
     }
 
-    fn take_control(&mut self, key: &[u8], value: &[u8], seen: &mut Seen) -> Result<(), SnapshotError> {
+    fn decode_control(&mut self, key: &[u8], value: &[u8], seen: &mut Seen) -> Result<(), SnapshotError> {
         let control_type = match key {
             [_, _, high, low, ..] => i16::from_be_bytes([*high, *low]),
             _ => -1,
@@ -228,7 +235,7 @@ impl Snapshot {
                 SnapshotFooterRecord::from_bytes(value, 0)?;
                 *seen = Seen::Footer;
             }
-            // Control records of a newer version are none of a reader's business.
+            // Skip unknown control record types, which a newer release may have written.
             _ => {}
         }
         Ok(())
@@ -237,7 +244,7 @@ impl Snapshot {
 
 fn for_each_record(
     batch: &BatchView<'_>,
-    mut take: impl FnMut(&[u8], &[u8]) -> Result<(), SnapshotError>,
+    mut visit: impl FnMut(&[u8], &[u8]) -> Result<(), SnapshotError>,
 ) -> Result<(), SnapshotError> {
     let corrupt = |reason: String| SnapshotError::Corrupt { offset: batch.header().base_offset, reason };
     let uncompressed = batch
@@ -245,7 +252,7 @@ fn for_each_record(
         .map_err(|error: CompressionError| corrupt(error.to_string()))?;
     for record in records(&uncompressed, batch.header().record_count) {
         let record = record.map_err(|error| corrupt(error.to_string()))?;
-        take(record.key.unwrap_or_default(), record.value.unwrap_or_default())?;
+        visit(record.key.unwrap_or_default(), record.value.unwrap_or_default())?;
     }
     Ok(())
 }
@@ -282,14 +289,14 @@ mod tests {
     }
 
     #[test]
-    fn the_beginning_of_a_file_tells_its_time() {
+    fn timestamp_is_decoded_from_first_batch() {
         let bytes = encode(&sample(), LeaderEpoch(7), Timestamp(99));
         assert_eq!(decode_timestamp(&bytes[..300]), Ok(Timestamp(1234)));
         assert!(decode_timestamp(&bytes[..40]).is_err());
     }
 
     #[test]
-    fn large_snapshots_are_cut_into_batches_with_consecutive_offsets() {
+    fn large_snapshot_is_split_into_batches_with_consecutive_offsets() {
         let name = "x".repeat(1000);
         let record = TopicRecord { name, topic_id: Uuid::ZERO };
         let snapshot = Snapshot { records: vec![record.into(); 3000], ..Default::default() };
@@ -307,10 +314,10 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_and_every_flipped_byte_is_noticed() {
+    fn truncation_and_bit_flips_are_detected() {
         let bytes = encode(&sample(), LeaderEpoch(7), Timestamp(99));
-        for cut in 0..bytes.len() {
-            assert!(decode(&bytes[..cut]).is_err(), "cut at {cut}");
+        for length in 0..bytes.len() {
+            assert!(decode(&bytes[..length]).is_err(), "truncated to {length} bytes");
         }
         // Base offset (8), size (4), epoch (4) and magic (1) of the first batch are not covered by its CRC.
         for at in (17..bytes.len()).step_by(7) {
@@ -322,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_may_follow_the_footer_or_come_before_the_header() {
+    fn batches_before_header_or_after_footer_are_rejected() {
         let mut twice = encode(&Snapshot::default(), LeaderEpoch(0), Timestamp(0));
         twice.extend(twice.clone());
         assert!(matches!(decode(&twice), Err(SnapshotError::Corrupt { .. })));

@@ -1,4 +1,6 @@
-//! The records that make an image. Source: Kafka `MetadataImage.write` and the `write` of its parts.
+//! Conversion of an image into snapshot records.
+//!
+//! Source: Kafka `MetadataImage.write` and the `write` methods of its parts.
 
 use ottla_protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use ottla_protocol::messages::config_record::ConfigRecord;
@@ -18,8 +20,9 @@ use ottla_protocol::types::{BrokerId, DirectoryId, TopicId, Uuid};
 use crate::features::METADATA_VERSION;
 use crate::image::{BrokerRegistration, ControllerRegistration, MetadataImage, PartitionRegistration};
 
-/// The records that make the image: features (the metadata version first), brokers, controllers, topics each followed by
-/// its partitions, configs, client quotas, producer ids, access control entries, SCRAM credentials, delegation tokens.
+/// Returns the records that recreate `image`, in this order: features (`metadata.version` first), brokers,
+/// controllers, topics (each followed by its partitions), configs, client quotas, producer ids, access
+/// control entries, SCRAM credentials, delegation tokens.
 #[must_use]
 pub fn snapshot_records(image: &MetadataImage) -> Vec<MetadataRecord> {
     let mut records = Vec::new();
@@ -60,7 +63,7 @@ fn features(image: &MetadataImage, records: &mut Vec<MetadataRecord>) {
     }
 }
 
-/// A broker's registration, with its changes, as one record.
+/// Converts a broker's registration, including later changes, into one record.
 fn register_broker(broker: &BrokerRegistration) -> RegisterBrokerRecord {
     RegisterBrokerRecord {
         broker_id: broker.id.0,
@@ -121,14 +124,16 @@ fn register_controller(controller: &ControllerRegistration) -> RegisterControlle
     }
 }
 
-/// A partition as one record. Source: Kafka `PartitionRegistration.toRecord`.
+/// Converts a partition into one record.
+///
+/// Source: Kafka `PartitionRegistration.toRecord`.
 #[must_use]
 pub(crate) fn partition_record(
     topic_id: TopicId,
     index: i32,
     partition: &PartitionRegistration,
 ) -> PartitionRecord {
-    // Empty tagged lists are left out, as Kafka does, to save room.
+    // Omit empty tagged lists to save space, as Kafka does.
     let tagged = |ids: &[BrokerId]| Some(broker_ids(ids)).filter(|ids| !ids.is_empty());
     PartitionRecord {
         partition_id: index,

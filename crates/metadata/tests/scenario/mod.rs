@@ -1,5 +1,5 @@
-//! A controller whose outcomes are replayed at once, for tests that state its rules.
-#![allow(dead_code)] // Each test file uses a part.
+//! Test harness: a controller whose outcomes are replayed immediately.
+#![allow(dead_code)] // Each test file uses only some of the helpers.
 
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::config::StaticConfig;
@@ -28,7 +28,7 @@ pub struct Scenario {
 }
 
 impl Scenario {
-    /// A cluster of these unfenced brokers, at the newest metadata version.
+    /// Creates a cluster with these unfenced brokers, at the latest stable metadata version.
     pub fn new(brokers: &[i32]) -> Self {
         Self::with_config(brokers, MetadataVersion::LATEST_PRODUCTION, "")
     }
@@ -57,7 +57,7 @@ impl Scenario {
         self.controller.image()
     }
 
-    /// Replays records as the log would.
+    /// Replays records at the next offsets, as if they had been appended to the log.
     pub fn append(&mut self, records: &[MetadataRecord]) {
         for record in records {
             let at = Provenance {
@@ -70,7 +70,7 @@ impl Scenario {
         }
     }
 
-    /// Decides with the context of a client that may do everything, and replays the outcome.
+    /// Runs `decide` as a principal without restrictions, replays the records, and returns the response.
     pub fn run<R>(
         &mut self,
         decide: impl FnOnce(&mut Controller, &mut RequestContext<'_>) -> Outcome<R>,
@@ -123,7 +123,7 @@ impl Scenario {
         }
     }
 
-    /// Registers a broker; its error code.
+    /// Registers a broker and returns the error code.
     pub fn register_with(&mut self, request: &BrokerRegistrationRequest) -> i16 {
         let offset = self.next_offset;
         let response = self.run(|controller, context| controller.register_broker(request, offset, context));
@@ -138,7 +138,7 @@ impl Scenario {
         assert_eq!(self.register_with(&request), 0);
     }
 
-    /// A heartbeat of a broker that has read everything: error code, fenced, shall stop.
+    /// Sends a heartbeat from a caught-up broker. Returns `(error_code, is_fenced, should_shut_down)`.
     pub fn heartbeat(&mut self, id: i32, request: BrokerHeartbeatRequest) -> (i16, bool, bool) {
         let broker_epoch = self.image().cluster.broker(BrokerId(id)).map_or(-1, |broker| broker.epoch.0);
         let current_metadata_offset = self.next_offset.0;
@@ -148,7 +148,7 @@ impl Scenario {
         (response.error_code, response.is_fenced, response.should_shut_down)
     }
 
-    /// Creates topics, each of which has a code and a message in the order of the response.
+    /// Creates topics. Returns the name, error code and message of each, in response order.
     pub fn create(&mut self, topics: Vec<CreatableTopic>) -> Vec<(String, i16, Option<String>)> {
         let request = CreateTopicsRequest { topics, ..Default::default() };
         let response = self.run(|controller, context| controller.create_topics(&request, context));
@@ -157,13 +157,13 @@ impl Scenario {
         result.collect()
     }
 
-    /// Creates one topic that must be accepted.
+    /// Creates one topic and asserts that it succeeds.
     pub fn create_ok(&mut self, topic: CreatableTopic) {
         let results = self.create(vec![topic]);
         assert_eq!(results[0].1, 0, "{results:?}");
     }
 
-    /// `leader / isr / elr / last known elr / leader epoch.partition epoch` of a partition.
+    /// Formats a partition as `leader / isr / elr / last known elr / leader epoch.partition epoch`.
     pub fn partition(&self, topic: &str, index: i32) -> String {
         let topic = self.image().topics.by_name(topic).unwrap();
         let p = topic.partition(index).unwrap();

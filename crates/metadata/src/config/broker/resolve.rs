@@ -1,4 +1,4 @@
-//! From the layers of configuration to the typed structs.
+//! Resolution of config layers into a typed [`BrokerConfig`].
 
 use std::time::Duration;
 
@@ -17,9 +17,9 @@ use crate::config::{
 use crate::topic_name::INTERNAL_TOPICS;
 
 impl BrokerConfig {
-    /// Resolves the layers. Values that their key does not admit are passed over for those of the next layer.
+    /// Resolves the typed configs from `layers`. An invalid value is skipped in favor of the next layer.
     ///
-    /// Errors: a key that a node needs is missing, or keys contradict each other.
+    /// Errors: a required key is missing, or keys conflict with each other.
     pub fn resolve(layers: &ConfigLayers) -> Result<Self, StaticConfigError> {
         let keys = Keys(layers);
         let (node, quorum) = (keys.node()?, keys.quorum()?);
@@ -44,8 +44,10 @@ impl BrokerConfig {
     }
 }
 
-/// Reads keys by type. The keys are constants of this file, and the test below reads them all: a key that is missing
-/// from the table, or of another type, is a bug here and not the user's.
+/// Typed access to the effective values of broker keys.
+///
+/// The methods panic if a key is missing from the table or has another type. That is a programming error: the
+/// keys are literals in this file, and the tests below read all of them.
 struct Keys<'a>(&'a ConfigLayers);
 
 impl Keys<'_> {
@@ -121,24 +123,27 @@ impl Keys<'_> {
         let listeners = parse_listeners("listeners", &listeners, &protocols)?;
         let controller_listener_names: Vec<_> = names.iter().map(|name| name.to_uppercase()).collect();
         check_controller_listeners(roles, &controller_listener_names, &listeners)?;
-        let is_controllers = |listener: &Listener| controller_listener_names.contains(&listener.name);
-        let (of_controllers, advertised_listeners): (Vec<_>, Vec<_>) = match self.list("advertised.listeners")
-        {
-            Some(items) => {
-                let advertised = parse_listeners("advertised.listeners", &items, &protocols)?;
-                check_routable(&advertised)?;
-                advertised.into_iter().partition(is_controllers)
-            }
-            None => {
-                (Vec::new(), listeners.iter().filter(|listener| !is_controllers(listener)).cloned().collect())
-            }
-        };
+        let is_controller_listener = |listener: &Listener| controller_listener_names.contains(&listener.name);
+        let (controller_listeners, advertised_listeners): (Vec<_>, Vec<_>) =
+            match self.list("advertised.listeners") {
+                Some(items) => {
+                    let advertised = parse_listeners("advertised.listeners", &items, &protocols)?;
+                    check_routable(&advertised)?;
+                    advertised.into_iter().partition(is_controller_listener)
+                }
+                None => (
+                    Vec::new(),
+                    listeners.iter().filter(|listener| !is_controller_listener(listener)).cloned().collect(),
+                ),
+            };
         check_advertised_listeners(roles, &advertised_listeners, &listeners)?;
         let voters = self.quorum()?.voters;
         // Source: Kafka `KafkaConfig.effectiveAdvertisedControllerListeners`.
         let advertised = |listener: &Listener| {
-            if let Some(said) = of_controllers.iter().find(|advertised| advertised.name == listener.name) {
-                return said.clone();
+            if let Some(explicit) =
+                controller_listeners.iter().find(|advertised| advertised.name == listener.name)
+            {
+                return explicit.clone();
             }
             let is_default = controller_listener_names.first() == Some(&listener.name);
             match voters.iter().find(|voter| voter.id == id).filter(|_| is_default && listener.is_wildcard())
@@ -148,7 +153,7 @@ impl Keys<'_> {
             }
         };
         let advertised_controller_listeners =
-            listeners.iter().filter(|listener| is_controllers(listener)).map(advertised).collect();
+            listeners.iter().filter(|listener| is_controller_listener(listener)).map(advertised).collect();
         let log_dirs = self.list("log.dirs").or_else(|| self.list("log.dir")).unwrap_or_default();
         let first_log_dir = log_dirs.first().cloned().unwrap_or_default();
         Ok(NodeConfig {
@@ -250,7 +255,7 @@ impl Keys<'_> {
             num_partitions,
             num_partitions_set: self.is_set("num.partitions").then_some(num_partitions),
             replication_factor: factor,
-            is_replicated_by_size: INTERNAL_TOPICS
+            has_automatic_replication_factor: INTERNAL_TOPICS
                 .map(|topic| self.0.automatic_replication_factor_max(topic).is_some()),
             replication_factor_set: self.is_set("default.replication.factor").then_some(factor),
         }
@@ -517,8 +522,9 @@ fn check_quorum(node: &NodeConfig, quorum: &QuorumConfig) -> Result<(), StaticCo
     Ok(())
 }
 
-/// An empty host stands for this machine's name, but an unspecified address is a mistake. Source: Kafka
-/// `KafkaConfig.validateValues`.
+/// Rejects advertising a wildcard address. An empty host is allowed, and means this machine's host name.
+///
+/// Source: Kafka `KafkaConfig.validateValues`.
 fn check_routable(advertised: &[Listener]) -> Result<(), StaticConfigError> {
     match advertised.iter().find(|listener| listener.is_wildcard() && !listener.host.is_empty()) {
         Some(Listener { host, .. }) => Err(StaticConfigError::InvalidValue(format!(
@@ -574,12 +580,13 @@ mod tests {
                             listeners=PLAINTEXT://:9092,CONTROLLER://:9093\n";
 
     fn resolve(extra: &str) -> Result<BrokerConfig, String> {
-        let fixed = StaticConfig::from_properties(&format!("{COMBINED}{extra}")).unwrap();
-        BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(fixed))).map_err(|error| error.to_string())
+        let static_config = StaticConfig::from_properties(&format!("{COMBINED}{extra}")).unwrap();
+        BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config)))
+            .map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_combined_node_resolves_with_kafkas_defaults() {
+    fn combined_node_resolves_with_kafka_defaults() {
         let config = resolve("log.dirs=/a, /b\ncontroller.quorum.voters=1@localhost:9093").unwrap();
         let listener = |name: &str, port| Listener {
             name: name.into(),
@@ -620,7 +627,7 @@ mod tests {
     }
 
     #[test]
-    fn contradictions_are_refused() {
+    fn conflicting_keys_are_rejected() {
         for (extra, reason) in [
             ("broker.id=2", "You must set `node.id` to the same value as `broker.id`."),
             (
@@ -652,24 +659,24 @@ mod tests {
     }
 
     #[test]
-    fn brokers_meet_at_the_listener_that_is_named_for_their_protocol_wherever_it_stands() {
+    fn inter_broker_listener_defaults_to_listener_named_after_protocol() {
         let listeners = "listeners=OUTSIDE://:1,PLAINTEXT://:2,CONTROLLER://:9093\n\
                          listener.security.protocol.map=OUTSIDE:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT";
         assert_eq!(resolve(listeners).unwrap().node.inter_broker_listener, "PLAINTEXT");
     }
 
     #[test]
-    fn other_nodes_reach_a_controller_where_it_says() {
+    fn controller_address_comes_from_advertised_listeners_or_voters() {
         let node = resolve("advertised.listeners=PLAINTEXT://b:1,CONTROLLER://c:2").unwrap().node;
-        let places = |listeners: &[Listener]| -> Vec<String> {
+        let addresses = |listeners: &[Listener]| -> Vec<String> {
             listeners.iter().map(|at| format!("{}://{}:{}", at.name, at.host, at.port)).collect()
         };
-        assert_eq!(places(&node.advertised_listeners), ["PLAINTEXT://b:1"]);
-        assert_eq!(places(&node.advertised_controller_listeners), ["CONTROLLER://c:2"]);
+        assert_eq!(addresses(&node.advertised_listeners), ["PLAINTEXT://b:1"]);
+        assert_eq!(addresses(&node.advertised_controller_listeners), ["CONTROLLER://c:2"]);
         let node = resolve("advertised.listeners=PLAINTEXT://b:1").unwrap().node;
-        assert_eq!(places(&node.advertised_controller_listeners), ["CONTROLLER://:9093"]);
+        assert_eq!(addresses(&node.advertised_controller_listeners), ["CONTROLLER://:9093"]);
         let node = resolve("controller.quorum.voters=1@10.0.0.1:19093").unwrap().node;
-        assert_eq!(places(&node.advertised_controller_listeners), ["CONTROLLER://10.0.0.1:19093"]);
+        assert_eq!(addresses(&node.advertised_controller_listeners), ["CONTROLLER://10.0.0.1:19093"]);
     }
 
     #[test]
@@ -684,7 +691,7 @@ mod tests {
     }
 
     #[test]
-    fn inter_node_keys_are_read_and_the_receive_buffer_is_only_fixed_on_request() {
+    fn inter_node_keys_are_read_and_receive_buffer_is_fixed_only_if_set() {
         let keys = "request.timeout.ms=1\ncontroller.socket.timeout.ms=2\nsocket.connection.setup.timeout.ms=3\n\
                     socket.connection.setup.timeout.max.ms=4\nreplica.socket.receive.buffer.bytes=5";
         let expected = InterNodeConfig {
@@ -708,7 +715,7 @@ mod tests {
     }
 
     #[test]
-    fn auto_creation_asks_only_what_the_file_sets() {
+    fn auto_creation_uses_only_explicit_static_values() {
         let topics = resolve("num.partitions=3").unwrap().topics;
         assert_eq!((topics.num_partitions, topics.num_partitions_set), (3, Some(3)));
         assert_eq!((topics.replication_factor, topics.replication_factor_set), (1, None));

@@ -25,7 +25,7 @@ const THREAD_COUNTS: [&str; 10] = [
     "remote.log.reader.threads",
 ];
 
-/// Returns the violated rules that leave a setting without a usable meaning. They stop the start.
+/// Returns a message for each violated rule that makes a setting unusable. These errors fail startup.
 #[must_use]
 pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
     let keys = Keys(layers);
@@ -77,8 +77,8 @@ pub fn broker_errors(layers: &ConfigLayers) -> Vec<String> {
     errors
 }
 
-/// Returns the violated rules that Kafka enforces although the values can be applied as they are. They produce
-/// a warning at the start, and reject a dynamic update.
+/// Returns a message for each violated rule that Kafka enforces although the values can be applied as they
+/// are. These produce a warning at startup, and cause a dynamic update to be rejected.
 #[must_use]
 pub fn broker_warnings(layers: &ConfigLayers) -> Vec<String> {
     let keys = Keys(layers);
@@ -191,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn values_without_a_usable_meaning_are_errors() {
+    fn unusable_values_are_errors() {
         for (setting, key) in [
             ("log.retention.hours=0", "log.retention.ms"),
             ("log.roll.ms=0", "log.roll.ms"),

@@ -1,13 +1,13 @@
-//! Whether the configs of a group lie within the broker's bounds.
+//! Validation of group configs against the broker's bounds.
 
 use super::{Configs, parse};
 use crate::api_error::ApiError;
 use crate::config::table::GROUP_SYNONYMS;
 use crate::config::{ConfigLayers, ConfigValue, broker_def, group_def};
 
-/// Checks all configs that a group is about to have, against the broker's bounds.
+/// Validates the complete proposed configs of a group against the broker's bounds.
 ///
-/// Errors: `INVALID_REQUEST` for an empty name, else `INVALID_CONFIG`.
+/// Errors: `INVALID_REQUEST` for an empty name, otherwise `INVALID_CONFIG`.
 pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Result<(), ApiError> {
     if name.is_empty() {
         return Err(ApiError::invalid_request("Default group resources are not allowed."));
@@ -45,7 +45,7 @@ pub fn group_configs(name: &str, configs: &Configs, layers: &ConfigLayers) -> Re
     Ok(())
 }
 
-/// Group keys with the broker keys that bound them below and above.
+/// Group keys, each with the broker keys for its minimum and maximum.
 pub(super) const GROUP_BOUNDS: [(&str, Option<&str>, &str); 13] = [
     (
         "consumer.heartbeat.interval.ms",
@@ -132,9 +132,9 @@ mod tests {
     use super::*;
 
     #[test]
-    fn group_configs_stay_within_the_brokers_bounds() {
+    fn group_configs_must_be_within_broker_bounds() {
         let check = |pairs: &[(&str, &str)]| {
-            refusal(group_configs("g", &configs_of(pairs), &ConfigLayers::default()))
+            code_and_text(group_configs("g", &configs_of(pairs), &ConfigLayers::default()))
         };
         assert_eq!(check(&[("consumer.session.timeout.ms", "50000")]).0, 0);
         assert_eq!(
@@ -142,14 +142,14 @@ mod tests {
             "consumer.session.timeout.ms must be less than or equal to group.consumer.max.session.timeout.ms"
         );
         assert_eq!(check(&[("x", "1")]).1, "Unknown group config name: x");
-        assert_eq!(refusal(group_configs("", &configs_of(&[]), &ConfigLayers::default())).0, 42);
+        assert_eq!(code_and_text(group_configs("", &configs_of(&[]), &ConfigLayers::default())).0, 42);
     }
 
     fn configs_of(pairs: &[(&str, &str)]) -> Configs {
         pairs.iter().map(|(key, value)| ((*key).into(), (*value).into())).collect()
     }
 
-    fn refusal(result: Result<(), ApiError>) -> (i16, String) {
+    fn code_and_text(result: Result<(), ApiError>) -> (i16, String) {
         result.map_or_else(|error| (error.code.0, error.text().to_string()), |()| (0, String::new()))
     }
 }

@@ -10,13 +10,13 @@ use crate::api_error::ApiError;
 use crate::config::{BrokerConfig, ConfigLayers, Listener, NodeConfig};
 use crate::image::SecurityProtocol;
 
-/// Checks that a running node with the layers `present` can switch to the listeners of `new`.
+/// Checks that a running node with the layers `current` can switch to the listeners of `new`.
 ///
 /// Errors: `INVALID_CONFIG` for a new listener with TLS or SASL, `INVALID_REQUEST` for everything else.
-pub(super) fn check_change(present: &ConfigLayers, new: &NodeConfig) -> Result<(), ApiError> {
-    let initial = ConfigLayers::of_static(Arc::clone(present.static_config()));
+pub(super) fn check_change(current: &ConfigLayers, new: &NodeConfig) -> Result<(), ApiError> {
+    let initial = ConfigLayers::of_static(Arc::clone(current.static_config()));
     let Ok(initial) = BrokerConfig::resolve(&initial).map(|config| config.node) else { return Ok(()) };
-    let running = BrokerConfig::resolve(present).map_or_else(|_| initial.clone(), |config| config.node);
+    let running = BrokerConfig::resolve(current).map_or_else(|_| initial.clone(), |config| config.node);
     if new.listeners == running.listeners || new.listeners == initial.listeners {
         return Ok(());
     }
@@ -31,7 +31,7 @@ pub(super) fn check_change(present: &ConfigLayers, new: &NodeConfig) -> Result<(
             let reason = format!("Listener {name} uses {protocol}, and Ottla supports only PLAINTEXT so far");
             return Err(ApiError::invalid_config(reason));
         }
-        if new.listeners[..index].iter().any(|other| share_a_port(listener, other)) {
+        if new.listeners[..index].iter().any(|other| ports_conflict(listener, other)) {
             return reject(format!("Each listener must have a different port: {}", listener.port));
         }
     }
@@ -53,7 +53,7 @@ fn find<'a>(listeners: &'a [Listener], name: &str) -> Option<&'a Listener> {
 }
 
 /// As in Kafka, only an IPv4 address and an IPv6 address may use the same port.
-fn share_a_port(one: &Listener, other: &Listener) -> bool {
+fn ports_conflict(one: &Listener, other: &Listener) -> bool {
     let is_ipv4 = |listener: &Listener| listener.host.parse::<IpAddr>().ok().map(|address| address.is_ipv4());
     let differ_in_family = is_ipv4(one).zip(is_ipv4(other)).is_some_and(|(one, other)| one != other);
     one.port != 0 && one.port == other.port && !differ_in_family
@@ -65,7 +65,7 @@ mod tests {
 
     use super::*;
     use crate::config::StaticConfig;
-    use crate::config::validate::broker_as_a_whole;
+    use crate::config::validate::effective_broker_config;
 
     const MAP: &str = "PLAINTEXT:PLAINTEXT,C:PLAINTEXT,NEW:PLAINTEXT,TLS:SSL,OLD:";
 
@@ -75,8 +75,8 @@ mod tests {
              controller.quorum.voters=1@h:2\nlisteners=PLAINTEXT://h:1,C://h:2,OLD://h:3\n\
              advertised.listeners=PLAINTEXT://h:1\nlistener.security.protocol.map={MAP}PLAINTEXT"
         );
-        let present = ConfigLayers::of_static(Arc::new(StaticConfig::from_properties(&text).unwrap()));
-        let result = broker_as_a_whole(&present, &[(key.to_owned(), value.to_owned())].into(), true);
+        let current = ConfigLayers::of_static(Arc::new(StaticConfig::from_properties(&text).unwrap()));
+        let result = effective_broker_config(&current, &[(key.to_owned(), value.to_owned())].into(), true);
         ErrorCode(crate::api_error::code_and_message(&result).0)
     }
 
@@ -99,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn security_protocol_of_a_running_listener_cannot_change() {
+    fn security_protocol_of_running_listener_cannot_change() {
         let key = "listener.security.protocol.map";
         assert_eq!(check(key, &format!("{MAP}SSL")), ErrorCode::INVALID_REQUEST);
         assert_eq!(check(key, &format!("{MAP}PLAINTEXT,UNUSED:SASL_SSL")), ErrorCode::NONE);

@@ -1,4 +1,6 @@
-//! Which access control entries a request means. Source: Kafka `AclBindingFilter`, `ResourcePatternFilter`.
+//! ACL filters of DescribeAcls and DeleteAcls.
+//!
+//! Source: Kafka `AclBindingFilter`, `ResourcePatternFilter`.
 
 use std::ops::RangeInclusive;
 
@@ -9,22 +11,22 @@ use ottla_protocol::types::Uuid;
 use crate::api_error::ApiError;
 use crate::image::{AclsImage, StandardAcl};
 
-/// In a filter, for each of an entry's numbers: whichever.
+/// Filter value that matches any resource type, pattern type, operation or permission type.
 pub(super) const ANY: i8 = 1;
-/// In a filter, for the type of pattern: all patterns that cover the name.
+/// Filter pattern type that matches every pattern that applies to the resource name.
 pub(super) const MATCH: i8 = 2;
-/// A pattern that is a whole name, or `*`.
+/// Pattern type for an exact resource name, or `*`.
 pub(super) const LITERAL: i8 = 3;
-/// A pattern that is the beginning of names.
+/// Pattern type for a resource name prefix.
 pub(super) const PREFIXED: i8 = 4;
-/// From TOPIC to USER.
+/// Valid resource types, from TOPIC to USER.
 pub(super) const RESOURCE_TYPES: RangeInclusive<i8> = 2..=7;
-/// From ALL to TWO_PHASE_COMMIT.
+/// Valid operations, from ALL to TWO_PHASE_COMMIT.
 pub(super) const OPERATIONS: RangeInclusive<i8> = 2..=15;
-/// DENY and ALLOW.
+/// Valid permission types: DENY and ALLOW.
 pub(super) const PERMISSIONS: RangeInclusive<i8> = 2..=3;
 
-/// The fields of a [`StandardAcl`], each of which may be left open: by [`ANY`], or by `None`.
+/// A filter on the fields of a [`StandardAcl`]. [`ANY`] and `None` are wildcards.
 pub(super) struct Filter<'a> {
     resource_type: i8,
     resource_name: Option<&'a str>,
@@ -35,7 +37,7 @@ pub(super) struct Filter<'a> {
     permission_type: i8,
 }
 
-/// Both requests spell a filter alike.
+/// Implements the conversion for both message types, which have the same filter fields.
 macro_rules! filter_from {
     ($($message:ty),+) => {$(
         impl<'a> From<&'a $message> for Filter<'a> {
@@ -57,12 +59,12 @@ macro_rules! filter_from {
 filter_from!(DeleteAclsFilter, DescribeAclsRequest);
 
 impl Filter<'_> {
-    /// The entries that it means, with their ids.
+    /// Returns the matching ACLs with their ids.
     pub(super) fn find<'i>(&self, acls: &'i AclsImage) -> impl Iterator<Item = (Uuid, &'i StandardAcl)> {
         acls.by_id.iter().map(|(id, acl)| (*id, &**acl)).filter(|(_, acl)| self.matches(acl))
     }
 
-    /// Errors: `INVALID_REQUEST` if one of its numbers stands for nothing.
+    /// Errors: `INVALID_REQUEST` if a field has an unknown code.
     pub(super) fn check(&self) -> Result<(), ApiError> {
         let is_among = |code, known: RangeInclusive<i8>| code == ANY || known.contains(&code);
         if !is_among(self.resource_type, RESOURCE_TYPES) || !is_among(self.pattern_type, MATCH..=PREFIXED) {
@@ -74,22 +76,22 @@ impl Filter<'_> {
         Ok(())
     }
 
-    /// The resource name that every match has, if there is one.
+    /// Returns the resource name that every match must have, if there is one.
     pub(super) fn exact_name(&self) -> Option<&str> {
         self.resource_name.filter(|_| self.pattern_type != MATCH)
     }
 
-    /// Bytes of the filter's strings.
+    /// Returns the total length of the filter's strings in bytes.
     pub(super) fn text_bytes(&self) -> usize {
         [self.resource_name, self.principal, self.host].into_iter().flatten().map(str::len).sum()
     }
 
     pub(super) fn matches(&self, acl: &StandardAcl) -> bool {
-        let admits = |wanted, code| wanted == ANY || wanted == code;
-        admits(self.resource_type, acl.resource_type)
-            && admits(self.operation, acl.operation)
-            && admits(self.permission_type, acl.permission_type)
-            && (self.pattern_type == MATCH || admits(self.pattern_type, acl.pattern_type))
+        let accepts = |wanted, code| wanted == ANY || wanted == code;
+        accepts(self.resource_type, acl.resource_type)
+            && accepts(self.operation, acl.operation)
+            && accepts(self.permission_type, acl.permission_type)
+            && (self.pattern_type == MATCH || accepts(self.pattern_type, acl.pattern_type))
             && self.resource_name.is_none_or(|name| self.matches_name(name, acl))
             && self.principal.is_none_or(|principal| principal == acl.principal)
             && self.host.is_none_or(|host| host == acl.host)

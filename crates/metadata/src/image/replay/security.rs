@@ -1,4 +1,4 @@
-//! Records of access control entries, SCRAM credentials and delegation tokens.
+//! Replay of the records for access control entries, SCRAM credentials and delegation tokens.
 
 use std::sync::Arc;
 
