@@ -17,6 +17,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
 
+use ottla_protocol::random::Random;
 use ottla_protocol::record::control::{EndTransactionMarker, TransactionResult};
 use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression, RecordHeader};
 use ottla_protocol::time::{Now, Timestamp};
@@ -104,7 +105,7 @@ impl Settings {
     };
 
     fn of(seed: u64) -> Self {
-        let mut random = Random(seed ^ 0x5eed);
+        let mut random = Dice(Random::new(seed ^ 0x5eed));
         let compresses = !seed.is_multiple_of(3);
         let is_map_small = !compresses && seed.is_multiple_of(2);
         Self {
@@ -148,19 +149,11 @@ impl Settings {
 }
 
 /// Splitmix64.
-struct Random(u64);
+struct Dice(Random);
 
-impl Random {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^ (mixed >> 31)
-    }
-
+impl Dice {
     fn below(&mut self, bound: u64) -> u64 {
-        self.next() % bound
+        self.0.next_u64() % bound
     }
 
     fn one_in(&mut self, count: u64) -> bool {
@@ -178,7 +171,7 @@ enum Append {
 
 /// A random history: the same rounds for the same seed.
 struct History {
-    random: Random,
+    random: Dice,
     settings: Settings,
     /// Next sequences.
     sequences: BTreeMap<i64, i32>,
@@ -194,7 +187,7 @@ impl History {
     fn new(seed: u64) -> Self {
         Self {
             has_old: seed % 5 == 4,
-            random: Random(seed),
+            random: Dice(Random::new(seed)),
             settings: Settings::of(seed),
             sequences: BTreeMap::new(),
             epochs: BTreeMap::new(),

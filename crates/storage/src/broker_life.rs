@@ -58,7 +58,7 @@ pub fn forget(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::posix::{PosixDisk, ScratchDir};
+    use crate::io::posix::PosixDisk;
     use crate::io::simulated::{SimulatedDisk, Survival};
 
     const DIR: &str = "/data";
@@ -101,7 +101,7 @@ mod tests {
 
     #[test]
     fn a_real_directory_has_one_lifetime_as_long_as_it_is_mounted() {
-        let dir = ScratchDir::new("life").unwrap();
+        let dir = tempfile::tempdir().unwrap();
         let lifetime = PosixDisk.lifetime(dir.path());
         assert_eq!(lifetime, PosixDisk.lifetime(dir.path()));
         note(&PosixDisk, dir.path(), LIFE).unwrap();

@@ -4,7 +4,7 @@
 //! <log dir>/                         .lock  meta.properties  bootstrap.checkpoint  .kafka_cleanshutdown
 //!                                    recovery-point-offset-checkpoint  log-start-offset-checkpoint
 //!                                    replication-offset-checkpoint  cleaner-offset-checkpoint
-//!                                    .ottla_broker_life (Ottla's own)
+//!                                    .ottla_incarnation (Ottla's own)
 //!   <topic>-<partition>/             partition.metadata  leader-epoch-checkpoint
 //!     <20-digit base offset>.log .index .timeindex .txnindex     <20-digit offset>.snapshot
 //!     any of these with .deleted (to be unlinked), .cleaned (compaction at work), .swap (compaction's result)
@@ -28,7 +28,7 @@ pub const LOCK: &str = ".lock";
 /// Written at a clean stop, removed at start.
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
 /// Which broker uses the directory, and since when nothing in it can have got lost. Apache Kafka takes no notice of it.
-pub const BROKER_LIFE: &str = ".ottla_broker_life";
+pub const BROKER_LIFE: &str = ".ottla_incarnation";
 /// The metadata records that a freshly formatted controller starts from.
 pub const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
 /// Offsets below which each log is known to be synced.

@@ -43,6 +43,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
@@ -112,7 +113,7 @@ pub struct Log {
     /// An append could neither be completed nor taken back, or a cut not be synced: nothing more is written.
     has_failed: bool,
     /// State of the generator of roll jitter.
-    random: u64,
+    random: Random,
     /// Room for the changes of one append, kept so that appending allocates nothing.
     changes: Vec<TransactionChange>,
 }

@@ -5,62 +5,17 @@
 //!
 //! Source: Aumasson and Bernstein, "SipHash: a fast short-input PRF".
 
+use siphasher::sip128::{Hash128, SipHasher24};
+
 /// Two words of secret, from a random source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashSecret(pub [u64; 2]);
 
-struct State([u64; 4]);
-
-impl State {
-    fn rounds(&mut self, count: u32) {
-        let [v0, v1, v2, v3] = &mut self.0;
-        for _ in 0..count {
-            *v0 = v0.wrapping_add(*v1);
-            *v1 = v1.rotate_left(13) ^ *v0;
-            *v0 = v0.rotate_left(32);
-            *v2 = v2.wrapping_add(*v3);
-            *v3 = v3.rotate_left(16) ^ *v2;
-            *v0 = v0.wrapping_add(*v3);
-            *v3 = v3.rotate_left(21) ^ *v0;
-            *v2 = v2.wrapping_add(*v1);
-            *v1 = v1.rotate_left(17) ^ *v2;
-            *v2 = v2.rotate_left(32);
-        }
-    }
-
-    fn absorb(&mut self, word: u64) {
-        self.0[3] ^= word;
-        self.rounds(2);
-        self.0[0] ^= word;
-    }
-
-    const fn output(&self) -> u64 {
-        let [v0, v1, v2, v3] = self.0;
-        v0 ^ v1 ^ v2 ^ v3
-    }
-}
-
 /// The hash of a key.
 pub(super) fn hash(secret: HashSecret, key: &[u8]) -> [u64; 2] {
     let HashSecret([k0, k1]) = secret;
-    let mut state = State([
-        k0 ^ 0x736f_6d65_7073_6575,
-        k1 ^ 0x646f_7261_6e64_6f6d ^ 0xee,
-        k0 ^ 0x6c79_6765_6e65_7261,
-        k1 ^ 0x7465_6462_7974_6573,
-    ]);
-    let (words, rest) = key.as_chunks::<8>();
-    words.iter().for_each(|word| state.absorb(u64::from_le_bytes(*word)));
-    let mut last = [0; 8];
-    last[..rest.len()].copy_from_slice(rest);
-    last[7] = key.len() as u8;
-    state.absorb(u64::from_le_bytes(last));
-    state.0[2] ^= 0xee;
-    state.rounds(4);
-    let first = state.output();
-    state.0[1] ^= 0xdd;
-    state.rounds(4);
-    [first, state.output()]
+    let Hash128 { h1, h2 } = SipHasher24::new_with_keys(k0, k1).hash(key);
+    [h1, h2]
 }
 
 #[cfg(test)]

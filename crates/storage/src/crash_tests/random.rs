@@ -2,6 +2,8 @@
 //!
 //! `cargo xtask crashes --count 1000000` runs this in a release build; every run of the tests does a part of it.
 
+use ottla_protocol::random::Random;
+
 use super::*;
 
 /// How many crashes every run of the tests tries.
@@ -10,15 +12,11 @@ const COUNT_DEFAULT: u64 = 3_000;
 const WAYS: usize = 8;
 
 /// A source of numbers that are the same for the same seed (splitmix64).
-struct Dice(u64);
+struct Dice(Random);
 
 impl Dice {
     fn below(&mut self, range: u64) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.0;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        (mixed ^ (mixed >> 31)) % range.max(1)
+        self.0.next_u64() % range.max(1)
     }
 
     fn offset(&mut self, from: i64, to: i64) -> i64 {
@@ -64,7 +62,7 @@ impl Producers {
 }
 
 fn workload(seed: u64) -> (Run, LogConfig) {
-    let mut dice = Dice(seed);
+    let mut dice = Dice(Random::new(seed));
     let config = small_segments(400 + dice.below(1200) as u32);
     let mut run = Run::new(config.clone());
     let (mut epoch, mut producers) = (0, Producers::next());
@@ -95,7 +93,7 @@ fn workload(seed: u64) -> (Run, LogConfig) {
 /// Lives through the workload of a seed, and crashes it everywhere; how often.
 fn crash_everywhere(seed: u64) -> u64 {
     let (run, config) = workload(seed);
-    let (forks, config, mut dice) = (run.log.disk.take_forks(), Arc::new(config), Dice(!seed));
+    let (forks, config, mut dice) = (run.log.disk.take_forks(), Arc::new(config), Dice(Random::new(!seed)));
     let mut count = 0;
     for fork in &forks {
         let at = run.promises.iter().rposition(|promise| promise.from < fork.operation);

@@ -2,7 +2,7 @@
 
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, LazyLock};
 
@@ -342,36 +342,6 @@ fn to_i64(value: impl TryInto<i64>) -> i64 {
     value.try_into().unwrap_or(i64::MAX)
 }
 
-/// A path below the system's directory for temporary files that no other process uses: for tests of the real file system.
-/// Removed with all in it when the value is dropped.
-#[derive(Debug)]
-pub struct ScratchDir(PathBuf);
-
-impl ScratchDir {
-    /// A new, empty directory. `label` goes into its name.
-    pub fn new(label: &str) -> Result<Self, StorageError> {
-        static COUNT: std::sync::atomic::AtomicU32 = std::sync::atomic::AtomicU32::new(0);
-        let count = COUNT.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
-        let path = std::env::temp_dir().join(format!("ottla-{label}-{}-{count}", std::process::id()));
-        PosixDisk.remove_dir_all(&path)?;
-        PosixDisk.create_dir_all(&path)?;
-        Ok(Self(path))
-    }
-
-    /// The directory.
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.0
-    }
-}
-
-impl Drop for ScratchDir {
-    fn drop(&mut self) {
-        // A directory that cannot be removed now is in nobody's way.
-        let _ = PosixDisk.remove_dir_all(&self.0);
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -382,7 +352,7 @@ mod tests {
 
     #[test]
     fn files_are_written_read_and_cut() {
-        let scratch = ScratchDir::new("files").unwrap();
+        let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("a");
         let file = PosixDisk.open(&path, OpenMode::Create).unwrap();
         file.write_at(&[IoSlice::new(b"hello "), IoSlice::new(b""), IoSlice::new(b"world")], 2).unwrap();
@@ -400,7 +370,7 @@ mod tests {
 
     #[test]
     fn nothing_is_read_ahead_for_who_must_not_wait() {
-        let scratch = ScratchDir::new("ahead").unwrap();
+        let scratch = tempfile::tempdir().unwrap();
         let file = PosixDisk.open(&scratch.path().join("a"), OpenMode::Create).unwrap();
         file.write_at(&[IoSlice::new(&[1; 1 << 20])], 0).unwrap();
         file.sync_data().unwrap();
@@ -423,7 +393,7 @@ mod tests {
 
     #[test]
     fn more_slices_than_the_system_takes_are_written() {
-        let scratch = ScratchDir::new("slices").unwrap();
+        let scratch = tempfile::tempdir().unwrap();
         let file = PosixDisk.open(&scratch.path().join("a"), OpenMode::Create).unwrap();
         let slices = vec![IoSlice::new(b"ab"); 3000];
         file.write_at(&slices, 0).unwrap();
@@ -432,7 +402,7 @@ mod tests {
 
     #[test]
     fn names_are_listed_renamed_and_removed() {
-        let scratch = ScratchDir::new("names").unwrap();
+        let scratch = tempfile::tempdir().unwrap();
         let dir = scratch.path();
         PosixDisk.open(&dir.join("b"), OpenMode::Create).unwrap();
         PosixDisk.create_dir_all(&dir.join("d/e")).unwrap();
@@ -455,7 +425,7 @@ mod tests {
 
     #[test]
     fn a_lock_excludes_until_it_is_dropped() {
-        let scratch = ScratchDir::new("lock").unwrap();
+        let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join(".lock");
         let lock = PosixDisk.lock(&path).unwrap().unwrap();
         assert!(PosixDisk.lock(&path).unwrap().is_none());
@@ -465,7 +435,7 @@ mod tests {
 
     #[test]
     fn replacing_a_file_leaves_no_temporary_one() {
-        let scratch = ScratchDir::new("replace").unwrap();
+        let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("checkpoint");
         super::super::replace_file(&PosixDisk, &path, b"old and long").unwrap();
         super::super::replace_file(&PosixDisk, &path, b"new").unwrap();

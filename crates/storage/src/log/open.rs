@@ -5,6 +5,7 @@ use std::io::IoSlice;
 use std::path::Path;
 use std::sync::Arc;
 
+use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{Offset, TopicId};
 
@@ -234,7 +235,7 @@ impl Log {
             opened_clean_at: None,
             lookups: Arc::default(),
             has_failed: false,
-            random: seed,
+            random: Random::new(seed),
             changes: Vec::new(),
         }
     }

@@ -121,12 +121,8 @@ impl Log {
 
     /// Splitmix64: what is taken off `segment.ms` differs between the logs of a topic, so that not all roll at once.
     pub(super) fn draw_jitter_ms(&mut self) -> i64 {
-        self.random = self.random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut mixed = self.random;
-        mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        mixed ^= mixed >> 31;
+        let random = self.random.next_u64();
         let range = self.config.segment_jitter_ms.min(self.config.segment_ms);
-        if range > 0 { (mixed % range as u64) as i64 } else { 0 }
+        if range > 0 { (random % range as u64) as i64 } else { 0 }
     }
 }

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ottla_protocol::random::Random;
+
 use super::faults::Survival;
 use super::state::{Change, Directory, InodeId, ROOT, State, put};
 
@@ -49,7 +51,7 @@ impl State {
     }
 
     fn survive_bytes(&mut self, inode: InodeId, survival: Survival, cut_at: u64) {
-        let mut random = self.random;
+        let mut random = self.random.clone();
         let file = self.file(inode);
         let changes = std::mem::take(&mut file.changes);
         let mut content = std::mem::take(&mut file.durable);
@@ -101,7 +103,7 @@ impl State {
 
 /// Keeps of each sector what was written to it up to some point in time: the last state that the disk got of it. A change of length
 /// that is dropped takes what came after it along, as the journal of a file system does.
-fn survive_sectors(random: &mut u64, changes: &[Change], content: &mut Vec<u8>, sector: usize) {
+fn survive_sectors(random: &mut Random, changes: &[Change], content: &mut Vec<u8>, sector: usize) {
     let keeps_everything = draw(random, 4) == 0;
     let mut closed = BTreeSet::new();
     for change in changes {
@@ -131,10 +133,6 @@ fn survive_sectors(random: &mut u64, changes: &[Change], content: &mut Vec<u8>, 
 }
 
 /// A number below `range`, by splitmix64.
-fn draw(random: &mut u64, range: u64) -> u64 {
-    *random = random.wrapping_add(0x9e37_79b9_7f4a_7c15);
-    let mut mixed = *random;
-    mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-    mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-    (mixed ^ (mixed >> 31)) % range.max(1)
+fn draw(random: &mut Random, range: u64) -> u64 {
+    random.next_u64() % range.max(1)
 }

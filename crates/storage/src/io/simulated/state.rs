@@ -5,6 +5,7 @@ use std::io;
 use std::ops::Range;
 use std::path::{Component, Path, PathBuf};
 
+use ottla_protocol::random::Random;
 use ottla_protocol::time::Timestamp;
 
 use super::DiskFork;
@@ -132,7 +133,7 @@ pub(super) struct State {
     pub(super) entry_changes: Vec<EntryChange>,
     next_inode: u64,
     capacity: u64,
-    pub(super) random: u64,
+    pub(super) random: Random,
     /// Copies from before every change, if they are kept.
     pub(super) forks: Option<Vec<DiskFork>>,
 }
@@ -151,7 +152,7 @@ impl State {
             entry_changes: Vec::new(),
             next_inode: 1,
             capacity: u64::MAX,
-            random: seed,
+            random: Random::new(seed),
             forks: None,
         }
     }
@@ -172,7 +173,7 @@ impl State {
     }
 
     pub(super) const fn reseed(&mut self, seed: u64) {
-        self.random = seed;
+        self.random = Random::new(seed);
     }
 
     pub(super) fn open(&mut self, path: &Path, mode: OpenMode) -> io::Result<InodeId> {

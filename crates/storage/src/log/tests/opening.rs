@@ -1,3 +1,4 @@
+use ottla_protocol::random::Random;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
@@ -135,7 +136,7 @@ fn a_torn_tail_is_cut_at_every_byte() {
 
 #[test]
 fn zeros_or_random_bytes_behind_the_tail_are_cut() {
-    let mut random = 7_u64;
+    let mut random = Random::new(7);
     for round in 0..20 {
         for clean in [false, true] {
             let mut log = three_segments();
@@ -144,10 +145,7 @@ fn zeros_or_random_bytes_behind_the_tail_are_cut() {
                 log.open.had_clean_shutdown = true;
             }
             log.disk.corrupt(&log.path(LOG_12), |bytes| {
-                bytes.extend((0..4096).map(|_| {
-                    random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                    if round == 0 { 0 } else { (random >> 56) as u8 }
-                }));
+                bytes.extend((0..4096).map(|_| if round == 0 { 0 } else { random.next_u64() as u8 }));
             });
             let report = log.reopen().unwrap();
             assert_eq!(report.torn_tail.map(|tail| tail.size), Some(4096));
@@ -337,10 +335,9 @@ fn derived_files_that_are_gone_empty_or_random_are_made_anew() {
                     "remove" => drop(log.disk.remove_file(&path).unwrap()),
                     "empty" => log.disk.corrupt(&path, Vec::clear),
                     _ => log.disk.corrupt(&path, |bytes| {
-                        let mut random = 99_u64;
+                        let mut random = Random::new(99);
                         for byte in bytes.iter_mut() {
-                            random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                            *byte = (random >> 56) as u8;
+                            *byte = random.next_u64() as u8;
                         }
                     }),
                 }
