@@ -1,14 +1,18 @@
-//! Logs for Ottla's cleaner and Apache Kafka's to compact, and Ottla's side of the comparison (`compat/storage/compaction`).
+//! Generates logs for the cleaners of Ottla and Apache Kafka, and runs Ottla's side of the comparison
+//! (`compat/storage/compaction`).
 //!
 //! ```text
-//! compaction fill DIR COUNT ROUND NOW   appends the round's random batches to the logs DIR/log<seed>-0, seeds 0..COUNT; the same to
-//!                                       the same logs, whoever has compacted them; each log's settings go to log<seed>.settings
-//! compaction clean DIR COUNT NOW        compacts what is dirty; reads and writes cleaner-offset-checkpoint; says what was done
-//! compaction foreign DIR NOW            compacts every replica directory in DIR, whoever has written it
-//! compaction crashes DIR SEED NOW       writes the states of the disk at every operation of a round on that log: before-0, after-0,
-//!                                       crash<n>-0
+//! compaction fill DIR COUNT ROUND NOW
+//!     Appends the round's random batches to DIR/log<seed>-0 for the seeds 0..COUNT. The batches do not
+//!     depend on which cleaner has run before. Writes each log's parameters to log<seed>.settings.
+//! compaction clean DIR COUNT NOW
+//!     Compacts the dirty sections, updates cleaner-offset-checkpoint, and prints a summary.
+//! compaction foreign DIR NOW
+//!     Compacts every replica directory in DIR, also those written by Apache Kafka.
+//! compaction crashes DIR SEED NOW
+//!     Writes the state of the disk at every operation of a round: before-0, after-0, crash<n>-0.
 //! ```
-//! NOW is a time in milliseconds.
+//! NOW is a wall-clock time in milliseconds.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -24,14 +28,16 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 use ottla_storage::append::{AppendContext, AppendOrigin, FollowerContext, LeaderBatch};
 use ottla_storage::checkpoint::{read_offsets, write_offsets};
-use ottla_storage::compaction::{Cleaned, CleanerOptions, CleaningStats, CleaningStep, Dirt, HashSecret};
+use ottla_storage::compaction::{
+    CleanableStats, Cleaned, CleanerOptions, CleaningStats, CleaningStep, HashSecret,
+};
 use ottla_storage::config::{CleanupPolicy, CompactionConfig, LogConfig};
 use ottla_storage::io::posix::PosixDisk;
-use ottla_storage::io::simulated::{SimulatedDisk, Survival};
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::io::{Disk, OpenMode};
 use ottla_storage::layout::{CLEANER_CHECKPOINT, ReplicaDirKind, ReplicaDirName, TopicPartition};
 use ottla_storage::log::{Log, OpenContext};
-use ottla_storage::recovery::OnDamage;
+use ottla_storage::recovery::OnCorruption;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -55,14 +61,14 @@ fn run(words: &[&str]) -> Outcome<()> {
         }
         ["clean", dir, count, now] => {
             let (dir, count, now): (_, u64, _) = (Path::new(dir), count.parse()?, now.parse()?);
-            let logs: Vec<_> = (0..count).map(|seed| (topic(seed), Settings::of(seed))).collect();
+            let logs: Vec<_> = (0..count).map(|seed| (topic(seed), LogParameters::of(seed))).collect();
             clean_all(dir, &logs, now)
         }
         ["foreign", dir, now] => {
             let names = PosixDisk.list(Path::new(dir))?.into_iter();
             let replicas = names.filter_map(|entry| ReplicaDirName::parse(&entry.name));
             let replicas = replicas.filter(|name| name.kind == ReplicaDirKind::Current);
-            let logs: Vec<_> = replicas.map(|name| (name.topic_partition, Settings::FOREIGN)).collect();
+            let logs: Vec<_> = replicas.map(|name| (name.topic_partition, LogParameters::FOREIGN)).collect();
             clean_all(Path::new(dir), &logs, now.parse()?)
         }
         ["crashes", dir, seed, now] => crashes(Path::new(dir), seed.parse()?, now.parse()?),
@@ -74,25 +80,26 @@ fn topic(seed: u64) -> TopicPartition {
     TopicPartition::new(&format!("log{seed}"), 0)
 }
 
-/// What differs between the logs.
+/// The config and workload parameters that vary between the logs.
 #[derive(Clone, Copy, Debug)]
-struct Settings {
+struct LogParameters {
     segment_bytes: u32,
     index_interval_bytes: u32,
     delete_retention_ms: i64,
     min_compaction_lag_ms: i64,
     dedupe_buffer_size: u64,
-    /// The map may get full, so that a round ends in the middle of a segment. Kafka's next round takes the keys of a producer for those of
-    /// an aborted transaction then, if it had one in that segment that was over before: they wait for a later round. Ours does not;
-    /// such logs have no transactions.
+    /// The offset map may fill up, so that a round ends in the middle of a segment. If a producer aborted a
+    /// transaction earlier in that segment, Kafka's next round treats the producer's keys as aborted too and
+    /// defers them to a later round. Ottla does not, so such logs contain no transactions.
     is_map_small: bool,
-    /// Batches are compressed. Then sizes differ between compressors, so that a map that gets full would stop elsewhere.
+    /// Batches are compressed. Sizes then differ between compressors, so a full map would end the round at
+    /// different offsets.
     compresses: bool,
     keys: u64,
 }
 
-impl Settings {
-    /// Of what somebody else has written.
+impl LogParameters {
+    /// Parameters for logs that another program has written.
     const FOREIGN: Self = Self {
         segment_bytes: 1 << 20,
         index_interval_bytes: 4096,
@@ -134,7 +141,7 @@ impl Settings {
         })
     }
 
-    /// As Kafka's classes take them.
+    /// Formats the parameters as the properties that Kafka's classes accept.
     fn properties(&self) -> String {
         format!(
             "internal.segment.bytes={}\nindex.interval.bytes={}\ndelete.retention.ms={}\nmin.compaction.lag.ms={}\n\
@@ -148,7 +155,7 @@ impl Settings {
     }
 }
 
-/// Splitmix64.
+/// Seeded generator with helpers for the workload.
 struct Dice(Random);
 
 impl Dice {
@@ -165,21 +172,21 @@ impl Dice {
 enum Append {
     Client(Vec<u8>),
     Marker(Vec<u8>),
-    /// Messages of magic 0 or 1, which a replica took over from an old leader.
+    /// Messages of magic 0 or 1, as replicated from an old leader.
     Old(Vec<u8>),
 }
 
-/// A random history: the same rounds for the same seed.
+/// A random workload. The same seed gives the same rounds.
 struct History {
     random: Dice,
-    settings: Settings,
-    /// Next sequences.
+    parameters: LogParameters,
+    /// Next sequence number of each producer.
     sequences: BTreeMap<i64, i32>,
     epochs: BTreeMap<i64, i16>,
-    /// Transactional producers with a transaction under way.
+    /// Producers with an open transaction.
     open: BTreeMap<i64, ()>,
     count: u64,
-    /// The log begins with messages of the old formats.
+    /// The log begins with messages of the legacy formats.
     has_old: bool,
 }
 
@@ -188,7 +195,7 @@ impl History {
         Self {
             has_old: seed % 5 == 4,
             random: Dice(Random::new(seed)),
-            settings: Settings::of(seed),
+            parameters: LogParameters::of(seed),
             sequences: BTreeMap::new(),
             epochs: BTreeMap::new(),
             open: BTreeMap::new(),
@@ -196,7 +203,7 @@ impl History {
         }
     }
 
-    /// The appends of the next round.
+    /// Generates the appends of the next round.
     fn round(&mut self, now: i64) -> Vec<Append> {
         let mut appends = Vec::new();
         if self.has_old && self.count == 0 {
@@ -210,7 +217,7 @@ impl History {
                     let options = self.producer(id, false);
                     Append::Client(self.batch(options, now))
                 }
-                6..8 if !self.settings.is_map_small => {
+                6..8 if !self.parameters.is_map_small => {
                     let id = 2000 + self.random.below(3) as i64;
                     self.open.insert(id, ());
                     let options = self.producer(id, true);
@@ -223,14 +230,15 @@ impl History {
             };
             appends.push(append);
         }
-        // No transaction hangs for ever: what the round leaves open ends with it, as a rule.
+        // End most open transactions with the round, so that none stays open forever.
         while !self.open.is_empty() && !self.random.one_in(8) {
             appends.extend(self.end_one(now).map(Append::Marker));
         }
         appends
     }
 
-    /// The log's first messages, of magic 0 and 1. All have values: when tombstones of old go depends on the time of the file.
+    /// Generates the log's first messages, of magic 0 and 1. None is a tombstone, because the removal of
+    /// legacy tombstones depends on the file's modification time.
     fn old_messages(&mut self, now: i64) -> Vec<u8> {
         let mut bytes = Vec::new();
         for offset in 0..30_i64 {
@@ -274,7 +282,7 @@ impl History {
         let result = if self.random.one_in(2) { TransactionResult::Abort } else { TransactionResult::Commit };
         let epoch = self.epochs.entry(id).or_default();
         if self.random.one_in(4) {
-            // Fenced: the marker has an epoch more, and the producer begins anew.
+            // Fence the producer: the marker bumps the epoch, and sequences restart at 0.
             *epoch += 1;
             self.sequences.insert(id, 0);
         }
@@ -283,7 +291,7 @@ impl History {
     }
 
     fn batch(&mut self, mut options: BatchOptions, now: i64) -> Vec<u8> {
-        if self.settings.compresses {
+        if self.parameters.compresses {
             options.compression = Compression::ALL[self.random.below(5) as usize];
         }
         if self.random.one_in(9) {
@@ -294,7 +302,7 @@ impl History {
         let count = 1 + self.random.below(6);
         for _ in 0..count {
             self.count += 1;
-            let key = format!("key {}", self.random.below(self.settings.keys));
+            let key = format!("key {}", self.random.below(self.parameters.keys));
             let value = format!("value {} ", self.count).repeat(1 + self.random.below(12) as usize);
             let key = (!self.random.one_in(40)).then_some(key.as_bytes());
             let value = (!self.random.one_in(6)).then_some(value.as_bytes());
@@ -313,25 +321,25 @@ impl History {
     }
 }
 
-/// CRC-32 as of old messages.
+/// Computes the CRC-32 of a legacy message.
 fn crc32(bytes: &[u8]) -> u32 {
     !bytes.iter().fold(!0, |crc, byte| {
         (0..8).fold(crc ^ u32::from(*byte), |crc, _| (crc >> 1) ^ if crc & 1 == 1 { 0xedb8_8320 } else { 0 })
     })
 }
 
-fn open(disk: Arc<dyn Disk>, dir: &Path, settings: &Settings, now: i64) -> Outcome<Log> {
+fn open(disk: Arc<dyn Disk>, dir: &Path, parameters: &LogParameters, now: i64) -> Outcome<Log> {
     let context = OpenContext {
         topic_id: None,
         recovery_point: Offset::ZERO,
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: true,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         now: now_at(now),
         seed: 1,
     };
-    Ok(Log::open(disk, dir, settings.config(), &context)?.0)
+    Ok(Log::open(disk, dir, parameters.config(), &context)?.0)
 }
 
 fn now_at(wall_ms: i64) -> Now {
@@ -358,15 +366,15 @@ fn append(log: &mut Log, append: &Append, epoch: i32, now: i64) -> Outcome<()> {
 }
 
 fn fill(dir: &Path, seed: u64, round: i32, now: i64) -> Outcome<()> {
-    let settings = Settings::of(seed);
+    let parameters = LogParameters::of(seed);
     let disk = PosixDisk::shared();
     disk.create_dir_all(dir)?;
     let file = disk.open(&dir.join(format!("log{seed}.settings")), OpenMode::Truncate)?;
-    file.write_at(&[IoSlice::new(settings.properties().as_bytes())], 0)?;
+    file.write_at(&[IoSlice::new(parameters.properties().as_bytes())], 0)?;
     let mut history = History::new(seed);
-    // The rounds before, for the sake of the random numbers.
+    // Replay the earlier rounds to advance the random generator.
     (0..round).for_each(|_| drop(history.round(now)));
-    let mut log = open(disk, &dir.join(topic(seed).to_string()), &settings, now)?;
+    let mut log = open(disk, &dir.join(topic(seed).to_string()), &parameters, now)?;
     for step in history.round(now) {
         append(&mut log, &step, round, now)?;
     }
@@ -377,19 +385,20 @@ fn fill(dir: &Path, seed: u64, round: i32, now: i64) -> Outcome<()> {
     Ok(())
 }
 
-fn clean_all(dir: &Path, logs: &[(TopicPartition, Settings)], now: i64) -> Outcome<()> {
+fn clean_all(dir: &Path, logs: &[(TopicPartition, LogParameters)], now: i64) -> Outcome<()> {
     let disk = PosixDisk::shared();
     let path = dir.join(CLEANER_CHECKPOINT);
     let mut checkpoint = read_offsets(&*disk, &path)?;
-    for (partition, settings) in logs {
-        let mut log = open(Arc::clone(&disk), &dir.join(partition.to_string()), settings, now)?;
+    for (partition, parameters) in logs {
+        let mut log = open(Arc::clone(&disk), &dir.join(partition.to_string()), parameters, now)?;
         if let Some(offset) = checkpoint.get(partition) {
-            // Where the round before has ended, to the record, as a log knows that stays open. After a start the checkpoint counts
-            // only if a segment begins there, and Kafka's rounds end anywhere if the map gets full.
+            // Restore the exact end of the previous round, as if the log had stayed open. After a restart the
+            // checkpoint is accepted only at a segment's base offset, but Kafka's rounds can end anywhere
+            // when the map fills up.
             let (first_dirty, end_offset) = (*offset, *offset);
             log.mark_cleaned(&Cleaned { first_dirty, end_offset, stats: CleaningStats::default() });
         }
-        println!("{partition}: {}", clean(&mut log, &*disk, settings, now)?);
+        println!("{partition}: {}", clean(&mut log, &*disk, parameters, now)?);
         if let Some(offset) = log.cleaned_up_to() {
             checkpoint.insert(partition.clone(), offset);
         }
@@ -399,20 +408,22 @@ fn clean_all(dir: &Path, logs: &[(TopicPartition, Settings)], now: i64) -> Outco
     Ok(())
 }
 
-/// A round, and what was done, as the other side says it.
-fn clean(log: &mut Log, disk: &dyn Disk, settings: &Settings, now: i64) -> Outcome<String> {
+/// Runs one round and returns a summary in the format of the Kafka side.
+fn clean(log: &mut Log, disk: &dyn Disk, parameters: &LogParameters, now: i64) -> Outcome<String> {
     let high_watermark = log.log_end_offset();
     log.on_high_watermark(high_watermark);
-    let dirt = log.dirt(high_watermark, Timestamp(now))?;
-    let Some(dirt) = dirt.filter(|dirt| dirt.dirty_bytes > 0) else { return Ok("nothing is dirty".into()) };
+    let cleanable = log.cleanable_stats(high_watermark, Timestamp(now))?;
+    let Some(cleanable) = cleanable.filter(|cleanable| cleanable.dirty_bytes > 0) else {
+        return Ok("nothing is dirty".into());
+    };
     let options = CleanerOptions {
-        dedupe_buffer_size: settings.dedupe_buffer_size,
+        dedupe_buffer_size: parameters.dedupe_buffer_size,
         load_factor: 0.9,
         io_buffer_size: 64 << 10,
         hash_secret: HashSecret([now as u64, 42]),
         keeps_deletions: false,
     };
-    let mut cleaning = log.plan_cleaning(&dirt, options, Timestamp(now))?;
+    let mut cleaning = log.plan_cleaning(&cleanable, options, Timestamp(now))?;
     let cleaned = loop {
         match cleaning.run(10_000).1? {
             CleaningStep::More(more) => cleaning = more,
@@ -424,22 +435,23 @@ fn clean(log: &mut Log, disk: &dyn Disk, settings: &Settings, now: i64) -> Outco
         }
     };
     log.mark_cleaned(&cleaned);
-    let Dirt { first_dirty, first_uncleanable, .. } = dirt;
+    let CleanableStats { first_dirty, first_uncleanable, .. } = cleanable;
     let mut text =
         format!("dirty from {first_dirty} to {first_uncleanable}, clean to {}", cleaned.end_offset);
     write!(text, ", {} records", cleaned.stats.records_written)?;
     Ok(text)
 }
 
-/// A log that is filled and compacted once, filled again, and then compacted with the power cut at every operation.
+/// Fills and compacts a log, fills it again, and then compacts it with a power loss at every operation.
 fn crashes(dir: &Path, seed: u64, now: i64) -> Outcome<()> {
-    let settings = Settings { dedupe_buffer_size: 1 << 20, segment_bytes: 3000, ..Settings::of(seed) };
+    let parameters =
+        LogParameters { dedupe_buffer_size: 1 << 20, segment_bytes: 3000, ..LogParameters::of(seed) };
     let simulated = SimulatedDisk::new(seed);
     let disk = simulated.shared();
     let home = PathBuf::from("/data/log-0");
     disk.create_dir_all(&home)?;
     let mut history = History::new(seed);
-    let mut log = open(Arc::clone(&disk), &home, &settings, now)?;
+    let mut log = open(Arc::clone(&disk), &home, &parameters, now)?;
     for round in 0..2 {
         for step in history.round(now) {
             append(&mut log, &step, round, now)?;
@@ -450,23 +462,27 @@ fn crashes(dir: &Path, seed: u64, now: i64) -> Outcome<()> {
             log.mark_flushed(&flushed);
         }
         if round == 0 {
-            clean(&mut log, &*disk, &settings, now)?;
+            clean(&mut log, &*disk, &parameters, now)?;
         }
     }
     disk.sync_all(&home)?;
     let recovery_point = log.recovery_point();
     export(&simulated, &home, &dir.join("before-0"))?;
     simulated.record_forks();
-    clean(&mut log, &*disk, &settings, now)?;
+    clean(&mut log, &*disk, &parameters, now)?;
     let forks = simulated.take_forks();
     disk.sync_all(&home)?;
     export(&simulated, &home, &dir.join("after-0"))?;
     let mut count = 0;
     for fork in &forks {
-        let ways =
-            [Survival::Everything, Survival::Nothing, Survival::Prefix, Survival::Sectors { size: 512 }];
-        for (at, survival) in ways.into_iter().enumerate() {
-            let crashed = fork.crash(usize::MAX, survival, fork.operation * 4 + at as u64);
+        let ways = [
+            CrashMode::ProcessKill,
+            CrashMode::LoseUnsynced,
+            CrashMode::KeepPrefix,
+            CrashMode::KeepSectors { size: 512 },
+        ];
+        for (at, crash_mode) in ways.into_iter().enumerate() {
+            let crashed = fork.crash(usize::MAX, crash_mode, fork.operation * 4 + at as u64);
             export(&crashed, &home, &dir.join(format!("crash{count}-0")))?;
             count += 1;
         }
@@ -475,7 +491,7 @@ fn crashes(dir: &Path, seed: u64, now: i64) -> Outcome<()> {
     Ok(())
 }
 
-/// Copies a directory of the simulated disk to the real one.
+/// Copies a directory of the simulated disk to the real file system.
 fn export(disk: &SimulatedDisk, from: &Path, to: &Path) -> Outcome<()> {
     PosixDisk.create_dir_all(to)?;
     for entry in disk.list(from)? {

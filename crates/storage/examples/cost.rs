@@ -1,7 +1,7 @@
-//! What the log costs beside the system calls that it makes. Build it with `--release`.
+//! Measures the overhead of the log over the system calls that it makes. Build it with `--release`.
 //!
 //! ```text
-//! cost DIR     appends, reads, makes, closes and opens logs below DIR, which it removes again
+//! cost DIR     appends to, reads, creates, closes and opens logs below DIR, then removes DIR
 //! ```
 
 use std::io::IoSlice;
@@ -17,11 +17,11 @@ use ottla_storage::config::LogConfig;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::io::{Disk, OpenMode};
 use ottla_storage::log::{FlushTicket, Log, OpenContext, ReadRequest};
-use ottla_storage::recovery::OnDamage;
+use ottla_storage::recovery::OnCorruption;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
-/// This program measures, so it has a clock.
+/// Runs `work` and returns its result and duration in seconds. A benchmark needs the real clock.
 #[allow(clippy::disallowed_methods, clippy::disallowed_types)]
 fn timed<T>(work: impl FnOnce() -> T) -> (T, f64) {
     let start = std::time::Instant::now();
@@ -97,7 +97,7 @@ fn appends(dir: &Path, name: &str, batch_size: usize, count: usize) -> Outcome<(
     result?;
     let each = |seconds: f64| seconds * 1e6 / count as f64;
     println!(
-        "append, {name}: {:.2} us each, of which a bare pwritev takes {:.2}; {:.2} are ours",
+        "append, {name}: {:.2} us each, of which a bare pwritev takes {:.2}; overhead {:.2}",
         each(appended),
         each(raw),
         each(appended - raw)
@@ -109,7 +109,7 @@ fn appends(dir: &Path, name: &str, batch_size: usize, count: usize) -> Outcome<(
             while next < end {
                 let request = ReadRequest { offset: next, upper_bound: end, max_bytes, min_one_batch: true };
                 let Some(region) = log.read(&request)? else { break };
-                // A consumer goes on behind the last whole batch.
+                // A consumer continues after the last complete batch.
                 let whole = (region.size as usize / bytes.len()).max(1) as i64 * i64::from(records);
                 next = region.base_offset.plus(whole);
                 reads += 1;
@@ -118,7 +118,7 @@ fn appends(dir: &Path, name: &str, batch_size: usize, count: usize) -> Outcome<(
         });
         result?;
         println!(
-            "read, {name}, {what} a read: {:.2} us each of {reads}",
+            "read, {name}, {what} per read: {:.2} us each, {reads} reads",
             seconds * 1e6 / f64::from(reads.max(1))
         );
     }
@@ -134,7 +134,7 @@ fn appends(dir: &Path, name: &str, batch_size: usize, count: usize) -> Outcome<(
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: false,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         now,
         seed: 1,
     };
@@ -142,7 +142,7 @@ fn appends(dir: &Path, name: &str, batch_size: usize, count: usize) -> Outcome<(
         timed(|| Log::open(PosixDisk::shared(), &log_dir, Arc::new(LogConfig::default()), &context));
     opened?;
     let gib = size as f64 / f64::from(1 << 30);
-    println!("recovery after a kill, {name}: {:.2} s a GiB", seconds / gib);
+    println!("recovery after a kill, {name}: {:.2} s per GiB", seconds / gib);
     PosixDisk.remove_dir_all(&log_dir)?;
     PosixDisk.remove_file(&dir.join("raw"))?;
     Ok(())
@@ -170,7 +170,7 @@ fn many(dir: &Path, count: usize) -> Outcome<()> {
             .collect::<Result<Vec<_>, _>>()
     });
     let mut logs = logs?;
-    println!("{count} logs made: {:.3} ms each", seconds * 1e3 / count as f64);
+    println!("{count} logs created: {:.3} ms each", seconds * 1e3 / count as f64);
     let bytes = batch(1, 0)?;
     let context = AppendContext {
         origin: AppendOrigin::Client,
@@ -199,7 +199,7 @@ fn many(dir: &Path, count: usize) -> Outcome<()> {
             log_start_offset: Offset::ZERO,
             was_compacted: false,
             had_clean_shutdown,
-            on_damage: OnDamage::Refuse,
+            on_corruption: OnCorruption::Fail,
             now,
             seed: 1,
         };

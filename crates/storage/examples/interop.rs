@@ -1,9 +1,9 @@
-//! Logs for Apache Kafka to judge, and a look at logs that Apache Kafka wrote.
+//! Writes logs for Apache Kafka to validate, and checks logs that Apache Kafka has written.
 //!
 //! ```text
-//! interop write DIR [--kill]     writes replica directories with every feature below DIR; --kill ends without closing them
-//! interop check DIR [--unclean]  opens the replica directory DIR, reads everything, checks every file, prints a summary
-//! interop append DIR COUNT       opens the replica directory DIR after a clean stop, appends COUNT records, closes it
+//! interop write DIR [--kill]     writes replica directories that use every feature; --kill skips closing
+//! interop check DIR [--unclean]  opens a replica directory, reads and checks every file, prints a summary
+//! interop append DIR COUNT       opens a cleanly closed replica directory and appends COUNT records
 //! ```
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use ottla_storage::dump::{DumpOptions, dump};
 use ottla_storage::io::Disk;
 use ottla_storage::io::posix::PosixDisk;
 use ottla_storage::log::{Log, OpenContext, ReadRequest};
-use ottla_storage::recovery::OnDamage;
+use ottla_storage::recovery::OnCorruption;
 
 type Outcome<T> = Result<T, Box<dyn std::error::Error>>;
 
@@ -49,7 +49,7 @@ fn main() -> ExitCode {
     }
 }
 
-/// A log that is being written, with a clock that goes on by a second for each batch.
+/// A log being written, with a clock that advances by one second per batch.
 struct Writer {
     log: Log,
     now_ms: i64,
@@ -159,7 +159,7 @@ fn write(dir: &Path, closes: bool) -> Outcome<()> {
             log.marker(2010, 2, TransactionResult::Abort)?;
         }
         if round == 60 {
-            // The recovery point passes the first segments.
+            // Move the recovery point past the first segments.
             if let Some(ticket) = log.log.flush_ticket()? {
                 let flushed = ticket.run()?;
                 log.log.mark_flushed(&flushed);
@@ -196,7 +196,7 @@ fn open(dir: &Path, is_clean: bool) -> Outcome<Log> {
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: is_clean,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         now: Now { wall: Timestamp(START_MS), ..Now::default() },
         seed: 1,
     };
@@ -241,7 +241,7 @@ fn check(dir: &Path, is_clean: bool) -> Outcome<()> {
         let options = DumpOptions { records: true, max_bytes: None, verify_only: true };
         let problems =
             dump(&PosixDisk, &dir.join(&entry.name), &options, &mut |_| ControlFlow::Continue(()))?;
-        // Compaction and truncation leave gaps that are none.
+        // Offset gaps left by compaction and truncation are not errors.
         if let Some(problem) = problems.iter().find(|problem| !problem.contains("is followed by")) {
             return Err(format!("{}: {problem}", entry.name).into());
         }
@@ -254,7 +254,7 @@ fn check(dir: &Path, is_clean: bool) -> Outcome<()> {
     Ok(())
 }
 
-/// Every offset, and the timestamp of the batch that holds it, leads back to it.
+/// Checks that lookups by offset and by timestamp find the right batch.
 fn check_lookups(log: &mut Log) -> Outcome<()> {
     let (start, end) = (log.log_start_offset().0, log.log_end_offset().0);
     let step = usize::try_from((end - start) / 500 + 1)?;
@@ -270,7 +270,7 @@ fn check_lookups(log: &mut Log) -> Outcome<()> {
         region.file.read_at(&mut bytes, region.position)?;
         let batch = batches(&bytes).next().ok_or("no batch")??;
         let header = *batch.header();
-        // Behind a truncation in the middle of a batch there is a gap.
+        // A truncation in the middle of a batch leaves a gap, so a later batch is acceptable.
         if header.last_offset().0 < offset {
             return Err(format!(
                 "offset {offset} leads to {}..={}",

@@ -1,4 +1,4 @@
-//! What goes into a log and what comes of it: batches on their way in, their verdicts, and the errors of an append.
+//! Inputs, results and errors of an append.
 
 use std::borrow::Cow;
 
@@ -10,35 +10,37 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use crate::error::StorageError;
 
-/// Where a batch comes from, which decides what is checked. Source: Kafka `AppendOrigin`.
+/// Origin of a batch, which determines how it is validated. Source: Kafka `AppendOrigin`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AppendOrigin {
-    /// A client's Produce: duplicates are found, sequences and producer epochs are checked.
+    /// A client's Produce request. Duplicates are detected, and sequences and producer epochs are validated.
     Client,
-    /// A coordinator of this broker, markers included: producer epochs are checked, sequences are not.
+    /// A coordinator on this broker, including transaction markers. Producer epochs are validated, sequences
+    /// are not.
     Coordinator,
-    /// The leader of the metadata quorum: nothing is checked.
+    /// The leader of the metadata quorum. Nothing is validated.
     RaftLeader,
 }
 
-/// How a leader appends.
+/// Parameters of a leader append.
 #[derive(Clone, Copy, Debug)]
 pub struct AppendContext {
-    /// Where the batches come from.
+    /// Origin of the batches.
     pub origin: AppendOrigin,
-    /// The leader's epoch, which is stamped into every batch.
+    /// The leader epoch, which is stamped into every batch.
     pub leader_epoch: LeaderEpoch,
-    /// `transaction.version` that the writer speaks. From 2 on, a marker's epoch must be above that of the producer's last
-    /// batch, and a transactional batch of a producer without state must begin at sequence 0 (KIP-890).
+    /// The writer's `transaction.version`. From version 2 on, a marker's epoch must exceed that of the
+    /// producer's last batch, and a transactional batch from a producer without state must start at sequence
+    /// 0 (KIP-890).
     pub transaction_version: i16,
-    /// The time.
+    /// The current time.
     pub now: Now,
 }
 
-/// One whole batch on its way into a leader's log, and what has become of it.
+/// One complete batch to append on the leader, and the outcome of that append.
 ///
-/// The bytes are borrowed and stay as they are: the header is stamped in a copy of its 61 bytes, and both parts go down in
-/// one vectored write.
+/// The bytes are borrowed and never modified: offset and epoch are stamped into a copy of the 61-byte header,
+/// and header and records are written with one vectored write.
 #[derive(Debug)]
 pub struct LeaderBatch<'a> {
     pub(crate) header: BatchHeader,
@@ -48,108 +50,108 @@ pub struct LeaderBatch<'a> {
 }
 
 impl<'a> LeaderBatch<'a> {
-    /// The batch that `bytes` begin with. Nothing but its framing is checked: what a client sent goes through
+    /// Wraps the first batch in `bytes`. Checks only the framing, so client input must pass
     /// [`crate::validation`] first. O(1).
     pub fn new(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let view = BatchView::first_of(bytes)?;
         Ok(Self::from_parts(*view.header(), Cow::Borrowed(view.records_bytes())))
     }
 
-    /// A batch of this header and these records, which it was sealed with.
+    /// Builds a batch from a header and the records that its CRC and size were computed over.
     #[must_use]
     pub fn from_parts(header: BatchHeader, records: Cow<'a, [u8]>) -> Self {
         Self { header, head: header.to_bytes(), records, outcome: None }
     }
 
-    /// The same batch with its own copy of the records.
+    /// Copies the records, so that the batch no longer borrows them.
     #[must_use]
     pub fn into_owned(self) -> LeaderBatch<'static> {
         let Self { header, head, records, outcome } = self;
         LeaderBatch { header, head, records: Cow::Owned(records.into_owned()), outcome }
     }
 
-    /// The header; offset and epoch are the leader's once the batch is appended.
+    /// Returns the header. After the append it has the assigned base offset and leader epoch.
     #[must_use]
     pub const fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// What has become of the batch; `None` before the append.
+    /// Returns the outcome of the append, or `None` before the append.
     #[must_use]
     pub const fn outcome(&self) -> Option<&Result<Appended, AppendError>> {
         self.outcome.as_ref()
     }
 
-    /// What has become of the batch, by value. Panics if it was not handed to an append.
+    /// Consumes the batch and returns its outcome. Panics if the batch was never passed to an append.
     pub fn into_outcome(self) -> Result<Appended, AppendError> {
         self.outcome.expect("the batch was handed to an append")
     }
 }
 
-/// A batch that is in the log.
+/// Offsets and timestamp of an appended batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Appended {
     /// Offset of its first record.
     pub base_offset: Offset,
     /// Offset of its last record.
     pub last_offset: Offset,
-    /// It had been appended before; the offsets and the time are those of then.
+    /// The batch is a duplicate. The offsets and the timestamp are those of the original append.
     pub is_duplicate: bool,
-    /// Largest timestamp of its records; time of the append under `LogAppendTime`.
+    /// Largest timestamp of its records, or the time of the append under `LogAppendTime`.
     pub max_timestamp: Timestamp,
 }
 
-/// What a leader's append of several batches came to. The verdict on each is in the batch.
+/// Result of a leader append of several batches. Each [`LeaderBatch`] holds its own outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LeaderAppended {
-    /// Log end offset before.
+    /// Log end offset before the append.
     pub base_offset: Offset,
-    /// Log end offset after; equal if nothing was appended.
+    /// Log end offset after the append. Equals `base_offset` if nothing was appended.
     pub end_offset: Offset,
     /// Bytes written.
     pub size: u64,
-    /// A new segment was begun.
+    /// A new segment was rolled.
     pub rolled: bool,
 }
 
-/// How a follower appends what it fetched.
+/// Parameters of a follower append.
 #[derive(Clone, Copy, Debug)]
 pub struct FollowerContext {
-    /// The leader epoch that the replica follows: batches of a higher one, and all behind them, are not appended.
+    /// The leader epoch that the replica follows. The append stops at the first batch with a higher epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The time.
+    /// The current time.
     pub now: Now,
 }
 
-/// What a follower's append came to.
+/// Result of a follower append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerAppended {
-    /// Log end offset after.
+    /// Log end offset after the append.
     pub end_offset: Offset,
-    /// Bytes appended. Less than offered if the last batch was cut or of a higher epoch.
+    /// Bytes appended. Smaller than the input if that ended with a partial batch or contained a higher epoch.
     pub size: u64,
     /// Largest timestamp appended, or `Timestamp::NONE`.
     pub max_timestamp: Timestamp,
 }
 
-/// Why a batch is not appended. The log is as it was before, as far as this batch goes.
+/// Reason for rejecting a batch. The rejected batch has not changed the log.
 #[derive(Debug, thiserror::Error)]
 pub enum AppendError {
-    /// Bytes that are no batch.
+    /// The bytes are not a well-formed batch.
     #[error(transparent)]
     NotABatch(#[from] BatchError),
-    /// The bytes are not those over which the CRC was computed.
+    /// The batch's CRC does not match its bytes.
     #[error("batch crc {stored:#010x} does not match computed {computed:#010x}")]
     CorruptBatch {
-        /// In the header.
+        /// CRC in the header.
         stored: u32,
-        /// Over the bytes.
+        /// CRC computed over the bytes.
         computed: u32,
     },
-    /// A batch that no segment can hold.
+    /// The batch is larger than `segment.bytes`.
     #[error("batch of {size} bytes exceeds segments of {segment_bytes}")]
     LargerThanSegment {
-        /// Size of the batch.
+        /// Size of the batch in bytes.
         size: usize,
         /// `segment.bytes`.
         segment_bytes: u32,
@@ -159,7 +161,7 @@ pub enum AppendError {
     OutOfOrderSequence {
         /// The producer.
         producer_id: ProducerId,
-        /// Last sequence in the log, -1 if there is none.
+        /// The producer's last sequence in the log, or -1 if there is none.
         last: i32,
         /// First sequence of the batch.
         got: i32,
@@ -169,12 +171,12 @@ pub enum AppendError {
     InvalidProducerEpoch {
         /// The producer.
         producer_id: ProducerId,
-        /// Its epoch in the log.
+        /// The producer's epoch in the log.
         current: ProducerEpoch,
-        /// The batch's.
+        /// The epoch in the batch.
         got: ProducerEpoch,
     },
-    /// A batch outside of any transaction while one of the producer's is open.
+    /// A non-transactional batch from a producer that has an open transaction.
     #[error("producer {producer_id} has an open transaction since offset {first_offset}")]
     InvalidTransactionState {
         /// The producer.
@@ -182,31 +184,31 @@ pub enum AppendError {
         /// First offset of the transaction.
         first_offset: Offset,
     },
-    /// A marker of a transaction coordinator that has been replaced.
+    /// A marker from a transaction coordinator that has been fenced.
     #[error("coordinator epoch {got} for producer {producer_id} is below {current}")]
     CoordinatorFenced {
         /// The producer.
         producer_id: ProducerId,
-        /// Epoch of the last marker's coordinator.
+        /// Coordinator epoch of the producer's last marker.
         current: i32,
-        /// This marker's.
+        /// Coordinator epoch of the rejected marker.
         got: i32,
     },
-    /// A control batch that holds no readable marker.
+    /// A control batch without a valid transaction marker.
     #[error("control batch of producer {producer_id} holds no transaction marker")]
     InvalidMarker {
         /// The producer.
         producer_id: ProducerId,
     },
-    /// A follower was sent offsets that do not go on where its log ends.
+    /// A follower received a batch whose offsets are below its log end offset, or invalid.
     #[error("batch at offset {got} where offset {expected} or more must follow")]
     UnexpectedOffset {
-        /// Log end offset, or end of the batch before.
+        /// The log end offset, or the end offset of the previous batch.
         expected: Offset,
         /// Base offset of the batch.
         got: Offset,
     },
-    /// The disk failed, now or earlier. Nothing of the append is visible.
+    /// The disk failed during this or an earlier append. No part of the batch is visible to readers.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -221,7 +223,7 @@ impl From<&AppendError> for ErrorCode {
             AppendError::InvalidTransactionState { .. } => Self::INVALID_TXN_STATE,
             AppendError::CoordinatorFenced { .. } => Self::TRANSACTION_COORDINATOR_FENCED,
             AppendError::InvalidMarker { .. } => Self::INVALID_RECORD,
-            // A follower's own affair, which no client hears of.
+            // Occurs only on followers, so it never reaches a client.
             AppendError::UnexpectedOffset { .. } => Self::UNKNOWN_SERVER_ERROR,
             AppendError::Storage(_) => Self::KAFKA_STORAGE_ERROR,
         }

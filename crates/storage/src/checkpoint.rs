@@ -1,4 +1,4 @@
-//! Checkpoint files: a version, a count, and one entry a line, replaced atomically.
+//! Checkpoint files: a version, a count, and one entry per line. They are replaced atomically.
 //!
 //! ```text
 //! 0                 version
@@ -20,18 +20,18 @@ use crate::io::{Disk, read_file, replace_file};
 use crate::layout::TopicPartition;
 use crate::leader_epochs::EpochEntry;
 
-/// Far above any real checkpoint file: 200,000 partitions with the longest names are 60 MB.
+/// Maximum size of a checkpoint file in bytes. 200,000 partitions with the longest names take only 60 MB.
 const FILE_SIZE_MAX: u64 = 256 << 20;
 
-/// A checkpoint file that cannot be understood.
+/// Failure to read a checkpoint file.
 #[derive(Debug, thiserror::Error)]
 pub enum CheckpointError {
-    /// The content is not a checkpoint's.
+    /// The content is not a valid checkpoint.
     #[error("line {line} of the checkpoint is not {expected}")]
     Malformed {
-        /// The line, from 1 on.
+        /// Line number, starting at 1.
         line: usize,
-        /// What must be there.
+        /// Description of the expected content.
         expected: &'static str,
     },
     /// The disk failed.
@@ -54,7 +54,7 @@ pub fn read_offsets(
     Ok(entries.into_iter().collect())
 }
 
-/// Replaces an offset checkpoint, durably. Waits for the disk.
+/// Replaces an offset checkpoint durably. Blocks on disk I/O.
 pub fn write_offsets<'a>(
     disk: &dyn Disk,
     path: &Path,
@@ -67,7 +67,8 @@ pub fn write_offsets<'a>(
     replace_file(disk, path, text.as_bytes())
 }
 
-/// Reads a leader epoch checkpoint: `None` if the file is missing or empty. Entries must ascend in epoch and offset.
+/// Reads a leader epoch checkpoint. Returns `None` if the file is missing or empty. Entries must ascend in
+/// both epoch and offset.
 pub fn read_epochs(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<EpochEntry>>, CheckpointError> {
     let Some(bytes) = read_file(disk, path, FILE_SIZE_MAX)?.filter(|bytes| !bytes.is_empty()) else {
         return Ok(None);
@@ -89,7 +90,7 @@ pub fn read_epochs(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<EpochEntry
     Ok(Some(entries))
 }
 
-/// The content of a leader epoch checkpoint.
+/// Formats the content of a leader epoch checkpoint.
 #[must_use]
 pub fn format_epochs(entries: &[EpochEntry]) -> String {
     format_entries(entries, |text, EpochEntry { epoch, start_offset }| {
@@ -104,7 +105,7 @@ fn format_entries<T>(
     let mut lines = String::new();
     let mut count = 0;
     for entry in entries {
-        write(&mut lines, entry).expect("a string takes everything");
+        write(&mut lines, entry).expect("writing to a String cannot fail");
         count += 1;
     }
     format!("0\n{count}\n{lines}")
@@ -124,7 +125,7 @@ fn parse<T>(
     }
     let count: usize =
         lines.next().and_then(|(_, count)| number(count.trim())).ok_or(malformed(2, "a count"))?;
-    // The count sizes nothing: the lines that are there do.
+    // Do not preallocate from `count`: it may be corrupt.
     let mut entries = Vec::new();
     for (index, line) in lines {
         let fields: Vec<&str> = line.split_ascii_whitespace().collect();
@@ -152,7 +153,7 @@ mod tests {
 
     use super::*;
     use crate::io::OpenMode;
-    use crate::io::simulated::{SimulatedDisk, Survival};
+    use crate::io::simulated::{CrashMode, SimulatedDisk};
 
     fn disk_with(content: &[u8]) -> SimulatedDisk {
         let disk = SimulatedDisk::new(0);
@@ -170,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn offsets_have_kafkas_form() {
+    fn offset_checkpoint_matches_kafka_format() {
         let disk = disk_with(b"");
         let (a, b) = (TopicPartition::new("orders", 1), TopicPartition::new("orders", 0));
         write_offsets(&disk, Path::new("/checkpoint"), [(&a, Offset(977)), (&b, Offset(1042))]).unwrap();
@@ -183,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_missing_or_empty_file_has_no_entries() {
+    fn missing_or_empty_file_has_no_entries() {
         assert_eq!(read_offsets(&SimulatedDisk::new(0), Path::new("/none")).unwrap(), BTreeMap::new());
         assert_eq!(offsets(b"").unwrap(), BTreeMap::new());
         assert_eq!(offsets(b"0\n0\n").unwrap(), BTreeMap::new());
@@ -193,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn malformed_files_are_refused() {
+    fn malformed_files_are_rejected() {
         for content in [
             &b"1\n0\n"[..],
             b"0\n",
@@ -226,15 +227,15 @@ mod tests {
     }
 
     #[test]
-    fn a_replacement_is_old_or_new_at_every_crash() {
+    fn replacement_is_atomic_at_every_crash_point() {
         let (path, key) = (Path::new("/checkpoint"), TopicPartition::new("orders", 0));
         for seed in 0..20 {
-            for cut in 0..8 {
+            for crash_point in 0..8 {
                 let disk = SimulatedDisk::new(seed);
                 write_offsets(&disk, path, [(&key, Offset(1))]).unwrap();
-                disk.cut_power_at(disk.operations() + cut, 5);
+                disk.lose_power_at(disk.operations() + crash_point, 5);
                 let _ = write_offsets(&disk, path, [(&key, Offset(2))]);
-                disk.crash(Survival::Sectors { size: 4 });
+                disk.crash(CrashMode::KeepSectors { size: 4 });
                 let offset = read_offsets(&disk, path).unwrap()[&key];
                 assert!(offset == Offset(1) || offset == Offset(2), "{offset}");
             }

@@ -1,4 +1,5 @@
-//! The clean shutdown marker: written when everything in a log directory is closed and synced, taken away at start.
+//! The clean shutdown marker. It is written once every log in a log directory is closed and synced, and
+//! removed at startup.
 //!
 //! Source: KIP-966; Kafka `CleanShutdownFileHandler`.
 
@@ -13,18 +14,19 @@ const FILE_SIZE_MAX: u64 = 64 << 10;
 /// A clean shutdown marker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanShutdown {
-    /// Epoch of the broker at its stop; `None` if the marker was there but not readable.
+    /// The broker epoch at shutdown, or `None` if the marker existed but could not be parsed.
     pub broker_epoch: Option<i64>,
 }
 
-/// Takes the marker of a log directory away, durably, and tells what it said; `None` if there was none. Waits for the disk.
+/// Durably removes the marker of a log directory and returns its content, or `None` if there was no marker.
+/// Blocks on disk I/O.
 pub fn take(disk: &dyn Disk, log_dir: &Path) -> Result<Option<CleanShutdown>, StorageError> {
     let path = log_dir.join(CLEAN_SHUTDOWN);
     let broker_epoch = match read_file(disk, &path, FILE_SIZE_MAX) {
         Ok(None) => return Ok(None),
         Ok(Some(bytes)) => parse(&bytes),
-        // It is there: how long it is does not matter.
-        Err(error) if error.is_damage() => None,
+        // An oversized marker still indicates a clean shutdown.
+        Err(error) if error.is_corruption() => None,
         Err(error) => return Err(error),
     };
     disk.remove_file(&path)?;
@@ -32,7 +34,7 @@ pub fn take(disk: &dyn Disk, log_dir: &Path) -> Result<Option<CleanShutdown>, St
     Ok(Some(CleanShutdown { broker_epoch }))
 }
 
-/// Says that everything in the log directory is closed and synced. Waits for the disk.
+/// Writes the marker. Every log in the directory must be closed and synced. Blocks on disk I/O.
 pub fn write(disk: &dyn Disk, log_dir: &Path, broker_epoch: i64) -> Result<(), StorageError> {
     let text = format!(r#"{{"version":0,"brokerEpoch":{broker_epoch}}}"#);
     replace_file(disk, &log_dir.join(CLEAN_SHUTDOWN), text.as_bytes())
@@ -45,10 +47,10 @@ fn parse(bytes: &[u8]) -> Option<i64> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::io::simulated::{SimulatedDisk, Survival};
+    use crate::io::simulated::{CrashMode, SimulatedDisk};
 
     #[test]
-    fn the_marker_is_kafkas_and_is_there_once() {
+    fn marker_matches_kafka_format_and_is_consumed_once() {
         let disk = SimulatedDisk::new(0);
         disk.create_dir_all(Path::new("/data")).unwrap();
         disk.sync_dir(Path::new("/")).unwrap();
@@ -58,12 +60,12 @@ mod tests {
         assert_eq!(disk.contents(path).as_deref(), Some(&br#"{"version":0,"brokerEpoch":42}"#[..]));
         let marker = CleanShutdown { broker_epoch: Some(42) };
         assert_eq!(take(&disk, Path::new("/data")).unwrap(), Some(marker));
-        disk.crash(Survival::Nothing);
+        disk.crash(CrashMode::LoseUnsynced);
         assert_eq!(take(&disk, Path::new("/data")).unwrap(), None);
     }
 
     #[test]
-    fn an_unreadable_marker_still_marks_a_clean_stop() {
+    fn unreadable_marker_still_indicates_clean_shutdown() {
         for content in [&b""[..], b"{", b"[]", br#"{"version":0}"#, br#"{"version":0,"brokerEpoch":null}"#] {
             let disk = SimulatedDisk::new(0);
             write(&disk, Path::new("/"), 42).unwrap();

@@ -1,24 +1,26 @@
-//! Compaction: of each key, the last record stays.
+//! Log compaction, which retains the latest record of each key.
 //!
-//! A round is planned on the log's thread, done elsewhere in slices, and brought back group by group:
+//! A round is planned on the log's thread, runs in slices on another thread, and is swapped in one group of
+//! segments at a time:
 //!
 //! ```text
 //!  the log's thread                             any other thread
-//!  Log::dirt ─► Log::plan_cleaning ───────────► map pass: the last offset of every key of the dirty section
-//!                                               clean pass: a group of segments becomes one, as .cleaned files, synced
+//!  Log::cleanable_stats ─► plan_cleaning ─────► map pass: last offset of every key in the dirty section
+//!                                               clean pass: rewrites a group as one synced .cleaned segment
 //!  Log::swap_in  .cleaned ─► .swap, the old ◄── Ready
 //!                ones ─► .deleted, .swap ─► live
 //!                └────────────────────────────► sync of the directory; next group …
 //!  Log::mark_cleaned ◄───────────────────────── Done
 //! ```
 //!
-//! Only closed segments below the last stable offset are read, which nobody changes; whatever happens to the log meanwhile makes
-//! [`crate::log::Log::swap_in`] refuse. A crash at any point leaves what Kafka's own protocol of file names can recover. Every
-//! batch that is read is checked: damage ends the round, with a name, and changes nothing.
+//! A round reads only closed segments below the last stable offset, which are immutable. If they are
+//! truncated or deleted meanwhile, [`crate::log::Log::swap_in`] rejects the result. File names follow Kafka's
+//! protocol, so a crash at any point is recoverable. Every batch read is verified: corruption ends the round
+//! with an error that names the file, and changes nothing.
 //!
 //! Source: Kafka `LogCleaner`, `Cleaner`, `LogCleanerManager`; KIP-58, KIP-98, KIP-354, KIP-534.
 
-mod aborted;
+mod aborted_transactions;
 mod filter;
 mod key_hash;
 mod offset_map;
@@ -37,7 +39,7 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{Offset, ProducerId};
 
-pub(crate) use aborted::{AbortedTransactions, IndexedAborts};
+pub(crate) use aborted_transactions::{AbortedTransactions, IndexedAborts};
 pub(crate) use filter::LastRecord;
 pub use key_hash::HashSecret;
 pub(crate) use source::Source;
@@ -50,72 +52,74 @@ use crate::layout::FileKind;
 use crate::segment::Segment;
 use pass::{CleanPass, MapPass};
 
-/// What a round of compaction may use.
+/// Resource limits and options of a compaction round.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CleanerOptions {
-    /// Memory for the map of keys, in bytes (`log.cleaner.dedupe.buffer.size`, per round).
+    /// Memory for the offset map in bytes (`log.cleaner.dedupe.buffer.size`, per round).
     pub dedupe_buffer_size: u64,
-    /// How much of it is used before the round ends early (`log.cleaner.io.buffer.load.factor`).
+    /// Fraction of the offset map that may fill before the round ends early
+    /// (`log.cleaner.io.buffer.load.factor`).
     pub load_factor: f64,
-    /// Bytes that are read at once (`log.cleaner.io.buffer.size`, half of it per round).
+    /// Size of one read in bytes (half of `log.cleaner.io.buffer.size` per round).
     pub io_buffer_size: usize,
-    /// Makes hashes of keys nobody's to foresee.
+    /// Secret that makes key hashes unpredictable.
     pub hash_secret: HashSecret,
-    /// Tombstones and markers stay, also when their time is up: there is a replica that may not have seen them, and still has what they
-    /// delete or end.
+    /// Retain tombstones and markers past their delete horizon, because a replica may not have fetched them
+    /// yet and still holds the records that they delete or end.
     pub keeps_deletions: bool,
 }
 
-/// How dirty a log is: what a round would have to do.
+/// Clean and dirty sections of a log. Source: Kafka `LogToClean`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Dirt {
-    /// Where the dirty section begins: everything below has been compacted.
+pub struct CleanableStats {
+    /// Start of the dirty section. Everything below has been compacted.
     pub first_dirty: Offset,
-    /// Where it ends: at the beginning of a segment.
+    /// End of the dirty section, which is always the base offset of a segment.
     pub first_uncleanable: Offset,
     /// Size of the segments that begin below the dirty section, in bytes.
     pub clean_bytes: u64,
     /// Size of the segments of the dirty section, in bytes.
     pub dirty_bytes: u64,
-    /// For so long something has been in the dirty section that `max.compaction.lag.ms` wants compacted, in milliseconds.
+    /// Milliseconds by which the oldest dirty record has exceeded `max.compaction.lag.ms`.
     pub overdue_ms: i64,
 }
 
-impl Dirt {
-    /// The share of the dirty section, from 0 to 1.
+impl CleanableStats {
+    /// Returns the dirty ratio, from 0 to 1.
     #[must_use]
     pub fn ratio(&self) -> f64 {
         let total = self.clean_bytes + self.dirty_bytes;
         if total == 0 { 0.0 } else { self.dirty_bytes as f64 / total as f64 }
     }
 
-    /// Whether a round is worth its while (`min.cleanable.dirty.ratio`), or due.
+    /// Returns `true` if the dirty ratio exceeds `ratio_min` (`min.cleanable.dirty.ratio`) or compaction is
+    /// overdue.
     #[must_use]
-    pub fn wants_cleaning(&self, ratio_min: f64) -> bool {
+    pub fn needs_cleaning(&self, ratio_min: f64) -> bool {
         (self.overdue_ms > 0 && self.dirty_bytes > 0) || self.ratio() > ratio_min
     }
 }
 
-/// Why a round ended. The log is as it was, but for the groups that were swapped in.
+/// Failure of a compaction round. The log is unchanged, except for groups that were already swapped in.
 #[derive(Debug, thiserror::Error)]
 pub enum CleanError {
-    /// What is in a segment is not what was written there.
-    #[error("{path} is damaged at position {position}: {reason}", path = path.display())]
-    Damaged {
+    /// A segment is corrupt.
+    #[error("{path} is corrupt at position {position}: {reason}", path = path.display())]
+    Corrupt {
         /// The segment's file.
         path: PathBuf,
-        /// Where the bad batch begins, in bytes.
+        /// Byte position of the corrupt batch.
         position: u64,
-        /// What is wrong with it.
+        /// Description of the corruption.
         reason: String,
     },
-    /// A transaction index is missing or damaged: [`crate::log::Log::recover_transaction_index`] makes it anew.
+    /// A transaction index is missing or corrupt. [`crate::log::Log::recover_transaction_index`] rebuilds it.
     #[error("the transaction index of the segment at {base_offset} lacks entries")]
     TransactionIndex {
         /// Base offset of the segment.
         base_offset: Offset,
     },
-    /// Batches that were compressed anew have become so large that they do not fit a segment.
+    /// Recompressed batches have grown beyond the maximum size of a segment.
     #[error("the segment at {base_offset} would exceed 2 GiB")]
     TooLarge {
         /// Base offset of the segment.
@@ -126,66 +130,66 @@ pub enum CleanError {
     Storage(#[from] StorageError),
 }
 
-/// What a round has done so far.
+/// Counters of a compaction round. Source: Kafka `CleanerStats`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CleaningStats {
-    /// Bytes read for the map of keys.
+    /// Bytes read to build the offset map.
     pub bytes_mapped: u64,
-    /// Bytes of batches that were judged.
+    /// Bytes of batches that were filtered.
     pub bytes_read: u64,
-    /// Bytes of batches that stayed.
+    /// Bytes of batches that were retained.
     pub bytes_written: u64,
-    /// Records that were judged.
+    /// Number of records that were filtered.
     pub records_read: u64,
-    /// Records that stayed.
+    /// Number of records that were retained.
     pub records_written: u64,
-    /// Records without a key, which do not belong in a compacted log; they go.
+    /// Number of records without a key. They are invalid in a compacted log and are removed.
     pub records_without_key: u64,
-    /// Different keys in the dirty section, as far as the map had room.
+    /// Number of distinct keys in the offset map.
     pub keys: u64,
-    /// Segments that took the place of others.
+    /// Number of cleaned segments written.
     pub segments_written: u64,
 }
 
-/// A round that has ended well.
+/// Result of a successful round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Cleaned {
-    /// Where the dirty section began.
+    /// First dirty offset before the round.
     pub first_dirty: Offset,
-    /// Where it begins after the round; below the end that was planned if the map was full.
+    /// First dirty offset after the round. Below the planned end if the offset map filled up.
     pub end_offset: Offset,
-    /// What was done.
+    /// Counters of the round.
     pub stats: CleaningStats,
 }
 
-/// What a slice of a round has come to.
+/// Result of one slice of a round.
 #[derive(Debug)]
 pub enum CleaningStep {
-    /// There is more to do.
+    /// The round needs another slice.
     More(Box<Cleaning>),
-    /// A group is ready for [`crate::log::Log::swap_in`]. Then there is more to do.
+    /// A group is ready for [`crate::log::Log::swap_in`]. The round continues afterwards.
     Ready(Box<Cleaning>),
-    /// The round is over.
+    /// The round is complete.
     Done(Cleaned),
 }
 
-/// A round of compaction under way.
+/// A compaction round in progress.
 #[derive(Debug)]
 pub struct Cleaning {
     plan: Plan,
     phase: Phase,
     stats: CleaningStats,
-    /// A swap waits for a sync of the directory.
+    /// A swap has happened, and the directory has not been synced since.
     syncs_dir: bool,
 }
 
-/// What a round is about. It does not change.
+/// Inputs of a round, captured when it was planned.
 #[derive(Debug)]
 pub(crate) struct Plan {
     pub disk: Arc<dyn Disk>,
     pub dir: Arc<Path>,
     pub config: Arc<LogConfig>,
-    /// Of the log when the round was planned: after a truncation it is another.
+    /// The log's generation when the round was planned. A truncation changes it.
     pub generation: u32,
     pub now: Timestamp,
     pub first_dirty: Offset,
@@ -205,12 +209,12 @@ enum Phase {
     Clean(Box<CleanPass>),
 }
 
-/// A group that is ready: what takes whose place.
+/// A cleaned segment that is ready to replace a group of source segments.
 #[derive(Debug)]
 pub(crate) struct ReadyGroup {
-    /// Of the plan's sources.
+    /// Indexes into [`Plan::sources`].
     pub sources: Range<usize>,
-    /// Whole and synced, under its `.cleaned` names.
+    /// The cleaned segment, complete and synced under its `.cleaned` names.
     pub segment: Segment,
 }
 
@@ -219,10 +223,10 @@ impl Cleaning {
         Self { plan, phase: Phase::New, stats: CleaningStats::default(), syncs_dir: false }
     }
 
-    /// Goes on until about `bytes_max` bytes have been read and written, or a group is ready. Answers how many they were, and what
-    /// has come of it. Waits for the disk.
+    /// Runs until about `bytes_max` bytes have been read and written, or a group is ready. Returns the number
+    /// of bytes processed and the next step. Blocks on disk I/O.
     ///
-    /// After an error nothing is left of the group that was being made.
+    /// On an error, the files of the unfinished group are removed.
     pub fn run(mut self: Box<Self>, bytes_max: u64) -> (u64, Result<CleaningStep, CleanError>) {
         let before = self.bytes_done();
         match self.advance(before.saturating_add(bytes_max)) {
@@ -247,12 +251,12 @@ impl Cleaning {
         }
     }
 
-    /// Ends the round: removes what is left of the group that was being made. Waits for the disk.
+    /// Aborts the round and removes the files of the unfinished group. Blocks on disk I/O.
     pub fn abandon(mut self: Box<Self>) {
         self.remove_cleaned();
     }
 
-    /// [`crate::log::Log::generation`] when the round was planned.
+    /// Returns the value of [`crate::log::Log::generation`] when the round was planned.
     #[must_use]
     pub const fn generation(&self) -> u32 {
         self.plan.generation
@@ -264,7 +268,7 @@ impl Cleaning {
         &self.plan.dir
     }
 
-    /// What has been done so far.
+    /// Returns the counters so far.
     #[must_use]
     pub const fn stats(&self) -> &CleaningStats {
         &self.stats
@@ -274,7 +278,7 @@ impl Cleaning {
         &self.plan
     }
 
-    /// The group that is ready.
+    /// Returns the group that is ready to be swapped in.
     pub(crate) fn ready(&self) -> Option<&ReadyGroup> {
         match &self.phase {
             Phase::Clean(pass) => pass.ready(),
@@ -282,7 +286,7 @@ impl Cleaning {
         }
     }
 
-    /// Takes the group that is ready, which has taken its place.
+    /// Removes the ready group, which the caller swaps in.
     pub(crate) fn take_ready(&mut self) -> Option<ReadyGroup> {
         let Phase::Clean(pass) = &mut self.phase else { return None };
         self.syncs_dir = true;
@@ -332,8 +336,8 @@ impl Cleaning {
         }
     }
 
-    /// Groups of segments below `end_offset` that become one each, so that segments do not get smaller and smaller. Neither a group
-    /// nor its indexes are larger than a segment may be.
+    /// Groups the segments below `end_offset` so that each group becomes one segment. This keeps segments
+    /// from shrinking indefinitely. A group and its indexes stay within the size limits of one segment.
     ///
     /// Source: Kafka `Cleaner.groupSegmentsBySize`.
     fn group(&self, end_offset: Offset) -> Result<VecDeque<Range<usize>>, CleanError> {
@@ -349,7 +353,8 @@ impl Cleaning {
                 self.file_size(source.base_offset, FileKind::TimeIndex)?,
             ];
             let fits = groups.back().is_some_and(|group| {
-                // Kafka measures from the base of the segment before; an index entry counts from that of the first.
+                // Kafka measures from the base offset of the previous segment, but index entries are relative
+                // to the group's first segment.
                 let first = self.plan.sources[group.start].base_offset;
                 let last_offset = source.end_offset.0 - 1;
                 sizes[0] + own[0] <= u64::from(config.segment_bytes)
@@ -376,8 +381,8 @@ impl Cleaning {
         Ok(self.plan.disk.stat(&path)?.map_or(0, |stat| stat.size))
     }
 
-    /// Removes what an earlier round has left. It must be gone before anything is renamed to `.swap`: recovery takes a `.swap` file
-    /// behind a `.cleaned` one for a part of something unfinished.
+    /// Removes `.cleaned` files left by an earlier round. They must be gone before any rename to `.swap`,
+    /// because recovery discards a `.swap` file that follows a `.cleaned` one as unfinished.
     fn remove_stale(&self) -> Result<(), StorageError> {
         let (disk, dir) = (&self.plan.disk, &self.plan.dir);
         let mut removed = false;
@@ -392,9 +397,9 @@ impl Cleaning {
 
     fn remove_cleaned(&mut self) {
         let Phase::Clean(pass) = &self.phase else { return };
-        let Some(base_offset) = pass.making() else { return };
+        let Some(base_offset) = pass.in_progress() else { return };
         for kind in FileKind::OF_SEGMENT {
-            // What stays is removed by the next round, or the next opening.
+            // On failure, the next round or the next open removes the file.
             let _ = self.plan.disk.remove_file(&cleaned(base_offset, kind).in_dir(&self.plan.dir));
         }
     }

@@ -1,31 +1,32 @@
-//! What of a topic's configuration a log acts on.
+//! The topic configs that affect a log.
 
 use std::time::Duration;
 
-/// How many bytes the index of one segment may take (`segment.index.bytes`), in Kafka's default.
+/// Kafka's default for the maximum size of a segment's index in bytes (`segment.index.bytes`).
 pub const SEGMENT_INDEX_BYTES_DEFAULT: u32 = 10 * 1024 * 1024;
 
-/// How a topic loses old records (`cleanup.policy`). Neither is allowed: only DeleteRecords drops records then.
+/// The `cleanup.policy` of a topic. Both flags may be false; then only DeleteRecords removes records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CleanupPolicy {
-    /// By age and size.
+    /// Delete segments by age and size.
     pub delete: bool,
-    /// By key.
+    /// Compact by key.
     pub compact: bool,
 }
 
-/// When and how a log is compacted.
+/// Compaction configs of a topic.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct CompactionConfig {
-    /// A log is compacted when the dirty section has a greater share than this (`min.cleanable.dirty.ratio`), from 0 to 1.
+    /// Dirty ratio, from 0 to 1, above which the log is compacted (`min.cleanable.dirty.ratio`).
     pub min_cleanable_dirty_ratio: f64,
-    /// A segment stays as it is while its newest record is younger, in milliseconds (`min.compaction.lag.ms`).
+    /// Minimum age in milliseconds of a segment's newest record before the segment is compacted
+    /// (`min.compaction.lag.ms`).
     pub min_compaction_lag_ms: i64,
-    /// A log is compacted, whatever its share of dirt, when a record has waited for so long, in milliseconds
+    /// Maximum time in milliseconds that a record stays uncompacted, regardless of the dirty ratio
     /// (`max.compaction.lag.ms`).
     pub max_compaction_lag_ms: i64,
-    /// Tombstones and transaction markers stay for so long after the compaction that made them superfluous, in milliseconds
-    /// (`delete.retention.ms`).
+    /// Time in milliseconds that tombstones and transaction markers are retained after compaction has made
+    /// them obsolete (`delete.retention.ms`).
     pub delete_retention_ms: i64,
 }
 
@@ -41,33 +42,37 @@ impl Default for CompactionConfig {
     }
 }
 
-/// The part of a topic's configuration that its logs act on. Shared by all partitions of a topic.
+/// The topic configs that affect a log. Shared by all partitions of a topic.
 #[derive(Clone, Debug, PartialEq)]
 pub struct LogConfig {
-    /// A segment is rolled before it would grow beyond this many bytes (`segment.bytes`). At most 2³¹ - 1.
+    /// Maximum size of a segment in bytes (`segment.bytes`). At most 2³¹ - 1.
     pub segment_bytes: u32,
-    /// A segment is rolled when its records span more than this (`segment.ms`).
+    /// Maximum time span of a segment's records in milliseconds (`segment.ms`).
     pub segment_ms: i64,
-    /// Upper bound of what is taken off `segment_ms` at random, per segment (`segment.jitter.ms`).
+    /// Maximum random jitter in milliseconds that is subtracted from `segment_ms` for each segment
+    /// (`segment.jitter.ms`).
     pub segment_jitter_ms: i64,
-    /// Size of an offset or time index at which a segment is rolled (`segment.index.bytes`).
+    /// Size in bytes of an offset or time index at which its segment is rolled (`segment.index.bytes`).
     pub segment_index_bytes: u32,
-    /// An index entry is written after at least this many bytes of batches (`index.interval.bytes`).
+    /// Minimum number of batch bytes between two index entries (`index.interval.bytes`).
     pub index_interval_bytes: u32,
-    /// Segments whose newest record is older go (`retention.ms`); `None` keeps them for ever.
+    /// Age in milliseconds of a segment's newest record at which the segment is deleted (`retention.ms`).
+    /// `None` is unlimited.
     pub retention_ms: Option<i64>,
-    /// Oldest segments go while the others alone have at least this size (`retention.bytes`); `None` is no bound.
+    /// The oldest segments are deleted as long as the remaining ones total at least this many bytes
+    /// (`retention.bytes`). `None` is unlimited.
     pub retention_bytes: Option<u64>,
-    /// Which kinds of retention apply (`cleanup.policy`).
+    /// The kinds of cleanup that apply (`cleanup.policy`).
     pub cleanup_policy: CleanupPolicy,
-    /// How it is compacted, if it is.
+    /// Compaction configs. They apply only if the policy includes `compact`.
     pub compaction: CompactionConfig,
-    /// Wait between renaming files to `.deleted` and removing them, for readers that still hold a position in them
+    /// Delay between renaming files to `.deleted` and unlinking them, for readers that still use them
     /// (`file.delete.delay.ms`).
     pub file_delete_delay: Duration,
-    /// Producer state goes after a producer has been silent this long (`producer.id.expiration.ms`).
+    /// Idle time in milliseconds after which a producer's state expires (`producer.id.expiration.ms`).
     pub producer_id_expiration_ms: i64,
-    /// Zeros that are written ahead of the batches where little is appended between syncs, in bytes: a sync is cheaper then. 0 is none.
+    /// Number of zero bytes preallocated after the last batch of a frequently flushed log, which makes each
+    /// sync cheaper. 0 disables this.
     pub reserve_bytes: u32,
 }
 

@@ -1,12 +1,12 @@
-//! Every crash point of small logs, on the simulated disk.
+//! Crashes small logs at every disk operation, on the simulated disk.
 //!
-//! A workload runs once; before each of its operations on the disk a copy of the disk is kept, and with it what the log had
-//! promised by then. Each copy is then crashed in several ways and opened, and the promise is checked:
+//! A workload runs once. Before each disk operation, the test keeps a copy of the disk and of the log's
+//! guarantees at that point. It then crashes each copy in several ways, opens it, and checks that:
 //!
-//! * everything below the last finished flush is there;
-//! * what is there is a beginning of what was appended, batch for batch and byte for byte;
-//! * epochs, producers, aborted transactions and lookups are those of a log that holds just these batches;
-//! * the log goes on, and closes cleanly.
+//! * everything below the last completed flush is present;
+//! * the log is a byte-exact prefix of the appended batches;
+//! * epochs, producers, aborted transactions and lookups equal those of a log that holds only these batches;
+//! * the log accepts further appends and closes cleanly.
 
 mod random;
 
@@ -20,57 +20,57 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::append::AppendOrigin;
 use crate::config::LogConfig;
-use crate::io::simulated::{DiskFork, SimulatedDisk, Survival};
+use crate::io::simulated::{CrashMode, DiskFork, SimulatedDisk};
 use crate::log::{Log, OpenContext};
-use crate::recovery::OnDamage;
+use crate::recovery::OnCorruption;
 use crate::testing::*;
 
-/// What a log has promised, while one step of a workload runs.
+/// The log's guarantees during one step of a workload.
 #[derive(Clone, Debug)]
-struct Promise {
-    /// Count of disk operations when the step began.
+struct Guarantee {
+    /// Number of disk operations before the step.
     from: u64,
-    /// Stamped batches in order, with the one that the step appends.
+    /// The stamped batches in order, including the one that the step appends.
     batches: Vec<Vec<u8>>,
-    /// Histories that a truncation has ended, but that may come back until the next flush.
+    /// Histories that were truncated, but that a crash may restore until the next flush.
     ended: Vec<Vec<Vec<u8>>>,
-    /// End of what was flushed.
+    /// End offset of the flushed records.
     durable: i64,
     log_start: i64,
     recovery_point: i64,
-    /// Lowest offset at which the log was cut since the checkpoint files were written.
+    /// Lowest truncation offset since the checkpoint files were written.
     truncated_to: i64,
 }
 
 /// A step of a workload.
 #[derive(Clone, Debug)]
 enum Step {
-    /// A client's batch in this epoch.
+    /// A client's batch, appended in this leader epoch.
     Append(i32, Vec<u8>),
-    /// A marker.
+    /// A transaction marker.
     Mark(i32, Vec<u8>),
     Flush,
-    /// The recovery point and log start offset go to their checkpoint files.
+    /// Checkpoint the recovery point and the log start offset.
     Checkpoint,
     Truncate(i64),
     DeleteBefore(i64),
     Retain,
     Roll,
-    /// Close cleanly and open again.
+    /// Close cleanly and reopen.
     Restart,
 }
 
 struct Run {
     log: Fixture,
-    promise: Promise,
-    promises: Vec<Promise>,
+    guarantee: Guarantee,
+    guarantees: Vec<Guarantee>,
 }
 
 impl Run {
     fn new(config: LogConfig) -> Self {
         let disk = SimulatedDisk::new(1);
         let log = Fixture::on(disk, config);
-        let promise = Promise {
+        let guarantee = Guarantee {
             from: 0,
             batches: Vec::new(),
             ended: Vec::new(),
@@ -80,12 +80,12 @@ impl Run {
             truncated_to: i64::MAX,
         };
         log.disk.record_forks();
-        Self { log, promise, promises: Vec::new() }
+        Self { log, guarantee, guarantees: Vec::new() }
     }
 
     fn begin(&mut self) {
-        self.promise.from = self.log.disk.operations();
-        self.promises.push(self.promise.clone());
+        self.guarantee.from = self.log.disk.operations();
+        self.guarantees.push(self.guarantee.clone());
     }
 
     fn step(&mut self, step: &Step) {
@@ -96,24 +96,24 @@ impl Run {
                 self.begin();
                 let had_something = self.log.log().recovery_point() < self.log.log().log_end_offset();
                 self.log.flush();
-                self.promise.durable = self.log.log().recovery_point().0;
+                self.guarantee.durable = self.log.log().recovery_point().0;
                 if had_something {
-                    self.promise.ended.clear();
+                    self.guarantee.ended.clear();
                 }
             }
             Step::Checkpoint => {
-                self.promise.recovery_point = self.log.log().recovery_point_checkpoint().0;
-                self.promise.truncated_to = i64::MAX;
-                self.promise.log_start = self.log.log().log_start_checkpoint().0;
+                self.guarantee.recovery_point = self.log.log().recovery_point_checkpoint().0;
+                self.guarantee.truncated_to = i64::MAX;
+                self.guarantee.log_start = self.log.log().log_start_checkpoint().0;
                 self.begin();
             }
             Step::Truncate(offset) => {
-                self.promise.ended.push(self.promise.batches.clone());
-                self.promise.batches.retain(|batch| last_offset(batch) < *offset);
-                // A batch that spans the offset goes whole.
-                let end = self.promise.batches.last().map_or(0, |batch| last_offset(batch) + 1);
-                self.promise.truncated_to = self.promise.truncated_to.min(end);
-                self.promise.durable = self.promise.durable.min(end);
+                self.guarantee.ended.push(self.guarantee.batches.clone());
+                self.guarantee.batches.retain(|batch| last_offset(batch) < *offset);
+                // A batch that spans the offset is removed entirely.
+                let end = self.guarantee.batches.last().map_or(0, |batch| last_offset(batch) + 1);
+                self.guarantee.truncated_to = self.guarantee.truncated_to.min(end);
+                self.guarantee.durable = self.guarantee.durable.min(end);
                 self.begin();
                 let unlink = self.log.log().truncate_to(Offset(*offset), at(0).wall).unwrap();
                 unlink.run(&*self.log.disk.shared()).unwrap();
@@ -135,9 +135,9 @@ impl Run {
             Step::Restart => {
                 self.begin();
                 self.log.restart_cleanly();
-                self.promise.durable = self.log.log().log_end_offset().0;
-                self.promise.recovery_point = self.promise.durable;
-                self.promise.ended.clear();
+                self.guarantee.durable = self.log.log().log_end_offset().0;
+                self.guarantee.recovery_point = self.guarantee.durable;
+                self.guarantee.ended.clear();
             }
         }
     }
@@ -147,7 +147,7 @@ impl Run {
         let mut batch = BatchMut::first_of(&mut stamped).unwrap();
         batch.set_base_offset(self.log.log().log_end_offset());
         batch.set_leader_epoch(LeaderEpoch(epoch));
-        self.promise.batches.push(stamped);
+        self.guarantee.batches.push(stamped);
         self.begin();
         self.log.epoch = epoch;
         self.log.append_from(origin, bytes).unwrap();
@@ -163,23 +163,23 @@ fn base_offset(batch: &[u8]) -> i64 {
 }
 
 /// Opens the log of a crashed disk as a broker would.
-fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, promise: &Promise, name: &str) -> Fixture {
+fn open(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, name: &str) -> Fixture {
     let open = OpenContext {
         topic_id: Some(TOPIC_ID),
-        recovery_point: Offset(promise.recovery_point),
-        log_start_offset: Offset(promise.log_start),
+        recovery_point: Offset(guarantee.recovery_point),
+        log_start_offset: Offset(guarantee.log_start),
         was_compacted: false,
         had_clean_shutdown: false,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         now: at(0),
         seed: 1,
     };
     let (log, _) = Log::open(disk.shared(), Path::new(DIR), Arc::clone(config), &open)
-        .unwrap_or_else(|error| panic!("{name}: {error}; promised {}", promise.durable));
+        .unwrap_or_else(|error| panic!("{name}: {error}; durable up to {}", guarantee.durable));
     Fixture { disk: disk.clone(), config: Arc::clone(config), log: Some(log), open, epoch: 99 }
 }
 
-/// The batches of a log, from its start to its end.
+/// Reads all batches of a log.
 fn contents(log: &mut Fixture) -> Vec<Vec<u8>> {
     let end = log.log().log_end_offset().0;
     let mut next = log.log().log_start_offset().0;
@@ -198,7 +198,7 @@ fn contents(log: &mut Fixture) -> Vec<Vec<u8>> {
     found
 }
 
-/// What follows from the batches of a log.
+/// Formats the state that a log derives from its batches.
 fn derived(log: &mut Fixture) -> String {
     let (start, end) = (log.log().log_start_offset(), log.log().log_end_offset());
     log.log().on_high_watermark(end);
@@ -208,28 +208,28 @@ fn derived(log: &mut Fixture) -> String {
     format!("{start} {end} {aborted:?} {stable} {epochs:?} {producers:?}")
 }
 
-fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, promise: &Promise, name: &str) {
-    let mut log = open(disk, config, promise, name);
+fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, guarantee: &Guarantee, name: &str) {
+    let mut log = open(disk, config, guarantee, name);
     let (start, end) = (log.log().log_start_offset().0, log.log().log_end_offset().0);
-    assert!(end >= promise.durable, "{name}: ends at {end}, promised {}", promise.durable);
-    let least = promise.log_start.min(promise.truncated_to);
+    assert!(end >= guarantee.durable, "{name}: ends at {end}, durable up to {}", guarantee.durable);
+    let least = guarantee.log_start.min(guarantee.truncated_to);
     assert!(start >= least, "{name}: begins at {start}, deleted up to {least}");
     let found = contents(&mut log);
-    let histories = std::iter::once(&promise.batches).chain(&promise.ended);
-    let is_beginning = |history: &Vec<Vec<u8>>| {
+    let histories = std::iter::once(&guarantee.batches).chain(&guarantee.ended);
+    let is_prefix = |history: &Vec<Vec<u8>>| {
         let expected: Vec<_> = history
             .iter()
             .filter(|batch| base_offset(batch).max(start) <= last_offset(batch).min(end - 1))
             .collect();
         found.iter().collect::<Vec<_>>() == expected
     };
-    assert!(histories.clone().any(is_beginning), "{name}: offsets {start}..{end} are of no history");
+    assert!(histories.clone().any(is_prefix), "{name}: offsets {start}..{end} match no history");
     let covered = found.first().is_none_or(|batch| base_offset(batch) <= start);
-    assert!(covered, "{name}: what is readable begins behind the log start {start}");
+    assert!(covered, "{name}: first readable batch is after the log start offset {start}");
     if start == 0 {
         check_derived(&mut log, config, &found, name);
     }
-    // It goes on.
+    // The recovered log accepts appends.
     let next = log.append(&batch(0, &["goes on"]));
     assert_eq!(next, end, "{name}");
     log.flush();
@@ -238,7 +238,7 @@ fn check_crash(disk: &SimulatedDisk, config: &Arc<LogConfig>, promise: &Promise,
     assert_eq!(log.records_from(next), [(next, "goes on".to_owned())], "{name}");
 }
 
-/// Compares with a log that never crashed and was given the same batches.
+/// Compares the derived state with that of a log that received the same batches and never crashed.
 fn check_derived(log: &mut Fixture, config: &Arc<LogConfig>, found: &[Vec<u8>], name: &str) {
     let mut oracle = Fixture::new((**config).clone());
     oracle.epoch = 99;
@@ -248,22 +248,22 @@ fn check_derived(log: &mut Fixture, config: &Arc<LogConfig>, found: &[Vec<u8>], 
     assert_eq!(derived(log), derived(&mut oracle), "{name}");
 }
 
-/// The ways in which a disk can crash at an operation.
-pub(crate) fn crashes(fork: &DiskFork) -> Vec<(usize, Survival, u64)> {
+/// Lists the crashes to try at an operation, as (bytes of the torn write, crash mode, seed).
+pub(crate) fn crashes(fork: &DiskFork) -> Vec<(usize, CrashMode, u64)> {
     let mut ways = Vec::new();
     let size = fork.write_size().unwrap_or(0);
     let torn: BTreeSet<_> = [0, 1, size / 3, size / 2, size.saturating_sub(1), size].into();
     for torn in torn {
-        ways.push((torn, Survival::Everything, 0));
-        ways.push((torn, Survival::Nothing, 0));
+        ways.push((torn, CrashMode::ProcessKill, 0));
+        ways.push((torn, CrashMode::LoseUnsynced, 0));
     }
     for seed in 0..4 {
-        ways.push((size, Survival::Prefix, seed));
-        ways.push((size / 2, Survival::Prefix, seed + 10));
+        ways.push((size, CrashMode::KeepPrefix, seed));
+        ways.push((size / 2, CrashMode::KeepPrefix, seed + 10));
     }
     for seed in 0..8 {
-        ways.push((size, Survival::Sectors { size: 512 }, seed + 20));
-        ways.push((size, Survival::Sectors { size: 4096 }, seed + 40));
+        ways.push((size, CrashMode::KeepSectors { size: 512 }, seed + 20));
+        ways.push((size, CrashMode::KeepSectors { size: 4096 }, seed + 40));
     }
     ways
 }
@@ -277,14 +277,16 @@ fn check(workload: &str, config: LogConfig, steps: &[Step]) {
     let (forks, config) = (run.log.disk.take_forks(), Arc::new(config));
     let (mut points, mut count) = (0, 0);
     for fork in &forks {
-        let at = run.promises.iter().rposition(|promise| promise.from < fork.operation);
-        let promise = &run.promises[at.unwrap_or(0)];
+        let at = run.guarantees.iter().rposition(|guarantee| guarantee.from < fork.operation);
+        let guarantee = &run.guarantees[at.unwrap_or(0)];
         points += 1;
-        for (torn, survival, seed) in crashes(fork) {
-            let disk = fork.crash(torn, survival, seed);
-            let name =
-                format!("{workload}, operation {}, {torn} bytes, {survival:?}, seed {seed}", fork.operation);
-            check_crash(&disk, &config, promise, &name);
+        for (torn, crash_mode, seed) in crashes(fork) {
+            let disk = fork.crash(torn, crash_mode, seed);
+            let name = format!(
+                "{workload}, operation {}, {torn} bytes, {crash_mode:?}, seed {seed}",
+                fork.operation
+            );
+            check_crash(&disk, &config, guarantee, &name);
             count += 1;
         }
     }
@@ -353,31 +355,31 @@ fn retention_and_restarts_survive_every_crash() {
     check("retention and restarts", small_segments(600), &steps);
 }
 
-/// The checker finds a broken promise: here a flush that never happened.
+/// The checker detects a violated guarantee: here, a flush that never happened.
 #[test]
-#[should_panic(expected = "promised 4")]
-fn a_flush_that_syncs_nothing_is_found() {
+#[should_panic(expected = "durable up to 4")]
+fn checker_detects_missing_flush() {
     let mut run = Run::new(small_segments(900));
     run.step(&plain(0, 100));
     run.step(&plain(0, 100));
-    run.promise.durable = run.log.log().log_end_offset().0;
+    run.guarantee.durable = run.log.log().log_end_offset().0;
     run.begin();
     run.log.append(&batch(0, &["next"]));
     let fork = run.log.disk.take_forks().pop().unwrap();
-    let disk = fork.crash(0, Survival::Nothing, 0);
-    check_crash(&disk, &Arc::clone(&run.log.config), &run.promise, "planted");
+    let disk = fork.crash(0, CrashMode::LoseUnsynced, 0);
+    check_crash(&disk, &Arc::clone(&run.log.config), &run.guarantee, "planted");
 }
 
-/// The checker finds a batch that is not the one that was appended.
+/// The checker detects a batch that differs from the appended one.
 #[test]
-#[should_panic(expected = "are of no history")]
-fn another_batch_in_the_place_of_one_is_found() {
+#[should_panic(expected = "match no history")]
+fn checker_detects_swapped_batches() {
     let mut run = Run::new(small_segments(900));
     run.step(&plain(0, 100));
     run.step(&plain(0, 100));
-    run.promise.batches.swap(0, 1);
+    run.guarantee.batches.swap(0, 1);
     run.begin();
     let fork = run.log.disk.take_forks().pop().unwrap();
-    let disk = fork.crash(usize::MAX, Survival::Everything, 0);
-    check_crash(&disk, &Arc::clone(&run.log.config), &run.promise, "planted");
+    let disk = fork.crash(usize::MAX, CrashMode::ProcessKill, 0);
+    check_crash(&disk, &Arc::clone(&run.log.config), &run.guarantee, "planted");
 }

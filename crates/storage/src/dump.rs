@@ -1,6 +1,7 @@
-//! What is in a file of a log, for people and scripts (`ottla log dump`), and whether it is what it must be.
+//! Dumps and verifies the files of a log (`ottla log dump`).
 //!
-//! The text is that of Kafka's `DumpLogSegments`, so that one can be compared with the other; every item also has a JSON form.
+//! The text format is that of Kafka's `DumpLogSegments`, so the outputs can be compared. Every item also has
+//! a JSON form.
 
 mod items;
 mod log_file;
@@ -21,33 +22,34 @@ use crate::layout::{CHECKPOINT_SUFFIX, FileKind, FileName, LEADER_EPOCH_CHECKPOI
 use crate::producer_state::snapshot::{self, SnapshotError};
 pub use items::{BatchItem, ControlItem, DumpItem, RecordItem};
 
-/// The largest index, snapshot or checkpoint file that is read, in bytes. (Logs are read batch by batch.)
+/// Maximum size in bytes of an index, snapshot or checkpoint file. Log files are read batch by batch and have
+/// no such limit.
 const FILE_SIZE_MAX: u64 = 256 << 20;
 
-/// How much of a log file is told.
+/// Options that control the detail of a dump.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DumpOptions {
-    /// Every record, not only the batches (`--deep-iteration`).
+    /// Dump every record, not only the batches (`--deep-iteration`).
     pub records: bool,
-    /// Read so many bytes of a log file at most (`--max-bytes`).
+    /// Maximum number of bytes to read from a log file (`--max-bytes`).
     pub max_bytes: Option<u32>,
-    /// Tell nothing but problems (`--verify-index-only`).
+    /// Report only problems (`--verify-index-only`).
     pub verify_only: bool,
 }
 
-/// Why a file cannot be dumped.
+/// Failure to dump a file.
 #[derive(Debug, thiserror::Error)]
 pub enum DumpError {
-    /// The name is none of a log's files.
+    /// The file name is not that of any file of a log.
     #[error("{0} is no file of a log")]
     UnknownFile(String),
-    /// A producer snapshot that cannot be understood.
+    /// A malformed producer snapshot.
     #[error(transparent)]
     Snapshot(#[from] SnapshotError),
-    /// A transaction index that cannot be understood.
+    /// A malformed transaction index.
     #[error(transparent)]
     TransactionIndex(#[from] TransactionIndexError),
-    /// A checkpoint that cannot be understood.
+    /// A malformed checkpoint.
     #[error(transparent)]
     Checkpoint(#[from] CheckpointError),
     /// The disk failed.
@@ -55,7 +57,8 @@ pub enum DumpError {
     Storage(#[from] StorageError),
 }
 
-/// Tells what is in a file, item by item, and checks it on the way; `visit` may break off. Answers what is wrong with the file.
+/// Passes each item of a file to `visit`, which may stop the dump, and verifies the items. Returns the
+/// problems found.
 pub fn dump(
     disk: &dyn Disk,
     path: &Path,
@@ -106,7 +109,7 @@ fn visit_all(
     Vec::new()
 }
 
-/// Every entry must point to the batch that ends with its offset.
+/// Dumps an offset index. Every entry must point to the batch that ends with the entry's offset.
 fn dump_offset_index(
     disk: &dyn Disk,
     path: &Path,
@@ -120,7 +123,7 @@ fn dump_offset_index(
     let mut last = None;
     for entry in offset::entries(&bytes) {
         if last.is_some_and(|last| last >= entry.relative_offset) {
-            // A file that is being written, or was when the process died, ends with zeros.
+            // An index that is being written, or was when the process died, ends with zeros.
             problems.extend((entry.relative_offset != 0).then(|| "offsets do not ascend".to_owned()));
             break;
         }
@@ -144,7 +147,8 @@ fn dump_offset_index(
     Ok(problems)
 }
 
-/// Every entry must have the largest timestamp of the batch that ends with its offset, and of all before.
+/// Dumps a time index. Every entry must hold the largest timestamp up to and including the batch that ends
+/// with the entry's offset.
 fn dump_time_index(
     disk: &dyn Disk,
     path: &Path,
@@ -154,7 +158,7 @@ fn dump_time_index(
 ) -> Result<Vec<String>, DumpError> {
     let bytes = content(disk, path)?;
     let mut problems = uneven(bytes.len(), 12);
-    let mut batches = log_file::Headers::open(disk, &log_path(path, file))?.walk();
+    let mut batches = log_file::Headers::open(disk, &log_path(path, file))?.cursor();
     let (mut last, mut largest) = (None, None);
     for entry in time::entries(&bytes) {
         if last.is_some_and(|(timestamp, _)| timestamp >= entry.timestamp) {

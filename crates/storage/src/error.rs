@@ -1,4 +1,4 @@
-//! The one error of the machine failing us: what was tried, where, and what the system said.
+//! The I/O error type of this crate: the operation, the path, and the operating system's error.
 
 use std::fmt;
 use std::io;
@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-/// What was tried on a path.
+/// A file system operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Operation {
     /// Open or create a file.
@@ -21,9 +21,9 @@ pub enum Operation {
     SyncDir,
     /// Change a file's length, or reserve space for it.
     SetLen,
-    /// Ask for a file's or file system's size or times.
+    /// Query the size or times of a file or file system.
     Stat,
-    /// Set a file's time of last change.
+    /// Set a file's modification time.
     SetTime,
     /// List a directory.
     List,
@@ -33,7 +33,7 @@ pub enum Operation {
     Rename,
     /// Remove a file or directory.
     Remove,
-    /// Take a lock.
+    /// Acquire a file lock.
     Lock,
 }
 
@@ -57,63 +57,65 @@ impl fmt::Display for Operation {
     }
 }
 
-/// The disk failed: an operation on a path did not do what it must. After one of these from a write or a sync, nothing
-/// that depended on it may be acknowledged.
+/// A failed file system operation. After a failed write or sync, nothing that depends on it may be
+/// acknowledged.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot {operation} {path}: {source}", path = path.display())]
 pub struct StorageError {
-    /// What was tried.
+    /// The operation that failed.
     pub operation: Operation,
-    /// On what.
+    /// The path that it was applied to.
     pub path: PathBuf,
-    /// What the system said.
+    /// The underlying error.
     pub source: io::Error,
 }
 
 impl StorageError {
-    /// The failure of `operation` on `path`.
+    /// Creates the error for a failure of `operation` on `path`.
     #[must_use]
     pub fn new(operation: Operation, path: &Path, source: impl Into<io::Error>) -> Self {
         Self { operation, path: path.to_path_buf(), source: source.into() }
     }
 
-    /// A file that holds what it must not (Kafka's `CorruptRecordException` and the like), as a failed read.
+    /// Creates a read error for a corrupt file, the equivalent of Kafka's `CorruptRecordException`.
     #[must_use]
     pub fn invalid_data(path: &Path, reason: impl fmt::Display) -> Self {
         Self::new(Operation::Read, path, io::Error::new(io::ErrorKind::InvalidData, reason.to_string()))
     }
 
-    /// Whether the path does not exist.
+    /// Returns `true` if the path does not exist.
     #[must_use]
     pub fn is_not_found(&self) -> bool {
         self.source.kind() == io::ErrorKind::NotFound
     }
 
-    /// Whether the disk, or the user's share of it, is full.
+    /// Returns `true` if the disk is full or the user's quota is exhausted.
     #[must_use]
     pub fn is_full(&self) -> bool {
         matches!(self.source.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
     }
 
-    /// Whether the process, or the machine, has too many files open: the disk works, and will be asked again.
+    /// Returns `true` if the process or the system has run out of file descriptors. The disk is healthy, and
+    /// the operation can be retried.
     #[must_use]
     pub fn is_out_of_files(&self) -> bool {
         let reasons = [Errno::MFILE, Errno::NFILE].map(Errno::raw_os_error);
         self.source.raw_os_error().is_some_and(|errno| reasons.contains(&errno))
     }
 
-    /// Whether the same will do later: there was no room, or too many files were open, and nothing that was written before is lost.
-    /// A sync that fails for want of room has lost what it was to save.
+    /// Returns `true` if the operation can be retried: the disk was full or file descriptors ran out, and no
+    /// earlier write was lost. A sync that fails on a full disk is not transient, because the kernel may have
+    /// dropped the dirty pages.
     #[must_use]
-    pub fn is_passing(&self) -> bool {
-        // A directory sync that finds no descriptor has not started, so it has lost nothing.
+    pub fn is_transient(&self) -> bool {
+        // A directory sync that gets no descriptor has not started, so it has lost nothing.
         self.is_out_of_files()
             || (self.is_full() && !matches!(self.operation, Operation::Sync | Operation::SyncDir))
     }
 
-    /// Whether a file holds what it must not: the disk works, what is on it is damaged. Only what lies there is lost.
+    /// Returns `true` if a file is corrupt. The disk itself works, and only the corrupt data is lost.
     #[must_use]
-    pub fn is_damage(&self) -> bool {
+    pub fn is_corruption(&self) -> bool {
         self.source.kind() == io::ErrorKind::InvalidData
     }
 }

@@ -1,53 +1,55 @@
-//! A full disk, an I/O error or a failed sync at every operation of a workload.
+//! Injects a full disk, an I/O error or a failed sync at every operation of a workload.
 //!
-//! What was refused is not in the log, what was acknowledged is; a full disk needs no more than room to go on.
+//! Rejected batches must be absent from the log, and acknowledged ones present. After a full disk, the log
+//! must resume as soon as space is available.
 
 use ottla_protocol::types::Offset;
 
 use crate::append::AppendOrigin;
 use crate::io::Operation;
-use crate::io::simulated::{Fault, FaultKind, SimulatedDisk, Survival};
+use crate::io::simulated::{CrashMode, Fault, FaultKind, SimulatedDisk};
 use crate::testing::*;
 
 struct Run {
     log: Fixture,
-    /// First record of each batch that was acknowledged, by offset.
+    /// Offset and value of the first record of each acknowledged batch.
     acknowledged: Vec<(i64, String)>,
-    /// Everything below was flushed.
+    /// End offset of the flushed records.
     durable: i64,
     sequence: i32,
-    refused: usize,
-    /// Faults that never happened.
+    rejected: usize,
+    /// Number of injected faults that never triggered.
     missed: usize,
 }
 
 impl Run {
     fn new() -> Self {
         let log = Fixture::on(SimulatedDisk::new(1), small_segments(400));
-        Self { log, acknowledged: Vec::new(), durable: 0, sequence: 0, refused: 0, missed: 0 }
+        Self { log, acknowledged: Vec::new(), durable: 0, sequence: 0, rejected: 0, missed: 0 }
     }
 
-    /// Appends, and once more if that fails, as a client would; after the second failure the log is opened again.
+    /// Appends a batch and retries on failure, as a client would. Reopens the log after every second failure.
     fn append(&mut self) {
         let bytes = idempotent(1, 0, self.sequence, 1);
         for _ in 0..4 {
             match self.log.append_from(AppendOrigin::Client, &bytes) {
                 Ok(appended) => {
-                    assert!(!appended.is_duplicate || self.refused > 0);
+                    assert!(!appended.is_duplicate || self.rejected > 0);
                     self.acknowledged.push((appended.base_offset.0, "value".into()));
                     self.sequence += 1;
                     return;
                 }
-                Err(_) => self.refused += 1,
+                Err(_) => self.rejected += 1,
             }
-            if self.refused.is_multiple_of(2) {
+            if self.rejected.is_multiple_of(2) {
                 self.reopen();
             }
         }
         panic!("the append never succeeds");
     }
 
-    /// A failed flush ends the log; what it did not sync is lost with the power.
+    /// Flushes the log. A failed flush is fatal, so it is followed by a power loss that drops the unsynced
+    /// data.
     fn flush(&mut self) {
         let log = self.log.log();
         let flushed = match log.flush_ticket() {
@@ -61,9 +63,9 @@ impl Run {
                 self.durable = self.log.log().recovery_point().0;
             }
             Err(_) => {
-                self.refused += 1;
+                self.rejected += 1;
                 self.log.open.recovery_point = Offset(self.durable);
-                self.log.disk.crash(Survival::Nothing);
+                self.log.disk.crash(CrashMode::LoseUnsynced);
                 self.reopen();
                 let end = self.log.log().log_end_offset().0;
                 assert!(end >= self.durable, "{end} of {}", self.durable);
@@ -88,17 +90,17 @@ impl Run {
                 self.flush();
             }
             if round == 8 && self.log.log().roll(at(0).wall).is_err() {
-                self.refused += 1;
+                self.rejected += 1;
             }
         }
         self.flush();
-        self.missed = self.log.disk.lift_faults();
+        self.missed = self.log.disk.clear_faults();
         assert_eq!(self.log.records_from(0), self.acknowledged);
         self.reopen();
         assert_eq!(self.log.records_from(0), self.acknowledged);
         self.append();
         self.flush();
-        self.log.disk.crash(Survival::Nothing);
+        self.log.disk.crash(CrashMode::LoseUnsynced);
         self.reopen();
         assert_eq!(self.log.records_from(0), self.acknowledged);
     }
@@ -109,40 +111,40 @@ fn check(kinds: &[FaultKind], operation: Option<Operation>) {
     let before = counting.log.disk.operations();
     counting.work();
     let operations = counting.log.disk.operations() - before;
-    let (mut points, mut refused) = (0, 0);
+    let (mut points, mut rejected) = (0, 0);
     for after in 0..operations {
         for kind in kinds {
             let mut run = Run::new();
             run.log.disk.inject(Fault { operation, after, count: 1, kind: *kind });
             run.work();
             points += usize::from(run.missed == 0);
-            refused += run.refused;
+            rejected += run.rejected;
         }
     }
-    println!("{points} faults, {refused} refusals, no acknowledged record lost");
-    assert!(refused > 0);
+    println!("{points} faults, {rejected} rejections, no acknowledged record lost");
+    assert!(rejected > 0);
 }
 
 #[test]
-fn a_full_disk_at_any_operation_refuses_and_goes_on() {
+fn full_disk_at_any_operation_rejects_append_and_recovers() {
     let full = [FaultKind::Full { torn: 0 }, FaultKind::Full { torn: 30 }, FaultKind::Full { torn: 72 }];
     check(&full, Some(Operation::Write));
     check(&[FaultKind::Full { torn: 0 }], Some(Operation::Open));
 }
 
 #[test]
-fn an_io_error_at_any_operation_loses_nothing_acknowledged() {
+fn io_error_at_any_operation_loses_no_acknowledged_record() {
     check(&[FaultKind::Io { torn: 0 }, FaultKind::Io { torn: 50 }], None);
 }
 
 #[test]
-fn a_failed_sync_is_never_followed_by_an_acknowledgement() {
+fn failed_sync_is_never_acknowledged() {
     check(&[FaultKind::Io { torn: 0 }], Some(Operation::Sync));
     check(&[FaultKind::Io { torn: 0 }], Some(Operation::SyncDir));
 }
 
 #[test]
-fn a_disk_that_fills_up_goes_on_when_there_is_room_again() {
+fn appends_resume_when_full_disk_gains_space() {
     let mut run = Run::new();
     run.append();
     run.flush();

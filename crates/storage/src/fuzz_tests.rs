@@ -1,4 +1,4 @@
-//! Directories with arbitrary damage: whatever is on the disk, a log opens or says why not, and nothing panics or hangs.
+//! Opens arbitrarily corrupted directories. The log must open or return an error, and never panic or hang.
 
 use std::ops::ControlFlow;
 use std::path::Path;
@@ -12,28 +12,28 @@ use crate::dump::{DumpOptions, dump};
 use crate::io::simulated::SimulatedDisk;
 use crate::io::{Disk, OpenMode};
 use crate::log::ReadRequest;
-use crate::recovery::OnDamage;
+use crate::recovery::OnCorruption;
 use crate::testing::*;
 
-/// Damage to one file. Places are fractions of its size, in 1/65536.
+/// A corruption of one file. Positions are fractions of the file size, in units of 1/65536.
 #[derive(Clone, Debug)]
-enum Harm {
+enum Mutation {
     Flip {
-        place: u16,
+        position: u16,
         bit: u8,
     },
     Truncate(u16),
     Overwrite {
-        place: u16,
+        position: u16,
         bytes: Vec<u8>,
     },
     Zero {
-        place: u16,
+        position: u16,
         size: u16,
     },
     Append(Vec<u8>),
     Remove,
-    /// The file is there under another name as well.
+    /// Copies the file to another name.
     Copy {
         offset: u8,
         suffix: u8,
@@ -43,41 +43,41 @@ enum Harm {
 const SUFFIXES: [&str; 8] =
     [".log", ".index", ".timeindex", ".txnindex", ".snapshot", ".log.swap", ".index.cleaned", ".log.deleted"];
 
-fn any_harm() -> impl Strategy<Value = Harm> {
+fn any_mutation() -> impl Strategy<Value = Mutation> {
     let bytes = || prop::collection::vec(any::<u8>(), 1..80);
     prop_oneof![
-        (any::<u16>(), 0..8_u8).prop_map(|(place, bit)| Harm::Flip { place, bit }),
-        any::<u16>().prop_map(Harm::Truncate),
-        (any::<u16>(), bytes()).prop_map(|(place, bytes)| Harm::Overwrite { place, bytes }),
-        (any::<u16>(), 1..600_u16).prop_map(|(place, size)| Harm::Zero { place, size }),
-        bytes().prop_map(Harm::Append),
-        Just(Harm::Remove),
-        (any::<u8>(), 0..8_u8).prop_map(|(offset, suffix)| Harm::Copy { offset, suffix }),
+        (any::<u16>(), 0..8_u8).prop_map(|(position, bit)| Mutation::Flip { position, bit }),
+        any::<u16>().prop_map(Mutation::Truncate),
+        (any::<u16>(), bytes()).prop_map(|(position, bytes)| Mutation::Overwrite { position, bytes }),
+        (any::<u16>(), 1..600_u16).prop_map(|(position, size)| Mutation::Zero { position, size }),
+        bytes().prop_map(Mutation::Append),
+        Just(Mutation::Remove),
+        (any::<u8>(), 0..8_u8).prop_map(|(offset, suffix)| Mutation::Copy { offset, suffix }),
     ]
 }
 
-fn harm(disk: &SimulatedDisk, path: &Path, harm: &Harm) {
+fn mutate(disk: &SimulatedDisk, path: &Path, mutation: &Mutation) {
     let Some(content) = disk.contents(path) else { return };
-    let at = |place: u16| content.len() * usize::from(place) / 65536;
-    match harm {
-        Harm::Flip { place, bit } if !content.is_empty() => {
-            disk.flip_bit(path, at(*place) as u64 * 8 + u64::from(*bit))
+    let at = |position: u16| content.len() * usize::from(position) / 65536;
+    match mutation {
+        Mutation::Flip { position, bit } if !content.is_empty() => {
+            disk.flip_bit(path, at(*position) as u64 * 8 + u64::from(*bit))
         }
-        Harm::Flip { .. } => {}
-        Harm::Truncate(place) => disk.corrupt(path, |bytes| bytes.truncate(at(*place))),
-        Harm::Overwrite { place, bytes: new } => disk.corrupt(path, |bytes| {
-            let rest = &mut bytes[at(*place)..];
+        Mutation::Flip { .. } => {}
+        Mutation::Truncate(position) => disk.corrupt(path, |bytes| bytes.truncate(at(*position))),
+        Mutation::Overwrite { position, bytes: new } => disk.corrupt(path, |bytes| {
+            let rest = &mut bytes[at(*position)..];
             let size = rest.len().min(new.len());
             rest[..size].copy_from_slice(&new[..size]);
         }),
-        Harm::Zero { place, size } => disk.corrupt(path, |bytes| {
-            let rest = &mut bytes[at(*place)..];
+        Mutation::Zero { position, size } => disk.corrupt(path, |bytes| {
+            let rest = &mut bytes[at(*position)..];
             let size = rest.len().min(usize::from(*size));
             rest[..size].fill(0);
         }),
-        Harm::Append(new) => disk.corrupt(path, |bytes| bytes.extend_from_slice(new)),
-        Harm::Remove => drop(disk.remove_file(path).unwrap()),
-        Harm::Copy { offset, suffix } => {
+        Mutation::Append(new) => disk.corrupt(path, |bytes| bytes.extend_from_slice(new)),
+        Mutation::Remove => drop(disk.remove_file(path).unwrap()),
+        Mutation::Copy { offset, suffix } => {
             let name = format!("{offset:020}{}", SUFFIXES[usize::from(*suffix)]);
             let file = disk.open(&path.with_file_name(name), OpenMode::Truncate).unwrap();
             file.write_at(&[std::io::IoSlice::new(&content)], 0).unwrap();
@@ -111,7 +111,7 @@ fn example(is_clean: bool) -> Fixture {
     log
 }
 
-/// Does everything that can be done with an open log. Errors are fine, panics are not.
+/// Exercises every operation of an open log. Errors are acceptable, panics are not.
 fn use_everything(log: &mut Fixture) {
     let (start, end) = (log.log().log_start_offset().0, log.log().log_end_offset().0);
     for offset in (start..=end).take(100) {
@@ -146,16 +146,16 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 600, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn no_damage_makes_a_log_panic(
+    fn corruption_never_causes_panic(
         is_clean in any::<bool>(),
-        cuts in any::<bool>(),
-        harms in prop::collection::vec((any::<prop::sample::Index>(), any_harm()), 1..6),
+        truncates in any::<bool>(),
+        mutations in prop::collection::vec((any::<prop::sample::Index>(), any_mutation()), 1..6),
     ) {
         let mut log = example(is_clean);
-        log.open.on_damage = if cuts { OnDamage::Cut } else { OnDamage::Refuse };
-        for (file, kind) in &harms {
+        log.open.on_corruption = if truncates { OnCorruption::Truncate } else { OnCorruption::Fail };
+        for (file, kind) in &mutations {
             let names = log.names();
-            harm(&log.disk, &log.path(&names[file.index(names.len())]), kind);
+            mutate(&log.disk, &log.path(&names[file.index(names.len())]), kind);
         }
         for name in log.names() {
             let options = DumpOptions { records: true, ..DumpOptions::default() };
@@ -163,9 +163,9 @@ proptest! {
         }
         if log.reopen().is_ok() {
             use_everything(&mut log);
-            // What it has left behind can be opened.
+            // The resulting directory can be opened again.
             log.open.had_clean_shutdown = false;
-            log.open.on_damage = OnDamage::Cut;
+            log.open.on_corruption = OnCorruption::Truncate;
             log.reopen().unwrap();
             prop_assert!(log.log().log_start_offset() <= log.log().log_end_offset());
         }

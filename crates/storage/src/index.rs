@@ -1,9 +1,9 @@
-//! The indexes of a segment: sorted arrays of fixed-size entries, most of them on the disk.
+//! The indexes of a segment: sorted arrays of fixed-size entries, mostly on disk.
 //!
-//! An index gets its entries one by one while the segment grows. The last ones stay in memory and go to the file in one write
-//! when there are many, when the segment is rolled, and when the log is closed; a crash may lose them, for recovery makes the
-//! indexes of every segment anew that may have grown since the last sync. The file is read in blocks, never mapped: a page
-//! fault would stop a thread that others wait for.
+//! Entries are added as the segment grows. The newest stay in memory and are written in one call when enough
+//! have accumulated, when the segment is rolled, and when the log is closed. A crash may lose them, which is
+//! safe because recovery rebuilds the indexes of every segment that may have grown since the last flush. The
+//! file is read in blocks and never mapped, because a page fault would stall the shard's thread.
 
 pub(crate) mod lookup;
 pub mod offset;
@@ -16,29 +16,29 @@ use std::path::Path;
 use crate::error::StorageError;
 use crate::io::{Disk, OpenMode};
 
-/// So many entries wait in memory before they are written.
+/// Number of in-memory entries that triggers a write.
 const TAIL_MAX: usize = 256;
 
 /// One entry of a sparse index.
 pub(crate) trait IndexEntry: Copy + std::fmt::Debug + PartialEq {
-    /// Bytes of an entry in the file.
+    /// Size of an encoded entry in bytes.
     const SIZE: usize;
 
     /// Appends the entry's bytes.
     fn encode(self, bytes: &mut Vec<u8>);
 
-    /// The entry in the first [`Self::SIZE`] bytes.
+    /// Decodes an entry from the first [`Self::SIZE`] bytes.
     fn decode(bytes: &[u8]) -> Self;
 }
 
-/// A sparse index: entries in a file, and behind them entries in memory.
+/// A sparse index: the entries in the file, followed by the entries in memory.
 #[derive(Debug)]
 pub(crate) struct SparseIndex<E> {
-    /// Entries in the file.
+    /// Number of entries in the file.
     written: u32,
     /// The last entry in the file.
     last_written: Option<E>,
-    /// Entries behind those in the file.
+    /// Entries that are not written yet.
     tail: Vec<E>,
 }
 
@@ -49,22 +49,22 @@ impl<E> Default for SparseIndex<E> {
 }
 
 impl<E: IndexEntry> SparseIndex<E> {
-    /// An index whose file holds `written` entries, the last of which is `last`.
+    /// Creates an index whose file holds `written` entries, ending with `last`.
     pub(crate) const fn with_file(written: u32, last: Option<E>) -> Self {
         Self { written, last_written: last, tail: Vec::new() }
     }
 
-    /// Count of entries.
+    /// Returns the total number of entries.
     pub(crate) fn len(&self) -> u32 {
         self.written + self.tail.len() as u32
     }
 
-    /// Count of entries in the file.
+    /// Returns the number of entries in the file.
     pub(crate) const fn written(&self) -> u32 {
         self.written
     }
 
-    /// The entries in memory.
+    /// Returns the entries that are not written yet.
     pub(crate) fn tail(&self) -> &[E] {
         &self.tail
     }
@@ -77,12 +77,13 @@ impl<E: IndexEntry> SparseIndex<E> {
         self.tail.push(entry);
     }
 
-    /// Whether so many entries wait that they should be written.
+    /// Returns `true` if enough entries have accumulated in memory to be written.
     pub(crate) fn is_spill_due(&self) -> bool {
         self.tail.len() >= TAIL_MAX
     }
 
-    /// Writes the entries in memory to the file, which is created if it is missing and cut to what it must hold. Not synced.
+    /// Writes the in-memory entries to the file. The first write creates or truncates the file. Does not
+    /// sync.
     pub(crate) fn spill(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         let file =
             disk.open(path, if self.written == 0 { OpenMode::Truncate } else { OpenMode::Existing })?;

@@ -1,4 +1,4 @@
-//! Every name on disk, in one place.
+//! The names of all files and directories on disk.
 //!
 //! ```text
 //! <log dir>/                         .lock  meta.properties  bootstrap.checkpoint  .kafka_cleanshutdown
@@ -7,10 +7,10 @@
 //!                                    .ottla_incarnation (Ottla's own)
 //!   <topic>-<partition>/             partition.metadata  leader-epoch-checkpoint
 //!     <20-digit base offset>.log .index .timeindex .txnindex     <20-digit offset>.snapshot
-//!     any of these with .deleted (to be unlinked), .cleaned (compaction at work), .swap (compaction's result)
-//!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, for seconds)
+//!     any of these with .deleted (to unlink), .cleaned (compaction in progress), .swap (finished)
+//!     <20-digit offset>.truncated .gapless.deleted (Ottla's own, short-lived)
 //!     <20-digit offset>.start (Ottla's own, after DeleteRecords)
-//!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      on its way out | not ours | on its way in
+//!   <topic>-<partition>.<32 hex>-delete | -stray | -future/      being deleted | unassigned | being copied
 //! ```
 //!
 //! Source: Kafka `LogFileUtils`, `LocalLog`, `UnifiedLog.parseTopicPartitionName`.
@@ -23,23 +23,23 @@ use ottla_protocol::types::{Offset, Uuid};
 
 /// Identity of a log directory and of its cluster.
 pub const META_PROPERTIES: &str = "meta.properties";
-/// Locked for as long as a process uses the log directory.
+/// Lock file, held while a process uses the log directory.
 pub const LOCK: &str = ".lock";
-/// Written at a clean stop, removed at start.
+/// Marker that is written at a clean shutdown and removed at startup.
 pub const CLEAN_SHUTDOWN: &str = ".kafka_cleanshutdown";
-/// Which broker uses the directory, and since when nothing in it can have got lost. Apache Kafka takes no notice of it.
-pub const BROKER_LIFE: &str = ".ottla_incarnation";
+/// The broker incarnation that uses the directory; see [`crate::incarnation`]. Apache Kafka ignores the file.
+pub const INCARNATION: &str = ".ottla_incarnation";
 /// The metadata records that a freshly formatted controller starts from.
 pub const BOOTSTRAP_CHECKPOINT: &str = "bootstrap.checkpoint";
 /// Offsets below which each log is known to be synced.
 pub const RECOVERY_POINT_CHECKPOINT: &str = "recovery-point-offset-checkpoint";
-/// First offsets that may be read, where they are not the first segment's base.
+/// Log start offsets that differ from the base offset of the first segment.
 pub const LOG_START_OFFSET_CHECKPOINT: &str = "log-start-offset-checkpoint";
 /// High watermarks.
 pub const HIGH_WATERMARK_CHECKPOINT: &str = "replication-offset-checkpoint";
-/// First offsets that compaction has not seen.
+/// First dirty offsets of compacted logs.
 pub const CLEANER_CHECKPOINT: &str = "cleaner-offset-checkpoint";
-/// Where tiered storage caches its indexes; no replica.
+/// Index cache directory of tiered storage. It is not a replica.
 pub const REMOTE_LOG_INDEX_CACHE: &str = "remote-log-index-cache";
 /// Directory of the metadata log.
 pub const CLUSTER_METADATA_DIR: &str = "__cluster_metadata-0";
@@ -51,61 +51,63 @@ pub const PARTITION_METADATA: &str = "partition.metadata";
 /// First offset of each leader epoch, in a replica's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 
-/// What a file that shall replace another is written as.
+/// Suffix of a temporary file that will replace another.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
-/// A file that waits to be unlinked.
+/// Suffix of a file that is scheduled to be unlinked.
 pub const DELETED_SUFFIX: &str = ".deleted";
-/// An empty file named for the offset at which a log was cut: what follows it may not be on the disk, whatever the recovery point
-/// checkpoint says. Apache Kafka takes no notice of it.
+/// Suffix of a truncation marker, an empty file named after the truncation offset. Records from that offset
+/// on may be unsynced, regardless of the recovery point checkpoint. Apache Kafka ignores the file.
 pub const TRUNCATED_SUFFIX: &str = ".truncated";
-/// An empty file named for the log start offset, which DeleteRecords has moved into a segment.
+/// Suffix of a log start marker, an empty file named after a log start offset that DeleteRecords has moved
+/// into a segment.
 pub const LOG_START_SUFFIX: &str = ".start";
-/// An empty file named for the segment from which on each one ends where the next begins. Apache Kafka, whose cleaner would make it
-/// untrue, removes it at its start because of how it ends.
-pub const GAPLESS_SUFFIX: &str = ".gapless.deleted";
-/// Compaction's output while it is being written.
+/// Suffix of a roll marker, an empty file named after the first of the segments that have no offset gaps
+/// between them. Apache Kafka's cleaner would invalidate the marker, so the name ends in `.deleted`, which
+/// makes Kafka remove it at startup.
+pub const ROLL_MARKER_SUFFIX: &str = ".gapless.deleted";
+/// Suffix of compaction output that is still being written.
 pub const CLEANED_SUFFIX: &str = ".cleaned";
-/// Compaction's output, whole, which takes the place of what it was made from.
+/// Suffix of complete compaction output that is about to replace its source segments.
 pub const SWAP_SUFFIX: &str = ".swap";
-/// A metadata snapshot.
+/// Suffix of a metadata snapshot.
 pub const CHECKPOINT_SUFFIX: &str = ".checkpoint";
-/// A metadata snapshot while it is being written.
+/// Suffix of a metadata snapshot that is still being written.
 pub const PART_SUFFIX: &str = ".part";
 
-/// Name of the mark that a log was cut at `offset`.
+/// Returns the file name of the truncation marker for `offset`.
 #[must_use]
-pub fn mark_of_truncation(offset: Offset) -> String {
+pub fn truncation_marker_name(offset: Offset) -> String {
     format!("{:020}{TRUNCATED_SUFFIX}", offset.0)
 }
 
-/// The offset in such a name; `None` if it is another.
+/// Returns the offset in the name of a truncation marker, or `None` for any other file.
 #[must_use]
-pub fn truncation_of_mark(name: &str) -> Option<Offset> {
+pub fn parse_truncation_marker(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(TRUNCATED_SUFFIX)?)
 }
 
-/// Name of the marker file for the log start offset `offset`.
+/// Returns the file name of the log start marker for `offset`.
 #[must_use]
-pub fn mark_of_log_start(offset: Offset) -> String {
+pub fn log_start_marker_name(offset: Offset) -> String {
     format!("{:020}{LOG_START_SUFFIX}", offset.0)
 }
 
-/// The offset in the name of a log start marker; `None` for any other file.
+/// Returns the offset in the name of a log start marker, or `None` for any other file.
 #[must_use]
-pub fn log_start_of_mark(name: &str) -> Option<Offset> {
+pub fn parse_log_start_marker(name: &str) -> Option<Offset> {
     offset_of(name.strip_suffix(LOG_START_SUFFIX)?)
 }
 
-/// Name of the mark that there are no gaps between the segments from `offset` on.
+/// Returns the file name of the roll marker for the segments from `offset` on.
 #[must_use]
-pub fn mark_of_gapless(offset: Offset) -> String {
-    format!("{:020}{GAPLESS_SUFFIX}", offset.0)
+pub fn roll_marker_name(offset: Offset) -> String {
+    format!("{:020}{ROLL_MARKER_SUFFIX}", offset.0)
 }
 
-/// The offset in such a name; `None` if it is another.
+/// Returns the offset in the name of a roll marker, or `None` for any other file.
 #[must_use]
-pub fn gapless_of_mark(name: &str) -> Option<Offset> {
-    offset_of(name.strip_suffix(GAPLESS_SUFFIX)?)
+pub fn parse_roll_marker(name: &str) -> Option<Offset> {
+    offset_of(name.strip_suffix(ROLL_MARKER_SUFFIX)?)
 }
 
 fn offset_of(digits: &str) -> Option<Offset> {
@@ -113,7 +115,7 @@ fn offset_of(digits: &str) -> Option<Offset> {
     if is_number { digits.parse().ok().map(Offset) } else { None }
 }
 
-/// The longest name that common file systems take, in bytes.
+/// Maximum length of a file name on common file systems, in bytes.
 const NAME_SIZE_MAX: usize = 255;
 
 /// The kinds of numbered files in a replica's directory.
@@ -150,23 +152,23 @@ impl FileKind {
     }
 }
 
-/// What has become of a numbered file.
+/// Lifecycle state of a numbered file, as encoded in its suffix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum FileState {
-    /// It is in use.
+    /// In use.
     Live,
-    /// It waits to be unlinked.
+    /// Scheduled to be unlinked.
     Deleted,
-    /// Compaction was writing it.
+    /// Incomplete compaction output.
     Cleaned,
-    /// Compaction had finished it.
+    /// Complete compaction output.
     Swap,
 }
 
 impl FileState {
     const ALL: [Self; 4] = [Self::Deleted, Self::Cleaned, Self::Swap, Self::Live];
 
-    /// What is appended to the name.
+    /// Returns the suffix that this state appends to the name.
     #[must_use]
     pub const fn suffix(self) -> &'static str {
         match self {
@@ -183,27 +185,27 @@ impl FileState {
 pub struct FileName {
     /// Base offset of the segment, or end offset of the snapshot.
     pub offset: Offset,
-    /// What it holds.
+    /// The kind of content.
     pub kind: FileKind,
-    /// Whether it is in use.
+    /// The lifecycle state.
     pub state: FileState,
 }
 
 impl FileName {
-    /// The live file of `kind` at `offset`.
+    /// Returns the name of the live file of `kind` at `offset`.
     #[must_use]
     pub const fn live(offset: Offset, kind: FileKind) -> Self {
         Self { offset, kind, state: FileState::Live }
     }
 
-    /// The name's parts, or `None` if it is none of these names.
+    /// Parses the name of a numbered file. Returns `None` for any other name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (rest, state) =
             FileState::ALL.iter().find_map(|state| Some((name.strip_suffix(state.suffix())?, *state)))?;
         let (digits, kind) =
             FileKind::ALL.iter().find_map(|kind| Some((rest.strip_suffix(kind.suffix())?, *kind)))?;
-        // No log gets there, and what lies behind a base offset must be an offset, too.
+        // No real log reaches this offset. The limit keeps the offsets within a segment from overflowing.
         const OFFSET_MAX: i64 = i64::MAX - (1 << 33);
         let offset = offset_of(digits)?;
         if offset.0 > OFFSET_MAX {
@@ -212,7 +214,7 @@ impl FileName {
         Some(Self { offset, kind, state })
     }
 
-    /// The path in `dir`.
+    /// Returns the path of this file in `dir`.
     #[must_use]
     pub fn in_dir(self, dir: &Path) -> PathBuf {
         dir.join(self.to_string())
@@ -225,7 +227,7 @@ impl fmt::Display for FileName {
     }
 }
 
-/// A partition by name, as directories and checkpoint files have it.
+/// A topic name and partition index, as used in directory names and checkpoint files.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic's name.
@@ -235,7 +237,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Partition `partition` of `topic`.
+    /// Creates the name of partition `partition` of `topic`.
     #[must_use]
     pub fn new(topic: &str, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
@@ -248,14 +250,14 @@ impl fmt::Display for TopicPartition {
     }
 }
 
-/// What a replica's directory is for.
+/// Role of a replica's directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ReplicaDirKind {
     /// The replica in use.
     Current,
     /// To be removed (`-delete`).
     Delete,
-    /// Found at start and not ours; kept for the operator (`-stray`).
+    /// Found at startup but not assigned to this broker, and kept for the operator (`-stray`).
     Stray,
     /// Target of a move between log directories (`-future`).
     Future,
@@ -277,23 +279,23 @@ impl ReplicaDirKind {
 /// The name of a replica's directory.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ReplicaDirName {
-    /// The partition. The topic of a `-delete` or `-stray` directory may be cut short.
+    /// The partition. The topic name of a `-delete` or `-stray` directory may be truncated.
     pub topic_partition: TopicPartition,
-    /// What the directory is for.
+    /// The role of the directory.
     pub kind: ReplicaDirKind,
     name: Box<str>,
 }
 
 impl ReplicaDirName {
-    /// The directory of the replica in use.
+    /// Returns the directory name of the current replica.
     #[must_use]
     pub fn current(topic_partition: TopicPartition) -> Self {
         let name = topic_partition.to_string().into();
         Self { topic_partition, kind: ReplicaDirKind::Current, name }
     }
 
-    /// A directory of another kind than `Current`; `unique_id` keeps several of one partition apart. The topic is cut so that
-    /// the name fits 255 bytes, but not for `Future`, as Kafka does it.
+    /// Returns the directory name for `kind`; `unique_id` distinguishes several directories of one partition.
+    /// As in Kafka, the topic name is truncated to fit 255 bytes, except for `Future`.
     #[must_use]
     pub fn suffixed(topic_partition: TopicPartition, kind: ReplicaDirKind, unique_id: Uuid) -> Self {
         if kind == ReplicaDirKind::Current {
@@ -301,13 +303,13 @@ impl ReplicaDirName {
         }
         let tail = format!("-{}.{:032x}{}", topic_partition.partition, unique_id.as_u128(), kind.suffix());
         let topic: &str = &topic_partition.topic;
-        let room = if kind == ReplicaDirKind::Future { topic.len() } else { NAME_SIZE_MAX - tail.len() };
-        let cut = (0..=topic.len().min(room)).rev().find(|at| topic.is_char_boundary(*at)).unwrap_or(0);
-        let name = format!("{}{tail}", &topic[..cut]).into();
+        let size_max = if kind == ReplicaDirKind::Future { topic.len() } else { NAME_SIZE_MAX - tail.len() };
+        let size = (0..=topic.len().min(size_max)).rev().find(|at| topic.is_char_boundary(*at)).unwrap_or(0);
+        let name = format!("{}{tail}", &topic[..size]).into();
         Self { topic_partition, kind, name }
     }
 
-    /// The name's parts, or `None` if it is no replica's directory.
+    /// Parses the name of a replica's directory. Returns `None` for any other name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let suffixed = ReplicaDirKind::SUFFIXED
@@ -339,7 +341,7 @@ impl fmt::Display for ReplicaDirName {
     }
 }
 
-/// The id of a metadata snapshot: it holds everything below `offset`, the last record of which has this epoch.
+/// The id of a metadata snapshot, which covers all records below `offset`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SnapshotName {
     /// End offset, exclusive.
@@ -349,7 +351,7 @@ pub struct SnapshotName {
 }
 
 impl SnapshotName {
-    /// The parts of `<20-digit offset>-<10-digit epoch>.checkpoint`, or `None` if it is no such name.
+    /// Parses `<20-digit offset>-<10-digit epoch>.checkpoint`. Returns `None` for any other name.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let (offset, epoch) = name.strip_suffix(CHECKPOINT_SUFFIX)?.split_once('-')?;
@@ -373,7 +375,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn numbered_files_have_kafkas_names() {
+    fn numbered_file_names_match_kafka() {
         for (kind, state, name) in [
             (FileKind::Log, FileState::Live, "00000000000000000042.log"),
             (FileKind::OffsetIndex, FileState::Deleted, "00000000000000000042.index.deleted"),
@@ -388,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn other_names_are_no_numbered_files() {
+    fn other_names_do_not_parse_as_numbered_files() {
         for name in [
             "",
             ".log",
@@ -406,17 +408,17 @@ mod tests {
     }
 
     #[test]
-    fn marks_of_truncations_are_no_files_of_a_segment() {
-        let name = mark_of_truncation(Offset(42));
+    fn truncation_marker_does_not_parse_as_segment_file() {
+        let name = truncation_marker_name(Offset(42));
         assert_eq!(name, "00000000000000000042.truncated");
-        assert_eq!((truncation_of_mark(&name), FileName::parse(&name)), (Some(Offset(42)), None));
+        assert_eq!((parse_truncation_marker(&name), FileName::parse(&name)), (Some(Offset(42)), None));
         for name in ["42.truncated", "00000000000000000042.log", "99999999999999999999.truncated"] {
-            assert_eq!(truncation_of_mark(name), None, "{name}");
+            assert_eq!(parse_truncation_marker(name), None, "{name}");
         }
     }
 
     #[test]
-    fn replica_directories_are_told_apart() {
+    fn replica_directory_kinds_are_parsed() {
         let parse =
             |name: &str| ReplicaDirName::parse(name).map(|dir| (dir.topic_partition.to_string(), dir.kind));
         assert_eq!(parse("orders-7"), Some(("orders-7".into(), ReplicaDirKind::Current)));
@@ -433,7 +435,7 @@ mod tests {
     }
 
     #[test]
-    fn long_topics_are_cut_in_delete_and_stray_names_only() {
+    fn long_topic_is_truncated_only_in_delete_and_stray_names() {
         let id = Uuid::from_u128(u128::MAX);
         let name = |kind| ReplicaDirName::suffixed(TopicPartition::new(&"t".repeat(249), 10), kind, id);
         assert_eq!(name(ReplicaDirKind::Delete).as_str().len(), 255);
@@ -445,7 +447,7 @@ mod tests {
     }
 
     #[test]
-    fn metadata_snapshots_have_kafkas_names() {
+    fn metadata_snapshot_names_match_kafka() {
         let snapshot = SnapshotName { offset: Offset(7), epoch: 3 };
         assert_eq!(snapshot.to_string(), "00000000000000000007-0000000003.checkpoint");
         assert_eq!(SnapshotName::parse(&snapshot.to_string()), Some(snapshot));

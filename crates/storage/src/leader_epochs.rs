@@ -1,4 +1,5 @@
-//! Which leader epoch begins at which offset: what tells where two replicas' logs part.
+//! The leader epoch cache: the start offset of each leader epoch, used to find where the logs of two replicas
+//! diverge.
 //!
 //! Source: KIP-101, KIP-279; Kafka `LeaderEpochFileCache`.
 
@@ -29,26 +30,27 @@ pub struct LeaderEpochs {
 }
 
 impl LeaderEpochs {
-    /// The epochs read from a checkpoint, which has checked their order.
+    /// Creates the cache from checkpoint entries, whose order the checkpoint parser has validated.
     #[must_use]
     pub const fn new(entries: Vec<EpochEntry>) -> Self {
         Self { entries }
     }
 
-    /// All of them, ascending.
+    /// Returns all entries in ascending order.
     #[must_use]
     pub fn entries(&self) -> &[EpochEntry] {
         &self.entries
     }
 
-    /// The last one.
+    /// Returns the entry of the latest epoch.
     #[must_use]
     pub fn latest(&self) -> Option<EpochEntry> {
         self.entries.last().copied()
     }
 
-    /// Says that `epoch` begins at `start_offset`. Does nothing if it is the latest and began no later; entries that the new one
-    /// contradicts go: those of higher epochs, and those that begin where it begins or behind. An unknown epoch (-1) says nothing.
+    /// Records that `epoch` starts at `start_offset`, and removes conflicting entries: those with a higher
+    /// epoch, or that start at or after `start_offset`. Does nothing if `epoch` is unknown (-1), or is
+    /// already the latest and starts no later.
     pub fn assign(&mut self, epoch: LeaderEpoch, start_offset: Offset) {
         if epoch < LeaderEpoch(0) || start_offset < Offset::ZERO {
             return;
@@ -62,15 +64,18 @@ impl LeaderEpochs {
         self.entries.push(EpochEntry { epoch, start_offset });
     }
 
-    /// There is a record of `epoch` at `offset`: a higher one that is said to begin there or before it has been cut off.
-    pub fn bear_out(&mut self, epoch: LeaderEpoch, offset: Offset) {
+    /// Reconciles the cache with a record of `epoch` at `offset`. Higher epochs that start at or before
+    /// `offset` must have been truncated, and are removed.
+    pub fn reconcile(&mut self, epoch: LeaderEpoch, offset: Offset) {
         if epoch >= LeaderEpoch(0) {
             self.entries.retain(|entry| entry.epoch <= epoch || entry.start_offset > offset);
         }
     }
 
-    /// The largest epoch up to `epoch` and where it ends: where the next one begins, or at `log_end_offset`. `None` if `epoch` is
-    /// unknown or above all. Below all, it is `epoch` itself, ending where the first one begins: what it had is gone.
+    /// Returns the largest epoch up to `epoch` and its end offset, which is the start of the next epoch or
+    /// `log_end_offset`. Returns `None` if `epoch` is unknown or above all entries. If it is below all
+    /// entries, its records were deleted, and the result is `epoch` itself with the start offset of the first
+    /// entry.
     #[must_use]
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end_offset: Offset) -> Option<EpochEnd> {
         if epoch == LeaderEpoch::UNKNOWN {
@@ -86,21 +91,22 @@ impl LeaderEpochs {
         Some(EpochEnd { epoch, end_offset })
     }
 
-    /// The epoch of the record at `offset`.
+    /// Returns the epoch of the record at `offset`.
     #[must_use]
     pub fn epoch_at(&self, offset: Offset) -> Option<LeaderEpoch> {
         let next = self.entries.partition_point(|entry| entry.start_offset <= offset);
         next.checked_sub(1).map(|index| self.entries[index].epoch)
     }
 
-    /// Forgets epochs that begin at `end_offset` or behind.
+    /// Removes the epochs that start at or after `end_offset`.
     pub fn truncate_from_end(&mut self, end_offset: Offset) {
         while self.latest().is_some_and(|last| last.start_offset >= end_offset) {
             self.entries.pop();
         }
     }
 
-    /// Forgets epochs that end at or before `start_offset`; the one that holds it begins there from now on.
+    /// Removes the epochs that end at or before `start_offset`, and moves the start of the epoch that
+    /// contains it to `start_offset`.
     pub fn truncate_from_start(&mut self, start_offset: Offset) {
         let count = self.entries.partition_point(|entry| entry.start_offset <= start_offset);
         let Some(holder) = count.checked_sub(1) else { return };
@@ -110,7 +116,7 @@ impl LeaderEpochs {
         }
     }
 
-    /// Forgets everything.
+    /// Removes all entries.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
@@ -131,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_new_epoch_makes_an_entry() {
+    fn only_new_epoch_adds_entry() {
         let mut epochs = epochs(&[(0, 0), (0, 5), (2, 10), (2, 11), (-1, 20)]);
         assert_eq!(raw(&epochs), [(0, 0), (2, 10)]);
         epochs.assign(LeaderEpoch(2), Offset(30));
@@ -139,25 +145,25 @@ mod tests {
     }
 
     #[test]
-    fn a_new_entry_removes_what_contradicts_it() {
+    fn new_entry_removes_conflicting_entries() {
         assert_eq!(
             raw(&epochs(&[(1, 0), (2, 10), (3, 10)])),
             [(1, 0), (3, 10)],
             "nothing was written in epoch 2"
         );
-        assert_eq!(raw(&epochs(&[(1, 0), (3, 10), (2, 20)])), [(1, 0), (2, 20)], "epochs do not go back");
-        assert_eq!(raw(&epochs(&[(1, 0), (2, 10), (3, 5)])), [(1, 0), (3, 5)], "offsets do not go back");
+        assert_eq!(raw(&epochs(&[(1, 0), (3, 10), (2, 20)])), [(1, 0), (2, 20)], "epochs must ascend");
+        assert_eq!(raw(&epochs(&[(1, 0), (2, 10), (3, 5)])), [(1, 0), (3, 5)], "offsets must ascend");
         assert_eq!(raw(&epochs(&[(2, 10), (2, 5)])), [(2, 5)]);
     }
 
     #[test]
-    fn the_end_of_an_epoch_is_the_beginning_of_the_next() {
+    fn epoch_ends_at_start_of_next_epoch() {
         let epochs = epochs(&[(2, 10), (4, 20), (7, 35)]);
         let end = |epoch| {
             epochs.end_offset_for(LeaderEpoch(epoch), Offset(50)).map(|end| (end.epoch.0, end.end_offset.0))
         };
         assert_eq!(end(-1), None);
-        assert_eq!(end(0), Some((0, 10)), "what it had is gone");
+        assert_eq!(end(0), Some((0, 10)), "its records were deleted");
         assert_eq!(end(2), Some((2, 20)));
         assert_eq!(end(3), Some((2, 20)));
         assert_eq!(end(6), Some((4, 35)));
@@ -167,39 +173,39 @@ mod tests {
     }
 
     #[test]
-    fn a_record_shows_which_epochs_never_were_there() {
+    fn reconcile_removes_truncated_epochs() {
         let after = |epoch, offset| {
             let mut epochs = epochs(&[(2, 10), (4, 20), (7, 35)]);
-            epochs.bear_out(LeaderEpoch(epoch), Offset(offset));
+            epochs.reconcile(LeaderEpoch(epoch), Offset(offset));
             raw(&epochs)
         };
         assert_eq!(after(2, 19), [(2, 10), (4, 20), (7, 35)]);
         assert_eq!(after(2, 20), [(2, 10), (7, 35)]);
         assert_eq!(after(2, 40), [(2, 10)]);
-        assert_eq!(after(-1, 40), [(2, 10), (4, 20), (7, 35)], "from before epochs");
+        assert_eq!(after(-1, 40), [(2, 10), (4, 20), (7, 35)], "legacy record without epoch");
     }
 
     #[test]
-    fn an_offset_has_the_epoch_that_began_before_it() {
+    fn epoch_at_returns_epoch_containing_offset() {
         let epochs = epochs(&[(2, 10), (4, 20)]);
         let at = |offset| epochs.epoch_at(Offset(offset)).map(|epoch| epoch.0);
         assert_eq!([at(9), at(10), at(19), at(20), at(99)], [None, Some(2), Some(2), Some(4), Some(4)]);
     }
 
     #[test]
-    fn truncation_keeps_the_epoch_that_spans_it() {
+    fn truncation_keeps_spanning_epoch() {
         let all = epochs(&[(2, 10), (4, 20), (7, 35)]);
-        let cut = |start, end| {
+        let truncated = |start, end| {
             let mut epochs = all.clone();
             epochs.truncate_from_start(Offset(start));
             epochs.truncate_from_end(Offset(end));
             raw(&epochs)
         };
-        assert_eq!(cut(0, 99), [(2, 10), (4, 20), (7, 35)]);
-        assert_eq!(cut(10, 36), [(2, 10), (4, 20), (7, 35)]);
-        assert_eq!(cut(15, 35), [(2, 15), (4, 20)]);
-        assert_eq!(cut(20, 20), []);
-        assert_eq!(cut(40, 50), [(7, 40)]);
-        assert_eq!(cut(0, 5), []);
+        assert_eq!(truncated(0, 99), [(2, 10), (4, 20), (7, 35)]);
+        assert_eq!(truncated(10, 36), [(2, 10), (4, 20), (7, 35)]);
+        assert_eq!(truncated(15, 35), [(2, 15), (4, 20)]);
+        assert_eq!(truncated(20, 20), []);
+        assert_eq!(truncated(40, 50), [(7, 40)]);
+        assert_eq!(truncated(0, 5), []);
     }
 }

@@ -1,10 +1,11 @@
-//! One partition's log on disk in Kafka's format: append, read, roll, index, recover, truncate, retain, compact, dump.
+//! Partition logs on disk in Kafka's format: append, read, roll, index, recover, truncate, retain, compact,
+//! dump.
 //!
-//! This crate knows bytes, offsets and files. It does not know leaders, peers or requests, has no clock and no threads, and
-//! touches files only through [`io::Disk`].
+//! This crate deals with bytes, offsets and files, and not with leaders, peers or requests. It has no clock
+//! and no threads, and accesses files only through [`io::Disk`].
 
 pub mod append;
-pub mod broker_life;
+mod batch_scanner;
 pub mod checkpoint;
 pub mod clean_shutdown;
 pub mod compaction;
@@ -17,6 +18,7 @@ pub mod error;
 mod fault_tests;
 #[cfg(test)]
 mod fuzz_tests;
+pub mod incarnation;
 pub mod index;
 pub mod io;
 pub mod layout;
@@ -35,6 +37,5 @@ mod segment;
 #[cfg(test)]
 mod testing;
 pub mod validation;
-mod walk;
 
 pub use error::StorageError;

@@ -1,4 +1,4 @@
-//! One log directory: its lock, its identity, the replicas in it, and its checkpoint files.
+//! A log directory: its lock, its identity, its replicas and its checkpoint files.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -17,13 +17,13 @@ use crate::layout::{
 };
 pub use crate::meta_properties::{MetaProperties, MetaPropertiesError};
 
-/// Why a log directory cannot be used.
+/// Failure to open a log directory.
 #[derive(Debug, thiserror::Error)]
 pub enum LogDirError {
-    /// Another process uses it.
+    /// Another process holds the lock.
     #[error("log directory {path} is locked: another broker is using it", path = .0.display())]
     Locked(PathBuf),
-    /// `meta.properties` cannot be used.
+    /// `meta.properties` is invalid or unreadable.
     #[error(transparent)]
     MetaProperties(#[from] MetaPropertiesError),
     /// The disk failed.
@@ -31,41 +31,42 @@ pub enum LogDirError {
     Storage(#[from] StorageError),
 }
 
-/// What a scan of a log directory found.
+/// Result of scanning a log directory.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Replicas {
     /// Replica directories, with their paths.
     pub dirs: Vec<(ReplicaDirName, PathBuf)>,
-    /// Directories that are nobody's: Kafka refuses to start over them.
+    /// Directories whose names are not those of replicas. Kafka fails to start if it finds one.
     pub unknown: Vec<PathBuf>,
-    /// The metadata log is here.
+    /// The directory contains the metadata log.
     pub has_cluster_metadata: bool,
 }
 
-/// The checkpoint files of a log directory. A file that is missing or unreadable has no entries: everything is recovered then.
+/// The checkpoint files of a log directory. A missing or malformed file counts as empty, which makes recovery
+/// scan everything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Checkpoints {
     /// Offsets below which each log is synced.
     pub recovery_points: BTreeMap<TopicPartition, Offset>,
-    /// Log start offsets that are not the first segment's base.
+    /// Log start offsets that differ from the base offset of the first segment.
     pub log_start_offsets: BTreeMap<TopicPartition, Offset>,
     /// High watermarks.
     pub high_watermarks: BTreeMap<TopicPartition, Offset>,
     /// Offsets below which each log is compacted.
     pub cleaned: BTreeMap<TopicPartition, Offset>,
-    /// Files that could not be understood, with the reason.
+    /// Malformed files, each with the reason.
     pub unreadable: Vec<(PathBuf, String)>,
 }
 
 impl Checkpoints {
-    /// Whether records of a partition were on the disk when the files were written.
+    /// Returns `true` if the recovery point checkpoint shows that the partition had synced records.
     #[must_use]
-    pub fn knows_records_of(&self, partition: &TopicPartition) -> bool {
+    pub fn has_synced_records(&self, partition: &TopicPartition) -> bool {
         self.recovery_points.get(partition).is_some_and(|offset| *offset > Offset::ZERO)
     }
 }
 
-/// Which checkpoint file to write.
+/// The kinds of checkpoint file in a log directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CheckpointKind {
     /// `recovery-point-offset-checkpoint`.
@@ -97,12 +98,12 @@ pub struct LogDir {
     disk: Arc<dyn Disk>,
     path: PathBuf,
     meta_properties: Option<MetaProperties>,
-    /// Given back when the value is dropped.
+    /// Released on drop.
     _lock: Box<dyn DiskLock>,
 }
 
 impl LogDir {
-    /// Creates the directory if need be, locks it, and reads its identity.
+    /// Creates the directory if necessary, locks it, and reads `meta.properties`.
     pub fn open(disk: Arc<dyn Disk>, path: &Path) -> Result<Self, LogDirError> {
         disk.create_dir_all(path)?;
         let lock = disk.lock(&path.join(LOCK))?.ok_or_else(|| LogDirError::Locked(path.to_path_buf()))?;
@@ -122,20 +123,20 @@ impl LogDir {
         &self.disk
     }
 
-    /// What `meta.properties` says; `None` if the directory was not formatted.
+    /// Returns the content of `meta.properties`, or `None` if the directory is not formatted.
     #[must_use]
     pub const fn meta_properties(&self) -> Option<&MetaProperties> {
         self.meta_properties.as_ref()
     }
 
-    /// Replaces `meta.properties`, durably. Waits for the disk.
+    /// Replaces `meta.properties` durably. Blocks on disk I/O.
     pub fn write_meta_properties(&mut self, properties: MetaProperties) -> Result<(), StorageError> {
         properties.write(&*self.disk, &self.path.join(META_PROPERTIES))?;
         self.meta_properties = Some(properties);
         Ok(())
     }
 
-    /// Lists the replica directories. `-delete` ones shall be removed by the caller.
+    /// Lists the replica directories. The caller must remove the `-delete` ones.
     pub fn replicas(&self) -> Result<Replicas, StorageError> {
         let mut replicas = Replicas::default();
         for entry in self.disk.list(&self.path)? {
@@ -161,7 +162,7 @@ impl LogDir {
             let path = self.path.join(kind.file_name());
             match checkpoint::read_offsets(&*self.disk, &path) {
                 Ok(offsets) => Ok(offsets),
-                Err(CheckpointError::Storage(error)) if !error.is_damage() => Err(error),
+                Err(CheckpointError::Storage(error)) if !error.is_corruption() => Err(error),
                 Err(error) => {
                     unreadable.push((path, error.to_string()));
                     Ok(BTreeMap::new())
@@ -177,7 +178,7 @@ impl LogDir {
         })
     }
 
-    /// Replaces a checkpoint file, durably. Waits for the disk.
+    /// Replaces a checkpoint file durably. Blocks on disk I/O.
     pub fn write_checkpoint<'a>(
         &self,
         kind: CheckpointKind,
@@ -186,17 +187,18 @@ impl LogDir {
         checkpoint::write_offsets(&*self.disk, &self.path.join(kind.file_name()), entries)
     }
 
-    /// Whether the last stop was clean: what the marker said. The marker is taken away, durably.
+    /// Durably removes the clean shutdown marker and returns it. Returns `None` after an unclean shutdown.
     pub fn take_clean_shutdown(&self) -> Result<Option<CleanShutdown>, StorageError> {
         clean_shutdown::take(&*self.disk, &self.path)
     }
 
-    /// Says that everything in the directory is closed and synced. Waits for the disk.
+    /// Writes the clean shutdown marker. Every log in the directory must be closed and synced. Blocks on disk
+    /// I/O.
     pub fn write_clean_shutdown(&self, broker_epoch: i64) -> Result<(), StorageError> {
         clean_shutdown::write(&*self.disk, &self.path, broker_epoch)
     }
 
-    /// Room on its file system.
+    /// Returns the capacity and free space of the directory's file system.
     pub fn space(&self) -> Result<DiskSpace, StorageError> {
         self.disk.space(&self.path)
     }
@@ -220,7 +222,7 @@ mod tests {
     }
 
     #[test]
-    fn a_directory_is_used_by_one_process() {
+    fn second_open_fails_while_directory_is_locked() {
         let disk = SimulatedDisk::new(0);
         let first = open(&disk);
         let second = LogDir::open(disk.shared(), Path::new(PATH));
@@ -230,7 +232,7 @@ mod tests {
     }
 
     #[test]
-    fn its_identity_is_kept() {
+    fn meta_properties_survive_reopen() {
         let disk = SimulatedDisk::new(0);
         let mut dir = open(&disk);
         assert_eq!(dir.meta_properties(), None);
@@ -242,7 +244,7 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_found_by_their_names() {
+    fn replicas_are_classified_by_name() {
         let disk = SimulatedDisk::new(0);
         let dir = open(&disk);
         let gone =
@@ -262,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn checkpoints_are_kept_and_an_unreadable_one_is_empty() {
+    fn checkpoints_round_trip_and_malformed_one_is_empty() {
         let disk = SimulatedDisk::new(0);
         let dir = open(&disk);
         assert_eq!(dir.checkpoints().unwrap(), Checkpoints::default());

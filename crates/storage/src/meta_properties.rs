@@ -1,4 +1,4 @@
-//! `meta.properties`: which node and cluster a log directory belongs to, as a Java properties file.
+//! `meta.properties`, the Java properties file that identifies the node and cluster of a log directory.
 //!
 //! ```text
 //! #
@@ -22,41 +22,41 @@ use crate::io::{Disk, read_file, replace_file};
 
 const FILE_SIZE_MAX: u64 = 1 << 20;
 
-/// Ids below this one have a meaning of their own (`DirectoryId.reserved`).
+/// Directory ids below this value are reserved (`DirectoryId.reserved`).
 const RESERVED_DIRECTORY_IDS: u128 = 100;
 
-/// What `meta.properties` says.
+/// Contents of `meta.properties`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MetaProperties {
-    /// 1; 0 in a directory from the time of ZooKeeper.
+    /// Format version: 1, or 0 in a directory from ZooKeeper mode.
     pub version: i32,
-    /// Id of the cluster. Always there in version 1.
+    /// Id of the cluster. Always present in version 1.
     pub cluster_id: Option<String>,
-    /// Id of the node. Always there in version 1.
+    /// Id of the node. Always present in version 1.
     pub node_id: Option<BrokerId>,
     /// Id of this directory.
     pub directory_id: Option<DirectoryId>,
 }
 
-/// Why `meta.properties` cannot be used.
+/// Failure to read or validate `meta.properties`.
 #[derive(Debug, thiserror::Error)]
 pub enum MetaPropertiesError {
-    /// The content is not what it must be.
+    /// The content is invalid.
     #[error("{path}: {reason}", path = path.display())]
     Malformed {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// Description of the problem.
         reason: String,
     },
     /// Two directories of one node contradict each other.
     #[error("{first} and {second} {reason}", first = first.display(), second = second.display())]
     Disagree {
-        /// A directory.
+        /// The first directory.
         first: PathBuf,
-        /// Another.
+        /// The second directory.
         second: PathBuf,
-        /// About what.
+        /// Description of the conflict.
         reason: &'static str,
     },
     /// The disk failed.
@@ -65,7 +65,7 @@ pub enum MetaPropertiesError {
 }
 
 impl MetaProperties {
-    /// Version 1 for this cluster, node and directory.
+    /// Creates version 1 properties for this cluster, node and directory.
     #[must_use]
     pub const fn new(cluster_id: String, node_id: BrokerId, directory_id: DirectoryId) -> Self {
         Self {
@@ -76,7 +76,7 @@ impl MetaProperties {
         }
     }
 
-    /// Reads the file; `None` if there is none.
+    /// Reads the file. Returns `None` if it does not exist.
     pub fn read(disk: &dyn Disk, path: &Path) -> Result<Option<Self>, MetaPropertiesError> {
         let Some(bytes) = read_file(disk, path, FILE_SIZE_MAX)? else { return Ok(None) };
         Self::parse(&bytes)
@@ -84,7 +84,7 @@ impl MetaProperties {
             .map_err(|reason| MetaPropertiesError::Malformed { path: path.to_path_buf(), reason })
     }
 
-    /// Replaces the file, durably. Waits for the disk.
+    /// Replaces the file durably. Blocks on disk I/O.
     pub fn write(&self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         replace_file(disk, path, self.format().as_bytes())
     }
@@ -100,7 +100,7 @@ impl MetaProperties {
         let id_key = if version == 0 { "broker.id" } else { "node.id" };
         let node_id = properties.get(id_key).map(|text| match text.parse() {
             Ok(id) if id >= 0 => Ok(BrokerId(id)),
-            _ => Err(format!("{id_key} `{text}` is no node id")),
+            _ => Err(format!("{id_key} `{text}` is not a valid node id")),
         });
         let directory_id = properties.get("directory.id").map(|text| {
             let id = DirectoryId(text.parse().map_err(|error| format!("directory.id: {error}"))?);
@@ -130,7 +130,7 @@ impl MetaProperties {
         let pairs = [("cluster.id", &self.cluster_id), (id_key, &node_id), ("directory.id", &directory_id)];
         for (key, value) in pairs {
             if let Some(value) = value {
-                writeln!(text, "{key}={}", escape(value)).expect("a string takes everything");
+                writeln!(text, "{key}={}", escape(value)).expect("writing to a String cannot fail");
             }
         }
         text
@@ -164,7 +164,7 @@ pub fn check_agreement<'a>(
     Ok(())
 }
 
-/// Reads a Java properties file (`java.util.Properties.load`). The last of several values of a key counts.
+/// Parses a Java properties file (`java.util.Properties.load`). The last value of a repeated key wins.
 #[must_use]
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
     /// Lines without comments, with continuation lines joined, and without leading white space.
@@ -230,7 +230,7 @@ fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
         String::from_utf16_lossy(&units)
     }
 
-    /// Stands for `\u`; the file's bytes make no such character.
+    /// Placeholder for `\u`. No ISO 8859-1 byte decodes to this character.
     const UNICODE_ESCAPE: char = char::MAX;
 
     const fn control_character(escaped: char) -> char {
@@ -260,7 +260,7 @@ fn escape(value: &str) -> String {
             Ok('\x0c') => escaped.push_str("\\f"),
             Ok(c @ ('=' | ':' | '#' | '!' | '\\')) => escaped.extend(['\\', c]),
             Ok(c @ ' '..='~') => escaped.push(c),
-            _ => write!(escaped, "\\u{unit:04X}").expect("a string takes everything"),
+            _ => write!(escaped, "\\u{unit:04X}").expect("writing to a String cannot fail"),
         }
     }
     escaped
@@ -281,14 +281,14 @@ mod tests {
     }
 
     #[test]
-    fn what_java_writes_is_read() {
+    fn file_written_by_java_is_parsed() {
         let text = "#\n#Tue Nov 24 09:43:00 UTC 2026\nnode.id=1\ndirectory.id=bzh7CNKcYlDFnFAt1VcTSA\nversion=1\n\
                     cluster.id=MkU3OEVBNTcwNTJENDM2Qg\n";
         assert_eq!(parse(text), Ok(example()));
     }
 
     #[test]
-    fn what_is_written_is_read() {
+    fn properties_round_trip() {
         let disk = SimulatedDisk::new(0);
         let path = Path::new("/meta.properties");
         assert_eq!(MetaProperties::read(&disk, path).unwrap(), None);
@@ -300,21 +300,21 @@ mod tests {
     }
 
     #[test]
-    fn version_0_has_a_broker_id() {
+    fn version_0_uses_broker_id() {
         let expected =
             MetaProperties { version: 0, cluster_id: None, node_id: Some(BrokerId(7)), directory_id: None };
         assert_eq!(parse("version=0\nbroker.id=7\n"), Ok(expected));
     }
 
     #[test]
-    fn unusable_files_are_refused_with_the_reason() {
+    fn invalid_files_are_rejected_with_reason() {
         for (text, reason) in [
             ("", "no version"),
             ("version=2\n", "unsupported version `2`"),
             ("version=1\nnode.id=1\n", "no cluster.id"),
             ("version=1\ncluster.id=a\n", "no node.id"),
-            ("version=1\ncluster.id=a\nnode.id=x\n", "node.id `x` is no node id"),
-            ("version=1\ncluster.id=a\nnode.id=-1\n", "node.id `-1` is no node id"),
+            ("version=1\ncluster.id=a\nnode.id=x\n", "node.id `x` is not a valid node id"),
+            ("version=1\ncluster.id=a\nnode.id=-1\n", "node.id `-1` is not a valid node id"),
             (
                 "version=1\ncluster.id=a\nnode.id=1\ndirectory.id=AAAAAAAAAAAAAAAAAAAAAQ\n",
                 "directory.id AAAAAAAAAAAAAAAAAAAAAQ is reserved",
@@ -326,7 +326,7 @@ mod tests {
     }
 
     #[test]
-    fn properties_follow_javas_rules() {
+    fn parser_follows_java_rules() {
         let text = b"  # comment\n! comment\n\na = 1\nb:2\nc 3\nd\ne=\\\n   joined\nf\\ g=\\u0041\\t\\x\nh==i\nk=1\rk=2\r\nl=\\";
         let expected = [
             ("a", "1"),
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn directories_of_one_node_agree() {
+    fn conflicting_directories_are_rejected() {
         let (a, b) = (Path::new("/a"), Path::new("/b"));
         let mine = example();
         let other = MetaProperties { directory_id: None, ..example() };

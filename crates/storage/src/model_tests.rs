@@ -1,4 +1,4 @@
-//! Random work on a log, compared with the simplest thing that could be one: a list of batches.
+//! Model-based tests: random operations on a log, compared with a plain list of batches.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use crate::append::AppendOrigin;
 use crate::log::{CachedRead, ReadRequest};
 use crate::testing::*;
 
-/// Something to do. Fractions are of the log's offsets, in 1/256.
+/// An operation on the log. Offsets are fractions of the log's offset range, in units of 1/256.
 #[derive(Clone, Debug)]
 enum Work {
     Append { values: u8, size: u16, timestamp: i64, codec: u8, new_epoch: bool },
@@ -89,10 +89,11 @@ impl Model {
                 );
             }
             Work::Truncate(fraction) => {
-                // At a batch border: what a cut in the middle of a batch leaves is told in scenarios.
+                // Truncate at a batch boundary. Scenario tests cover truncation in the middle of a batch.
                 let wanted = self.at(*fraction);
-                let border = self.stored.iter().map(|batch| batch.base).filter(|base| *base <= wanted).max();
-                let offset = border.unwrap_or(wanted);
+                let boundary =
+                    self.stored.iter().map(|batch| batch.base).filter(|base| *base <= wanted).max();
+                let offset = boundary.unwrap_or(wanted);
                 let unlink = self.log.log().truncate_to(Offset(offset), at(0).wall).unwrap();
                 unlink.run(&*self.log.disk.shared()).unwrap();
                 self.stored.retain(|batch| batch.end <= offset);
@@ -147,7 +148,8 @@ impl Model {
         self.end = end;
     }
 
-    /// A log whose last batch was cut in the middle, as its start lies there, ends with the batch before.
+    /// Adjusts the model after a restart. A log that was truncated in the middle of a batch, because its
+    /// start offset lies there, now ends with the previous batch.
     fn after_restart(&mut self) {
         let found = self.log.log().log_end_offset().0;
         let last = self.stored.last().map_or(0, |batch| batch.end);
@@ -174,7 +176,7 @@ impl Model {
                 CachedRead::Cold(read) => read.run().unwrap(),
             }
             waits += 1;
-            assert!(waits < 20, "it never gets warm");
+            assert!(waits < 20, "read stays cold");
         };
         let wanted: Vec<_> =
             self.stored.iter().filter(|batch| batch.end > offset && batch.end <= bound).collect();
@@ -193,7 +195,7 @@ impl Model {
             batches(&found).filter_map(Result::ok).last().map_or(0, |batch| batch.header().next_offset().0);
         if found.len() < allowed.min(expected.len()) {
             let bases: Vec<_> = self.log.log().segment_base_offsets().map(|base| base.0).collect();
-            assert!(bases.contains(&whole), "ends at {whole}, which is no segment's beginning");
+            assert!(bases.contains(&whole), "ends at {whole}, which is not the base offset of a segment");
         }
         assert!(region.end_offset.0 >= whole && region.end_offset.0 <= bound);
     }
@@ -222,7 +224,7 @@ impl Model {
         };
         let found = self.log.log().end_offset_for_epoch(LeaderEpoch(epoch));
         let found = found.map(|end| (end.epoch.0, end.end_offset.0));
-        // Once everything of it was deleted, the last epoch may still be known.
+        // The last epoch may remain in the cache after all of its records were deleted.
         if !starts.is_empty() {
             assert_eq!(found, expected, "end of epoch {epoch} among {starts:?}");
         }
@@ -233,7 +235,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 150, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_log_is_a_list_of_batches(
+    fn log_matches_list_model(
         segment_bytes in 900..3000_u32,
         interval in prop_oneof![Just(1_u32), Just(300), Just(4096)],
         work in prop::collection::vec(any_work(), 1..120),
@@ -249,9 +251,10 @@ proptest! {
     }
 }
 
-/// Once the log was cut to its start, with records below it in the segment, no epoch was left, and a clean close did not say so.
+/// Regression test: truncating a log to a start offset inside a segment left no epochs, and a clean close did
+/// not record that.
 #[test]
-fn a_log_that_was_cut_to_its_start_is_opened_as_it_was_closed() {
+fn log_truncated_to_start_offset_reopens_cleanly() {
     let mut model = Model::new(900, 1);
     let append = |values| Work::Append { values, size: 0, timestamp: 0, codec: 0, new_epoch: true };
     for work in [append(3), append(2), append(1), append(2), Work::DeleteBefore(96), Work::Truncate(0)] {

@@ -12,14 +12,14 @@ use crate::layout::PARTITION_METADATA;
 
 const FILE_SIZE_MAX: u64 = 64 << 10;
 
-/// What the file of a replica's directory says.
+/// Result of reading `partition.metadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PartitionMetadata {
     /// The topic's id.
     Known(TopicId),
-    /// There is no file.
+    /// The file does not exist.
     Missing,
-    /// There is a file that cannot be understood: it was being written when the power went.
+    /// The file is malformed, as after a power loss while it was being written.
     Unreadable,
 }
 
@@ -28,12 +28,12 @@ pub fn read(disk: &dyn Disk, dir: &Path) -> Result<PartitionMetadata, StorageErr
     match read_file(disk, &dir.join(PARTITION_METADATA), FILE_SIZE_MAX) {
         Ok(None) => Ok(PartitionMetadata::Missing),
         Ok(Some(bytes)) => Ok(parse(&bytes).map_or(PartitionMetadata::Unreadable, PartitionMetadata::Known)),
-        Err(error) if error.is_damage() => Ok(PartitionMetadata::Unreadable),
+        Err(error) if error.is_corruption() => Ok(PartitionMetadata::Unreadable),
         Err(error) => Err(error),
     }
 }
 
-/// The content of the file.
+/// Formats the content of the file.
 #[must_use]
 pub fn format(topic_id: TopicId) -> String {
     format!("version: 0\ntopic_id: {topic_id}")
@@ -62,14 +62,14 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_kafkas() {
+    fn file_matches_kafka_format() {
         let topic_id = TopicId("bzh7CNKcYlDFnFAt1VcTSA".parse().unwrap());
         assert_eq!(format(topic_id), "version: 0\ntopic_id: bzh7CNKcYlDFnFAt1VcTSA");
         assert_eq!(read_content(format(topic_id).as_bytes()), PartitionMetadata::Known(topic_id));
     }
 
     #[test]
-    fn anything_else_is_missing_or_unreadable() {
+    fn absent_file_is_missing_and_malformed_file_is_unreadable() {
         assert_eq!(read(&SimulatedDisk::new(0), Path::new("/")).unwrap(), PartitionMetadata::Missing);
         for content in [
             &b""[..],

@@ -1,12 +1,13 @@
-//! What a log remembers of its producers: their last batches, epochs and open transactions.
+//! Producer state of a log: the last batches, the epoch and the open transaction of each producer.
 //!
 //! ```text
-//! batch ── duplicate of one of the last 5? ── epoch not below? ── sequence follows? ── transaction state fits? ── remember
-//! marker ── epoch, coordinator epoch not below? ── transaction completed ── until the high watermark passes: unstable
+//! batch ── duplicate of the last 5? ── epoch current? ── sequence in order? ── transaction ok? ── apply
+//! marker ── producer and coordinator epochs current? ── complete ── unstable until below the high watermark
 //! ```
 //!
-//! Changes are made while batches are checked, before they are written; `ProducerStates::rollback` takes them back if the
-//! write fails. Source: KIP-98, KIP-360, KIP-890; Kafka `ProducerStateManager`, `ProducerAppendInfo`, `ProducerStateEntry`.
+//! The state is updated while batches are validated, before they are written. `ProducerStates::rollback`
+//! reverts the updates if the write fails. Source: KIP-98, KIP-360, KIP-890; Kafka `ProducerStateManager`,
+//! `ProducerAppendInfo`, `ProducerStateEntry`.
 
 pub mod snapshot;
 #[cfg(test)]
@@ -25,20 +26,20 @@ use crate::append::{AppendError, AppendOrigin, Appended};
 use crate::compaction::LastRecord;
 use crate::index::transaction::AbortedTransactionEntry;
 
-/// So many of a producer's last batches are known again when they come a second time.
+/// Number of recent batches per producer that are retained for duplicate detection.
 const BATCHES_MAX: usize = 5;
-/// Maximum number of producers of one log. A client can invent a producer id for every batch; the limit keeps the state,
-/// and its snapshot, small enough to load.
+/// Maximum number of producers of one log. A client can invent a producer id for every batch; the limit keeps
+/// the state, and its snapshot, small enough to load.
 const PRODUCERS_MAX: usize = 1_000_000;
 
-/// What DescribeProducers tells of a producer.
+/// State of one producer, as reported by DescribeProducers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerSummary {
     /// The producer.
     pub producer_id: ProducerId,
     /// Its last epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Sequence of its last record, -1 if none is remembered.
+    /// Sequence of its last record, or -1 if no batch is retained.
     pub last_sequence: i32,
     /// Timestamp of its last batch.
     pub last_timestamp: Timestamp,
@@ -48,16 +49,16 @@ pub struct ProducerSummary {
     pub transaction_first_offset: Option<Offset>,
 }
 
-/// Who vouches for a batch, which decides what is checked.
+/// Level of validation of a batch against its producer's state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Trust {
-    /// A leader's append: this origin, this transaction version.
-    Check { origin: AppendOrigin, transaction_version: i16 },
-    /// It is in a log already, ours or the leader's: what it says is so.
-    Follow,
+pub(crate) enum SequenceValidation {
+    /// A leader append, validated according to its origin and transaction version.
+    Enforce { origin: AppendOrigin, transaction_version: i16 },
+    /// The batch is already in this log or in the leader's, so it is applied without validation.
+    Skip,
 }
 
-/// One of a producer's last batches.
+/// Metadata of one of a producer's last batches.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct BatchMetadata {
     pub last_sequence: i32,
@@ -81,14 +82,14 @@ impl BatchMetadata {
     }
 }
 
-/// What is remembered of one producer.
+/// State of one producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerEntry {
     pub epoch: ProducerEpoch,
     pub coordinator_epoch: i32,
     pub last_timestamp: Timestamp,
     pub transaction_first_offset: Option<Offset>,
-    /// The last batches of `epoch`, oldest first, in the first `batch_count` places.
+    /// The last batches of `epoch`, oldest first. Only the first `batch_count` elements are valid.
     batches: [BatchMetadata; BATCHES_MAX],
     batch_count: u8,
 }
@@ -139,10 +140,10 @@ impl ProducerEntry {
         }
     }
 
-    /// Adds a batch to what its producer has sent, of which nothing else is known.
-    pub(crate) fn recall(recalled: &mut BTreeMap<ProducerId, Self>, header: &BatchHeader) {
+    /// Adds a batch to its producer's entry in `scanned`, without validation.
+    pub(crate) fn push_scanned(scanned: &mut BTreeMap<ProducerId, Self>, header: &BatchHeader) {
         if header.has_producer_id() && !header.attributes.is_control() {
-            let entry = recalled.entry(header.producer_id).or_insert(Self::new(header.producer_epoch));
+            let entry = scanned.entry(header.producer_id).or_insert(Self::new(header.producer_epoch));
             entry.set_epoch(header.producer_epoch);
             entry.push(BatchMetadata::of(header));
         }
@@ -154,16 +155,16 @@ impl ProducerEntry {
     }
 }
 
-/// What a batch does to the transactions of the log.
+/// Effect of a batch on the log's transactions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TransactionChange {
-    /// It is the first of a transaction.
+    /// The batch is the first of a transaction.
     Started { first_offset: Offset, producer_id: ProducerId },
-    /// It is the marker of one.
+    /// The batch is the marker that ends a transaction.
     Completed(CompletedTransaction),
 }
 
-/// A transaction whose marker has come.
+/// A transaction whose marker has been appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct CompletedTransaction {
     pub producer_id: ProducerId,
@@ -174,45 +175,47 @@ pub(crate) struct CompletedTransaction {
 }
 
 impl CompletedTransaction {
-    /// What the transaction index says of it.
+    /// Returns the transaction index entry for this transaction.
     pub(crate) const fn entry(self, last_stable_offset: Offset) -> AbortedTransactionEntry {
         let Self { producer_id, first_offset, last_offset, .. } = self;
         AbortedTransactionEntry { producer_id, first_offset, last_offset, last_stable_offset }
     }
 }
 
-/// The producers of one log.
+/// State of all producers of one log.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ProducerStates {
     producers: BTreeMap<ProducerId, ProducerEntry>,
     /// Open transactions: first offset to producer.
     ongoing: BTreeMap<Offset, ProducerId>,
-    /// Completed ones whose marker the high watermark has not passed: first offset to marker.
+    /// Completed transactions whose marker is not yet below the high watermark: first offset to marker
+    /// offset.
     unreplicated: BTreeMap<Offset, Offset>,
-    /// What the entries were before the batches that are not written yet.
+    /// Previous values of the entries changed by batches that are not written yet.
     undo: Vec<(ProducerId, Option<ProducerEntry>)>,
 }
 
 impl ProducerStates {
-    /// Checks a batch, whose header has its final offsets, and remembers it. `marker` is the transaction marker that a control
-    /// batch holds; it is `None` for data, and for a control batch that compaction has emptied.
+    /// Validates a batch and applies it to its producer's entry. `header` must have the final offsets.
+    /// `marker` is the transaction marker of a control batch; it is `None` for data and for a control batch
+    /// that compaction has emptied.
     ///
-    /// `Ok(Err(..))` is a duplicate: it must not be written.
+    /// Returns `Ok(Err(..))` for a duplicate, which must not be written.
     #[inline]
     pub(crate) fn admit(
         &mut self,
         header: &BatchHeader,
         marker: Option<EndTransactionMarker>,
-        trust: Trust,
+        validation: SequenceValidation,
     ) -> Result<Result<Option<TransactionChange>, Appended>, AppendError> {
         if !header.has_producer_id() {
             return Ok(Ok(None));
         }
-        if has_bug(Bug::ForgetProducers) && trust == Trust::Follow {
+        if has_bug(Bug::ForgetProducers) && validation == SequenceValidation::Skip {
             return Ok(Ok(None));
         }
         let known = self.producers.get(&header.producer_id).copied();
-        if let Trust::Check { origin: AppendOrigin::Client, .. } = trust
+        if let SequenceValidation::Enforce { origin: AppendOrigin::Client, .. } = validation
             && !has_bug(Bug::WriteDuplicates)
             && let Some(duplicate) = known.and_then(|entry| find_duplicate(&entry, header))
         {
@@ -221,16 +224,16 @@ impl ProducerStates {
         let mut entry = known.unwrap_or(ProducerEntry::new(ProducerEpoch::NONE));
         let change = if header.attributes.is_control() {
             let Some(marker) = marker else { return Ok(Ok(None)) };
-            complete(&mut entry, header, marker, trust)?.map(TransactionChange::Completed)
+            complete(&mut entry, header, marker, validation)?.map(TransactionChange::Completed)
         } else {
-            add_data(&mut entry, header, trust)?
+            add_data(&mut entry, header, validation)?
         };
         self.undo.push((header.producer_id, known));
         self.producers.insert(header.producer_id, entry);
         Ok(Ok(change))
     }
 
-    /// The batches admitted since are written.
+    /// Commits the batches admitted since the last commit, after they have been written.
     pub(crate) fn commit(&mut self) {
         self.undo.clear();
         // Open transactions are never evicted, so they must not trigger an eviction after every batch.
@@ -257,7 +260,7 @@ impl ProducerStates {
         }
     }
 
-    /// The batches admitted since the last commit are not written: forgets them.
+    /// Reverts the batches admitted since the last commit, after their write has failed.
     pub(crate) fn rollback(&mut self) {
         while let Some((producer_id, entry)) = self.undo.pop() {
             match entry {
@@ -267,8 +270,8 @@ impl ProducerStates {
         }
     }
 
-    /// Follows a written batch's change to the transactions. For an aborted transaction, answers the last stable offset after
-    /// its marker, as the transaction index has it.
+    /// Applies the transaction change of a written batch. For an aborted transaction, returns it with the
+    /// last stable offset after its marker, as the transaction index stores it.
     pub(crate) fn apply(&mut self, change: TransactionChange) -> Option<(CompletedTransaction, Offset)> {
         match change {
             TransactionChange::Started { first_offset, producer_id } => {
@@ -276,7 +279,8 @@ impl ProducerStates {
                 None
             }
             TransactionChange::Completed(done) => {
-                // The first open transaction of another producer; of this one there is no other.
+                // Find the first open transaction of another producer. This producer has only the one that is
+                // ending.
                 let next = self.ongoing.iter().find(|(_, producer_id)| **producer_id != done.producer_id);
                 let last_stable_offset =
                     next.map_or(done.last_offset.next(), |(first_offset, _)| *first_offset);
@@ -287,14 +291,14 @@ impl ProducerStates {
         }
     }
 
-    /// Transactions whose marker is below `offset` are stable.
+    /// Drops the completed transactions whose marker is below `offset`, which makes them stable.
     pub(crate) fn forget_replicated(&mut self, offset: Offset) {
         if !self.unreplicated.is_empty() {
             self.unreplicated.retain(|_, marker| *marker >= offset);
         }
     }
 
-    /// First offset of a transaction that is open, or whose marker is not replicated.
+    /// Returns the first offset of the earliest transaction that is open or whose marker is not replicated.
     pub(crate) fn first_unstable_offset(&self) -> Option<Offset> {
         let ongoing = self.ongoing.first_key_value().map(|(offset, _)| *offset);
         let unreplicated = self.unreplicated.first_key_value().map(|(offset, _)| *offset);
@@ -322,7 +326,7 @@ impl ProducerStates {
         self.producers.iter().map(|(producer_id, entry)| (*producer_id, entry))
     }
 
-    /// Takes over entries of a snapshot, but for those that have expired.
+    /// Loads the entries of a snapshot, skipping those that have expired.
     pub(crate) fn load(
         &mut self,
         entries: Vec<(ProducerId, ProducerEntry)>,
@@ -340,25 +344,26 @@ impl ProducerStates {
         }
     }
 
-    /// Whether there is a producer with a batch.
+    /// Returns `true` if any producer has a retained batch.
     pub(crate) fn has_batches(&self) -> bool {
         self.producers.values().any(|entry| entry.batch_count > 0)
     }
 
-    /// Puts the batches before a producer's last one in their places, where `recalled` ends with that one.
-    pub(crate) fn complete_batches(&mut self, recalled: &BTreeMap<ProducerId, ProducerEntry>) {
-        let place = |batch: BatchMetadata| (batch.last_offset, batch.last_sequence);
+    /// Restores each producer's earlier batches from `scanned`, provided that both sides end with the same
+    /// batch.
+    pub(crate) fn complete_batches(&mut self, scanned: &BTreeMap<ProducerId, ProducerEntry>) {
+        let key = |batch: BatchMetadata| (batch.last_offset, batch.last_sequence);
         for (producer_id, entry) in &mut self.producers {
-            if let Some(found) = recalled.get(producer_id)
+            if let Some(found) = scanned.get(producer_id)
                 && found.epoch == entry.epoch
-                && found.last_batch().map(place) == entry.last_batch().map(place)
+                && found.last_batch().map(key) == entry.last_batch().map(key)
             {
                 (entry.batches, entry.batch_count) = (found.batches, found.batch_count);
             }
         }
     }
 
-    /// The last batch of each producer: compaction keeps it.
+    /// Returns the last batch of each producer, which compaction must retain.
     pub(crate) fn last_records(&self) -> BTreeMap<ProducerId, LastRecord> {
         let record = |(producer_id, entry): (ProducerId, &ProducerEntry)| {
             let data_offset = entry.last_batch().map(|batch| batch.last_offset);
@@ -398,11 +403,11 @@ fn find_duplicate(entry: &ProducerEntry, header: &BatchHeader) -> Option<Appende
 fn add_data(
     entry: &mut ProducerEntry,
     header: &BatchHeader,
-    trust: Trust,
+    validation: SequenceValidation,
 ) -> Result<Option<TransactionChange>, AppendError> {
     let producer_id = header.producer_id;
     let is_transactional = header.attributes.is_transactional();
-    if let Trust::Check { origin, transaction_version } = trust {
+    if let SequenceValidation::Enforce { origin, transaction_version } = validation {
         if header.producer_epoch < entry.epoch {
             return Err(invalid_epoch(entry, header));
         }
@@ -434,7 +439,8 @@ fn check_sequence(
     let (got, last) = (header.base_sequence, entry.last_sequence());
     let is_known = entry.epoch != ProducerEpoch::NONE;
     let in_order = if header.producer_epoch != entry.epoch {
-        // A producer that the log has forgotten may go on anywhere, but not one that tells the coordinator first (KIP-890).
+        // A producer without state may continue at any sequence, except with a transactional batch under
+        // transaction version 2 (KIP-890).
         let must_begin = is_known || (transaction_version >= 2 && header.attributes.is_transactional());
         got == 0 || !must_begin
     } else {
@@ -450,10 +456,10 @@ fn complete(
     entry: &mut ProducerEntry,
     header: &BatchHeader,
     marker: EndTransactionMarker,
-    trust: Trust,
+    validation: SequenceValidation,
 ) -> Result<Option<CompletedTransaction>, AppendError> {
     let producer_id = header.producer_id;
-    if let Trust::Check { transaction_version, .. } = trust {
+    if let SequenceValidation::Enforce { transaction_version, .. } = validation {
         check_marker_epoch(entry, header, transaction_version)?;
         if marker.coordinator_epoch < entry.coordinator_epoch {
             let (current, got) = (entry.coordinator_epoch, marker.coordinator_epoch);
@@ -481,8 +487,8 @@ fn check_marker_epoch(
     if transaction_version < 2 {
         return if got < current { Err(invalid_epoch(entry, header)) } else { Ok(()) };
     }
-    // Each transaction has an epoch of its own, which its marker raises. An equal one is the same marker once more, if the
-    // transaction is over; at the last epoch there is no other way.
+    // Each transaction has its own epoch, which its marker bumps. An equal epoch is accepted as a retry if no
+    // transaction is open, and at the maximum epoch, which cannot be bumped.
     let is_retry = got == current && (entry.transaction_first_offset.is_none() || got.0 == i16::MAX);
     if got > current || is_retry { Ok(()) } else { Err(invalid_epoch(entry, header)) }
 }

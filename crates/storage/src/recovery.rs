@@ -1,29 +1,29 @@
-//! What opening a log finds and does: the report, and the errors.
+//! Results and errors of log recovery.
 
-mod behind;
 mod leftovers;
+mod torn_tail;
 
 use std::fmt;
 use std::path::{Path, PathBuf};
 
 use ottla_protocol::types::{Offset, TopicId};
 
-pub(crate) use behind::{Behind, Search, is_lost_write};
-pub(crate) use leftovers::{SegmentFiles, settle};
+pub(crate) use leftovers::{SegmentFiles, clean_up_dir};
+pub(crate) use torn_tail::{NextValidBatch, Search, is_lost_write};
 
 use crate::error::StorageError;
 use crate::io::Disk;
-use crate::layout::{FileKind, FileName, FileState, truncation_of_mark};
+use crate::layout::{FileKind, FileName, FileState, parse_truncation_marker};
 
-/// Size of the segments in `dir` that recovery reads after an unclean stop, in bytes.
+/// Returns the size in bytes of the segments in `dir` that recovery scans after an unclean shutdown.
 pub fn unsynced_size(disk: &dyn Disk, dir: &Path, recovery_point: Offset) -> Result<u64, StorageError> {
     let entries = disk.list(dir)?;
     let names = entries.iter().filter_map(|entry| FileName::parse(&entry.name));
     let logs = names.filter(|name| name.kind == FileKind::Log && name.state == FileState::Live);
     let mut logs: Vec<FileName> = logs.collect();
     logs.sort_unstable();
-    let cut_at = entries.iter().filter_map(|entry| truncation_of_mark(&entry.name)).min();
-    let from = cut_at.map_or(recovery_point, |offset| offset.min(recovery_point));
+    let truncated_at = entries.iter().filter_map(|entry| parse_truncation_marker(&entry.name)).min();
+    let from = truncated_at.map_or(recovery_point, |offset| offset.min(recovery_point));
     let first = logs.partition_point(|name| name.offset <= from).saturating_sub(1);
     let mut size = 0;
     for name in &logs[first..] {
@@ -32,56 +32,57 @@ pub fn unsynced_size(disk: &dyn Disk, dir: &Path, recovery_point: Offset) -> Res
     Ok(size)
 }
 
-/// What to do about damage: a batch that is not valid with valid ones behind it.
+/// Policy for corruption, meaning an invalid batch that is followed by valid ones.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum OnDamage {
-    /// Refuse to open: what lies behind may have been acknowledged, and may exist nowhere else.
+pub enum OnCorruption {
+    /// Fail to open the log. The later batches may have been acknowledged, and may exist nowhere else.
     #[default]
-    Refuse,
-    /// Cut the log before the damage: another replica has what lies behind.
-    Cut,
+    Fail,
+    /// Truncate the log at the corrupt batch. Another replica has the later batches.
+    Truncate,
 }
 
-/// Where a log is damaged.
+/// Location and cause of corruption in a log.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Damage {
+pub struct Corruption {
     /// The segment's file.
     pub path: PathBuf,
-    /// Where the first bad batch begins, in bytes.
+    /// Byte position of the first invalid batch.
     pub position: u64,
-    /// The offset that it should hold.
+    /// The offset that the invalid batch should start with.
     pub offset: Offset,
-    /// Base offset of the first valid batch behind.
+    /// Base offset of the first valid batch after it.
     pub resumes_at: Offset,
-    /// What is wrong with the bad batch.
+    /// Description of the corruption.
     pub reason: String,
 }
 
-/// What opening a log found and did. The default is: nothing.
+/// Summary of the recovery done while opening a log. The default value means that none was needed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryReport {
-    /// Segments whose batches were scanned.
+    /// Number of segments whose batches were scanned.
     pub segments_scanned: usize,
-    /// Bytes cut off the end, with what was wrong with them.
+    /// The bytes that were truncated from the end, if any.
     pub torn_tail: Option<TornTail>,
-    /// Damage that was cut, as [`OnDamage::Cut`] asked for.
-    pub damage: Option<Damage>,
-    /// Segments whose indexes were made anew although nothing was scanned.
+    /// Corruption that was truncated under [`OnCorruption::Truncate`].
+    pub corruption: Option<Corruption>,
+    /// Number of segments whose indexes were rebuilt without a scan.
     pub indexes_rebuilt: usize,
-    /// Files that were of no use and were removed.
+    /// Number of obsolete files that were removed.
     pub files_removed: usize,
-    /// The leader epochs were made anew from the batches.
+    /// The leader epochs were rebuilt from the batches.
     pub epochs_rebuilt: bool,
-    /// The log ended below the log start offset and was begun anew there.
+    /// The log ended below the log start offset, and was restarted empty at that offset.
     pub started_over: bool,
-    /// Log start offset of the checkpoint that nothing else bears out: what lies below it stays.
-    pub doubted_log_start: Option<Offset>,
+    /// A checkpointed log start offset that neither the leader epochs nor the segments confirm. The records
+    /// below it are kept.
+    pub unverified_log_start: Option<Offset>,
     /// The log ends below its checkpointed recovery point, and no truncation explains that.
     pub lacks_synced_records: bool,
 }
 
 impl RecoveryReport {
-    /// Whether the log was as a clean close leaves it.
+    /// Returns `true` if the log needed no recovery, as after a clean close.
     #[must_use]
     pub fn is_clean(&self) -> bool {
         *self == Self::default()
@@ -93,13 +94,13 @@ impl fmt::Display for RecoveryReport {
         write!(f, "{} segments scanned", self.segments_scanned)?;
         if let Some(tail) = &self.torn_tail {
             let TornTail { segment, position, size, reason, .. } = tail;
-            write!(f, ", {size} bytes cut off segment {segment} at position {position} ({reason})")?;
+            write!(f, ", {size} bytes truncated from segment {segment} at position {position} ({reason})")?;
             if tail.below_recovery_point {
                 f.write_str(", below the recovery point")?;
             }
         }
-        if let Some(damage) = &self.damage {
-            write!(f, ", damage cut: {}", OpenError::Damaged(Box::new(damage.clone())))?;
+        if let Some(corruption) = &self.corruption {
+            write!(f, ", corruption truncated: {}", OpenError::Corrupt(Box::new(corruption.clone())))?;
         }
         for (count, what) in
             [(self.indexes_rebuilt, "indexes rebuilt"), (self.files_removed, "files removed")]
@@ -115,47 +116,47 @@ impl fmt::Display for RecoveryReport {
             f.write_str(", ends below the recovery point")?;
         }
         if self.started_over {
-            f.write_str(", begun anew at the log start offset")?;
+            f.write_str(", restarted empty at the log start offset")?;
         }
-        if let Some(offset) = self.doubted_log_start {
-            write!(f, ", log start offset {offset} of the checkpoint is borne out by nothing else")?;
+        if let Some(offset) = self.unverified_log_start {
+            write!(f, ", ignored unverified log start offset {offset} in the checkpoint")?;
         }
         Ok(())
     }
 }
 
-/// An append that the crash interrupted.
+/// An incomplete append that recovery has truncated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TornTail {
     /// Base offset of the segment.
     pub segment: Offset,
-    /// Where the cut was made, in bytes.
+    /// Byte position of the truncation.
     pub position: u64,
-    /// Bytes cut off, later segments included.
+    /// Number of bytes removed, including later segments.
     pub size: u64,
-    /// What was wrong with the first bad batch.
+    /// Description of the first invalid batch.
     pub reason: String,
-    /// The cut lies below the recovery point: bytes are missing that had been synced.
+    /// The truncation is below the recovery point, so synced bytes are missing.
     pub below_recovery_point: bool,
 }
 
-/// Why a log cannot be opened.
+/// Failure to open a log.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// Valid batches lie behind a bad one.
+    /// An invalid batch is followed by valid ones.
     #[error(
-        "{path} is damaged at position {position}: {reason}; offset {offset} is lost, valid batches go on at {resumes_at}",
+        "{path} is corrupt at position {position}: {reason}; offset {offset} is lost, valid batches resume at {resumes_at}",
         path = .0.path.display(), position = .0.position, reason = .0.reason, offset = .0.offset, resumes_at = .0.resumes_at
     )]
-    Damaged(Box<Damage>),
-    /// The directory belongs to another life of the topic (INCONSISTENT_TOPIC_ID, 103).
+    Corrupt(Box<Corruption>),
+    /// The directory belongs to another incarnation of the topic (INCONSISTENT_TOPIC_ID, 103).
     #[error("{dir} holds topic id {found}, not {expected}", dir = dir.display())]
     InconsistentTopicId {
         /// The replica's directory.
         dir: PathBuf,
-        /// In `partition.metadata`.
+        /// The topic id in `partition.metadata`.
         found: TopicId,
-        /// The caller's.
+        /// The topic id that the caller passed.
         expected: TopicId,
     },
     /// The disk failed.

@@ -1,4 +1,4 @@
-//! Repairs of logs that nobody has open. What is replaced stays beside it under another name.
+//! Offline repair of logs that are not open. Every replaced file is kept under another name.
 
 use std::io::IoSlice;
 use std::path::{Path, PathBuf};
@@ -12,62 +12,67 @@ use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName, TEMPORARY_SUFFIX};
-use crate::log::DamagedRange;
+use crate::log::CorruptRange;
 
-/// What is copied at once, in bytes.
+/// Size of the copy buffer in bytes.
 const COPY_SIZE: usize = 1 << 20;
-/// Added to the name of a file that was replaced. Neither Ottla nor Kafka takes it for one of a log.
-const DAMAGED_SUFFIX: &str = ".damaged";
+/// Suffix of the backup of a replaced file. Both Ottla and Kafka ignore such files.
+const BACKUP_SUFFIX: &str = ".damaged";
 
-/// Takes damaged ranges, which are in the order in which they lie in the one segment at `path`, out of it. Batches without records
-/// stand for the offsets that are lost, as compaction leaves them, so that the log has no gap. Where the leader epoch alone is wrong it
-/// is mended. Answers where the segment is kept as it was.
+/// Removes corrupt ranges from the segment at `path`; `ranges` must be in file order. Empty batches, like
+/// those of compaction, replace the lost offsets so that the log has no gap. A batch whose only fault is its
+/// leader epoch is repaired instead. Returns the path of the backup.
 ///
-/// Errors: the disk fails; then the segment is as it was, or repaired.
-pub fn cut_out(disk: &dyn Disk, path: &Path, damage: &[DamagedRange]) -> Result<PathBuf, StorageError> {
+/// Errors: the disk fails. The segment is then either unchanged or fully repaired.
+pub fn remove_corrupt_ranges(
+    disk: &dyn Disk,
+    path: &Path,
+    ranges: &[CorruptRange],
+) -> Result<PathBuf, StorageError> {
     let original = disk.open(path, OpenMode::ReadOnly)?;
     let size = original.len()?;
-    let kept = with_suffix(path, DAMAGED_SUFFIX);
-    let mut copy = Copy::begin(disk, &kept)?;
-    copy.take(&original, 0, size)?;
+    let backup = with_suffix(path, BACKUP_SUFFIX);
+    let mut copy = Copy::begin(disk, &backup)?;
+    copy.copy_from(&original, 0, size)?;
     copy.file.sync_data()?;
     let temporary = with_suffix(path, TEMPORARY_SUFFIX);
     let mut repaired = Copy::begin(disk, &temporary)?;
     let mut from = 0;
-    for range in damage {
-        repaired.take(&original, from, range.from)?;
+    for range in ranges {
+        repaired.copy_from(&original, from, range.from)?;
         if range.is_epoch_only {
-            // The records are good: their batch gets the epoch of the one before it.
+            // The records are intact, so give the batch the epoch of the previous one.
             let position = repaired.end + LEADER_EPOCH_OFFSET as u64;
-            repaired.take(&original, range.from, range.to)?;
+            repaired.copy_from(&original, range.from, range.to)?;
             repaired.file.write_at(&[IoSlice::new(&range.epoch.0.to_be_bytes())], position)?;
         } else {
             repaired.write(&placeholder(range))?;
         }
         from = range.to;
     }
-    repaired.take(&original, from, size)?;
+    repaired.copy_from(&original, from, size)?;
     repaired.file.sync_data()?;
     let dir = path.parent().unwrap_or(Path::new("."));
     disk.sync_dir(dir)?;
     disk.rename(&temporary, path)?;
     let name = path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
     if let Some(name) = name {
-        // They are made anew when they are missed.
+        // Missing indexes are rebuilt on demand.
         for kind in [FileKind::OffsetIndex, FileKind::TimeIndex, FileKind::TransactionIndex] {
             disk.remove_file(&FileName::live(name.offset, kind).in_dir(dir))?;
         }
     }
     disk.sync_dir(dir)?;
-    Ok(kept)
+    Ok(backup)
 }
 
-/// Sets a derived file aside, so that it is made anew from the batches. Answers where it is kept.
+/// Renames a derived file to its backup name, so that it is rebuilt from the batches. Returns the path of the
+/// backup.
 pub fn set_aside(disk: &dyn Disk, path: &Path) -> Result<PathBuf, StorageError> {
-    let kept = with_suffix(path, DAMAGED_SUFFIX);
-    disk.rename(path, &kept)?;
+    let backup = with_suffix(path, BACKUP_SUFFIX);
+    disk.rename(path, &backup)?;
     disk.sync_dir(path.parent().unwrap_or(Path::new(".")))?;
-    Ok(kept)
+    Ok(backup)
 }
 
 fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
@@ -76,8 +81,9 @@ fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path.into()
 }
 
-/// A batch without records that has the offsets of the damage; nothing if none is lost, or nothing follows.
-fn placeholder(range: &DamagedRange) -> Vec<u8> {
+/// Builds an empty batch that covers the offsets lost in `range`. Returns no bytes if no offset is lost or no
+/// batch follows.
+fn placeholder(range: &CorruptRange) -> Vec<u8> {
     let Some(Offset(end)) = range.resumes_at else { return Vec::new() };
     let Ok(count) = i32::try_from(end - range.offset.0) else { return Vec::new() };
     if count == 0 {
@@ -101,7 +107,7 @@ fn placeholder(range: &DamagedRange) -> Vec<u8> {
     header.emptied().to_bytes().to_vec()
 }
 
-/// A file that is written from its beginning on.
+/// A file that is written sequentially.
 struct Copy {
     file: Arc<dyn DiskFile>,
     end: u64,
@@ -120,8 +126,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Copies the bytes `from..to` of another file.
-    fn take(&mut self, source: &Arc<dyn DiskFile>, mut from: u64, to: u64) -> Result<(), StorageError> {
+    /// Appends the bytes `from..to` of `source`.
+    fn copy_from(&mut self, source: &Arc<dyn DiskFile>, mut from: u64, to: u64) -> Result<(), StorageError> {
         let mut buffer =
             vec![0; COPY_SIZE.min(usize::try_from(to.saturating_sub(from)).unwrap_or(COPY_SIZE))];
         while from < to {

@@ -1,15 +1,16 @@
-//! Which segments a log no longer needs: a pure choice.
+//! Retention policy: a pure function that selects the segments to delete.
 //!
-//! Three passes, each from the oldest segment on and up to the first that stays: log start offset, size, time. A segment that is
-//! not wholly below the high watermark stays, and so do those behind it. Source: Kafka `UnifiedLog.deleteOldSegments`.
+//! Three passes apply in order: log start offset, size and time. Each continues from the oldest remaining
+//! segment and stops at the first one that it retains. Only segments entirely below the high watermark are
+//! deleted. Source: Kafka `UnifiedLog.deleteOldSegments`.
 
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::Offset;
 
-/// Why a segment goes.
+/// Reason for deleting a segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RetentionReason {
-    /// It lies below the log start offset.
+    /// The segment is below the log start offset.
     LogStartOffset,
     /// `retention.bytes`.
     Size,
@@ -17,25 +18,25 @@ pub enum RetentionReason {
     Time,
 }
 
-/// What the choice needs to know of a segment.
+/// The properties of a segment that retention depends on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
     /// Base offset.
     pub base_offset: Offset,
-    /// Base offset of the next segment, or the log's end.
+    /// Base offset of the next segment, or the log end offset.
     pub end_offset: Offset,
-    /// It is the last one.
+    /// This is the active segment.
     pub is_active: bool,
     /// Size of its batches, in bytes.
     pub size: u32,
-    /// Its largest timestamp, or when it was last written; `None` keeps it from going for its age.
+    /// Its largest timestamp, or else its modification time. `None` exempts it from time-based retention.
     pub largest_timestamp: Option<Timestamp>,
 }
 
-/// What the choice goes by.
+/// Inputs of the retention policy.
 #[derive(Clone, Copy, Debug)]
 pub struct Rules {
-    /// First offset that may be read.
+    /// First readable offset.
     pub log_start_offset: Offset,
     /// Offset below which every record is on every in-sync replica.
     pub high_watermark: Offset,
@@ -43,20 +44,21 @@ pub struct Rules {
     pub retention_ms: Option<i64>,
     /// `retention.bytes`.
     pub retention_bytes: Option<u64>,
-    /// `cleanup.policy` holds `delete`.
+    /// `cleanup.policy` includes `delete`.
     pub deletes_by_age_and_size: bool,
-    /// The time.
+    /// The current time.
     pub now: Timestamp,
 }
 
-/// Why the segments go, from the oldest on; those behind the last reason stay.
+/// Returns one reason for each segment to delete, starting with the oldest. The remaining segments are
+/// retained.
 #[must_use]
 pub fn select(segments: &[Candidate], rules: &Rules) -> Vec<RetentionReason> {
     let mut reasons = Vec::new();
-    let mut pass = |reason, goes: &mut dyn FnMut(&Candidate) -> bool| {
+    let mut pass = |reason, is_deletable: &mut dyn FnMut(&Candidate) -> bool| {
         while let Some(segment) = segments.get(reasons.len()) {
             let is_empty_active = segment.is_active && segment.size == 0;
-            if is_empty_active || segment.end_offset > rules.high_watermark || !goes(segment) {
+            if is_empty_active || segment.end_offset > rules.high_watermark || !is_deletable(segment) {
                 break;
             }
             reasons.push(reason);
@@ -69,11 +71,11 @@ pub fn select(segments: &[Candidate], rules: &Rules) -> Vec<RetentionReason> {
         return reasons;
     }
     if let Some(retention_bytes) = rules.retention_bytes {
-        let gone = segments.iter().take_while(|segment| segment.end_offset <= rules.log_start_offset);
-        let gone: u64 =
-            gone.filter(|segment| !segment.is_active).map(|segment| u64::from(segment.size)).sum();
+        let deleted = segments.iter().take_while(|segment| segment.end_offset <= rules.log_start_offset);
+        let deleted: u64 =
+            deleted.filter(|segment| !segment.is_active).map(|segment| u64::from(segment.size)).sum();
         let total: u64 = segments.iter().map(|segment| u64::from(segment.size)).sum();
-        let mut excess = (total - gone).checked_sub(retention_bytes);
+        let mut excess = (total - deleted).checked_sub(retention_bytes);
         pass(RetentionReason::Size, &mut |segment| {
             let rest = excess.and_then(|excess| excess.checked_sub(u64::from(segment.size)));
             excess = rest.or(excess);
@@ -93,7 +95,8 @@ pub fn select(segments: &[Candidate], rules: &Rules) -> Vec<RetentionReason> {
 mod tests {
     use super::*;
 
-    /// Four segments of 10 records and 100 bytes, the last of them active. Their largest timestamps are 10, 20, 30 and 40.
+    /// Four segments of 10 records and 100 bytes, the last of them active. Their largest timestamps are 10,
+    /// 20, 30 and 40.
     fn segments() -> Vec<Candidate> {
         let segment = |index: i64| Candidate {
             base_offset: Offset(index * 10),
@@ -119,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_below_the_log_start_go() {
+    fn segments_below_log_start_are_deleted() {
         use RetentionReason::LogStartOffset;
         check(&RULES, &[]);
         check(&Rules { log_start_offset: Offset(9), ..RULES }, &[]);
@@ -133,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn old_segments_go_as_long_as_the_rest_is_large_enough() {
+    fn oldest_segments_are_deleted_down_to_retention_bytes() {
         use RetentionReason::Size;
         check(&Rules { retention_bytes: Some(301), ..RULES }, &[]);
         check(&Rules { retention_bytes: Some(300), ..RULES }, &[Size]);
@@ -144,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn segments_go_when_all_their_records_are_old() {
+    fn segments_older_than_retention_ms_are_deleted() {
         use RetentionReason::Time;
         check(&Rules { retention_ms: Some(90), ..RULES }, &[]);
         check(&Rules { retention_ms: Some(89), ..RULES }, &[Time]);
@@ -154,14 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn nothing_at_or_beyond_the_high_watermark_goes() {
+    fn segments_reaching_high_watermark_are_retained() {
         use RetentionReason::Time;
         check(&Rules { retention_ms: Some(0), high_watermark: Offset(25), ..RULES }, &[Time; 2]);
         check(&Rules { retention_ms: Some(0), high_watermark: Offset(0), ..RULES }, &[]);
     }
 
     #[test]
-    fn an_empty_active_segment_stays() {
+    fn empty_active_segment_is_retained() {
         let mut segments = segments();
         segments[3].size = 0;
         let rules = Rules { retention_ms: Some(0), ..RULES };
@@ -169,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn one_pass_goes_on_where_the_other_ended() {
+    fn each_pass_continues_after_previous_pass() {
         use RetentionReason::{LogStartOffset, Size, Time};
         let rules = Rules {
             log_start_offset: Offset(10),

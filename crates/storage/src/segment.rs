@@ -1,7 +1,6 @@
-//! One segment: a file of batches and its indexes.
+//! A log segment: a file of batches and its indexes.
 //!
-//! What a segment knows of itself is loaded when it is needed: a partition that nobody uses costs no open file and a few
-//! hundred bytes.
+//! A segment's state is loaded lazily, so an idle partition costs a few hundred bytes and no open file.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,9 +17,9 @@ use crate::index::transaction::TransactionIndex;
 use crate::index::{IndexEntry, SparseIndex};
 use crate::io::{CachedFile, Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName};
-use crate::log::check::Checked;
+use crate::log::verify_on_read::VerifiedRanges;
 
-/// Largest offset of a segment less its base: what 31 bits hold.
+/// Maximum offset relative to a segment's base offset. It must fit 31 bits.
 pub(crate) const RELATIVE_OFFSET_MAX: i64 = i32::MAX as i64;
 
 /// The largest timestamp of a segment and the last offset of the batch that has it.
@@ -30,10 +29,10 @@ pub(crate) struct MaxTimestamp {
     pub offset: Offset,
 }
 
-/// Both sparse indexes, which grow together.
+/// The offset index and the time index, which grow together.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
-    /// Both have a file.
+    /// Both index files exist.
     have_files: bool,
     pub offsets: SparseIndex<OffsetEntry>,
     pub times: SparseIndex<TimeEntry>,
@@ -45,33 +44,34 @@ pub(crate) struct Segment {
     pub base_offset: Offset,
     /// Size of the batches, in bytes.
     pub size: u32,
-    /// When the segment was begun by this process.
+    /// Time at which this process created or loaded the segment.
     pub created: Timestamp,
-    /// Largest timestamp of the first batch; `None` if not known yet.
+    /// Largest timestamp of the first batch, or `None` if it has not been read yet.
     first_timestamp: Option<Timestamp>,
     max_timestamp: Option<MaxTimestamp>,
-    /// What a search by timestamp has read in the time index, while the indexes are not open.
-    pub searched: Option<MaxTimestamp>,
+    /// Largest timestamp as read from the time index by a timestamp lookup. Used while the indexes are not
+    /// open.
+    pub cached_max_timestamp: Option<MaxTimestamp>,
     file: Option<CachedFile>,
     indexes: Option<Box<Indexes>>,
     pub transactions: TransactionIndex,
     bytes_since_index_entry: u32,
-    /// What is taken off `segment.ms`.
+    /// Jitter that is subtracted from `segment.ms`.
     pub roll_jitter_ms: i64,
-    /// Bytes from here on were written by this process, and are in the page cache as far as is known.
+    /// Position from which the bytes were written by this process and are believed to be in the page cache.
     pub written_from: u32,
-    /// What of the bytes before was checked, if anything.
-    pub checked: Option<Arc<Checked>>,
-    /// Batches, indexes and the next segment's snapshot are on the disk, and will not change.
+    /// The verified ranges below `written_from`, if any.
+    pub verified: Option<Arc<VerifiedRanges>>,
+    /// The batches, the indexes and the next segment's snapshot are synced and will not change.
     pub is_synced: bool,
-    /// Length of the file if there are zeros behind the batches; else 0.
+    /// Length of the file if zeros are preallocated after the batches, otherwise 0.
     pub reserved_to: u64,
-    /// End of the blocks that the file was given ahead; 0 if none.
+    /// End position of the preallocated blocks, or 0 if there are none.
     pub allocated_to: u64,
 }
 
 impl Segment {
-    /// A segment without batches, which has no file yet or an empty one.
+    /// Creates an empty segment. Its file is empty or does not exist yet.
     pub(crate) fn new(base_offset: Offset, now: Timestamp, roll_jitter_ms: i64) -> Self {
         Self {
             base_offset,
@@ -79,21 +79,21 @@ impl Segment {
             created: now,
             first_timestamp: None,
             max_timestamp: Some(MaxTimestamp { timestamp: Timestamp::NONE, offset: base_offset }),
-            searched: None,
+            cached_max_timestamp: None,
             file: None,
             indexes: Some(Box::default()),
             transactions: TransactionIndex::on_disk(false),
             bytes_since_index_entry: 0,
             roll_jitter_ms,
             written_from: 0,
-            checked: None,
+            verified: None,
             is_synced: false,
             reserved_to: 0,
             allocated_to: 0,
         }
     }
 
-    /// A segment that is on the disk, with `size` bytes of batches.
+    /// Creates the state of an existing segment with `size` bytes of batches.
     pub(crate) fn on_disk(
         base_offset: Offset,
         size: u32,
@@ -115,7 +115,7 @@ impl Segment {
         FileName::live(self.base_offset, kind).in_dir(dir)
     }
 
-    /// The file of batches, opened if need be.
+    /// Returns the log file, opening it if necessary.
     pub(crate) fn file(&mut self, disk: &dyn Disk, dir: &Path) -> Result<Arc<dyn DiskFile>, StorageError> {
         if let Some(file) = self.open_file() {
             return Ok(file);
@@ -133,8 +133,8 @@ impl Segment {
         self.file = Some(disk.files().cache(file));
     }
 
-    /// Opens the indexes if they are not open. `false` if they are missing, or cannot be those of a segment that ends before
-    /// `end_offset`: then they must be made anew from the batches.
+    /// Opens the indexes unless they are open. Returns `false` if they are missing or implausible for a
+    /// segment that ends before `end_offset`; the caller must then rebuild them.
     pub(crate) fn open_indexes(
         &mut self,
         disk: &dyn Disk,
@@ -157,7 +157,8 @@ impl Segment {
                     && first.timestamp <= last.timestamp
             })?;
         let (Some(offsets), Some(times)) = (offsets, times) else { return Ok(false) };
-        // Somebody else's segment of this size has had an entry as a rule, and every segment with a timestamp has one in the time index.
+        // A segment of this size from another process normally has an offset index entry, and every segment
+        // with a timestamp has a time index entry.
         let lacks_entries =
             offsets.len() == 0 && self.written_from > 16 * config.index_interval_bytes.max(4096);
         if lacks_entries || (times.len() == 0 && self.size > 0) {
@@ -172,12 +173,12 @@ impl Segment {
         Ok(true)
     }
 
-    /// The indexes, if they are open.
+    /// Returns the indexes if they are open.
     pub(crate) fn indexes(&self) -> Option<&Indexes> {
         self.indexes.as_deref()
     }
 
-    /// Largest timestamp; known once the indexes were opened.
+    /// Returns the largest timestamp, which is known once the indexes have been opened.
     pub(crate) const fn max_timestamp(&self) -> Option<MaxTimestamp> {
         self.max_timestamp
     }
@@ -186,7 +187,8 @@ impl Segment {
         self.max_timestamp = Some(max);
     }
 
-    /// Largest timestamp of the first batch, read if need be; `None` if there is no batch.
+    /// Returns the largest timestamp of the first batch, reading it if necessary, or `None` if the segment is
+    /// empty.
     pub(crate) fn first_timestamp(
         &mut self,
         disk: &dyn Disk,
@@ -202,9 +204,9 @@ impl Segment {
         Ok(self.first_timestamp)
     }
 
-    /// Takes note of a batch that was written at the end. The indexes must be open.
+    /// Updates the size and the indexes for a batch that was written at the end. The indexes must be open.
     #[inline]
-    pub(crate) fn note_batch(&mut self, header: &AnyHeader, index_interval_bytes: u32) {
+    pub(crate) fn on_batch_written(&mut self, header: &AnyHeader, index_interval_bytes: u32) {
         if self.size == 0 {
             self.first_timestamp = Some(header.max_timestamp());
         }
@@ -213,7 +215,7 @@ impl Segment {
         self.is_synced = false;
     }
 
-    /// Gives the batch at `position` an index entry if one is due. The indexes must be open.
+    /// Adds index entries for the batch at `position` if they are due. The indexes must be open.
     #[inline]
     pub(crate) fn index_batch(&mut self, position: u32, header: &AnyHeader, index_interval_bytes: u32) {
         let offset = header.last_offset();
@@ -226,13 +228,13 @@ impl Segment {
             let indexes = self.indexes.as_mut().expect("open in a segment that grows");
             indexes.offsets.push(OffsetEntry { relative_offset, position });
             self.bytes_since_index_entry = 0;
-            self.note_max_timestamp();
+            self.index_max_timestamp();
         }
         self.bytes_since_index_entry = self.bytes_since_index_entry.saturating_add(size_of(header));
     }
 
-    /// Gives the largest timestamp a time index entry, if it has none.
-    pub(crate) fn note_max_timestamp(&mut self) {
+    /// Adds a time index entry for the largest timestamp, unless it has one.
+    pub(crate) fn index_max_timestamp(&mut self) {
         let (Some(max), Some(indexes)) = (self.max_timestamp, self.indexes.as_mut()) else { return };
         let last = indexes.times.last().map_or(Timestamp::NONE, |last| last.timestamp);
         if max.timestamp > last {
@@ -241,12 +243,13 @@ impl Segment {
         }
     }
 
-    /// Says how many bytes lie behind the last indexed batch.
+    /// Sets the number of bytes after the last indexed batch.
     pub(crate) const fn set_bytes_since_index_entry(&mut self, bytes: u32) {
         self.bytes_since_index_entry = bytes;
     }
 
-    /// Whether `added` more entries may not fit one of the indexes. Kafka keeps a place of the time index for the roll.
+    /// Returns `true` if `added` more entries may overflow an index. Like Kafka, reserves one time index slot
+    /// for the roll.
     pub(crate) fn is_index_full(&self, config: &LogConfig, added: u32) -> bool {
         let Some(indexes) = &self.indexes else { return false };
         let offsets_max = config.segment_index_bytes / OffsetEntry::SIZE as u32;
@@ -255,7 +258,8 @@ impl Segment {
             || indexes.times.len().saturating_add(added) >= times_max
     }
 
-    /// Writes what index files lack if enough of it has gathered. An error changes nothing: the next append tries again.
+    /// Writes the in-memory index entries if enough have accumulated. An error changes nothing, and the next
+    /// append retries.
     pub(crate) fn maybe_spill(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         if self.indexes.as_ref().is_some_and(|indexes| indexes.offsets.is_spill_due()) {
             self.spill(disk, dir)
@@ -264,13 +268,13 @@ impl Segment {
         }
     }
 
-    /// Writes what index files lack, creating them if need be. Not synced.
+    /// Writes the in-memory index entries, creating the files if necessary. Does not sync.
     pub(crate) fn spill(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let base_offset = self.base_offset;
         self.spill_as(disk, |kind| FileName::live(base_offset, kind).in_dir(dir))
     }
 
-    /// [`Self::spill`] to files of other names.
+    /// Like [`Self::spill`], but writes to the files named by `path`.
     pub(crate) fn spill_as(
         &mut self,
         disk: &dyn Disk,
@@ -284,14 +288,14 @@ impl Segment {
         self.transactions.spill(disk, &path(FileKind::TransactionIndex))
     }
 
-    /// The kinds of files that it has once its indexes are written.
+    /// Returns the kinds of file that the segment has once its indexes are written.
     pub(crate) fn file_kinds(&self) -> impl Iterator<Item = FileKind> + use<> {
         let has_transactions = self.transactions.has_file();
         let has = move |kind: &FileKind| *kind != FileKind::TransactionIndex || has_transactions;
         FileKind::OF_SEGMENT.into_iter().filter(has)
     }
 
-    /// Lets go of what was opened for reading, if all of it is on the disk.
+    /// Releases the file, and the indexes if they are fully written.
     pub(crate) fn release(&mut self) {
         self.file = None;
         let max = self.max_timestamp.map_or(Timestamp::NONE, |max| max.timestamp);
@@ -305,7 +309,7 @@ impl Segment {
         self.transactions.release();
     }
 
-    /// Begins the indexes anew, for a scan from the beginning.
+    /// Resets all indexes before a scan from the start of the segment.
     pub(crate) fn reset_indexes(&mut self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         self.reset_sparse_indexes();
         self.first_timestamp = None;
@@ -313,7 +317,7 @@ impl Segment {
         self.transactions.reset(disk, &self.path(dir, FileKind::TransactionIndex))
     }
 
-    /// Begins the two sparse indexes anew, for a walk from the beginning.
+    /// Resets the offset and time indexes before a scan from the start of the segment.
     pub(crate) fn reset_sparse_indexes(&mut self) {
         self.indexes = Some(Box::default());
         self.max_timestamp = Some(MaxTimestamp { timestamp: Timestamp::NONE, offset: self.base_offset });
@@ -321,14 +325,15 @@ impl Segment {
     }
 }
 
-/// `offset` relative to `base`. Panics if it lies outside of a segment at `base`, which is checked where batches come in.
+/// Returns `offset` relative to `base`. Panics if it is out of range for a segment at `base`; callers check
+/// incoming batches for that.
 pub(crate) fn relative_to(base: Offset, offset: Offset) -> u32 {
     let relative = offset.0 - base.0;
     assert!((0..=RELATIVE_OFFSET_MAX).contains(&relative), "offset {offset} in the segment at {base}");
     relative as u32
 }
 
-/// Whether `offset` can be in a segment at `base`.
+/// Returns `true` if `offset` is in range for a segment at `base`.
 pub(crate) const fn is_in_range(base: Offset, offset: Offset) -> bool {
     match offset.0.checked_sub(base.0) {
         Some(relative) => relative >= 0 && relative <= RELATIVE_OFFSET_MAX,
@@ -340,7 +345,8 @@ fn size_of(header: &AnyHeader) -> u32 {
     u32::try_from(header.size_bytes()).expect("a batch fits its segment")
 }
 
-/// The index in a file; `None` if there is no file, or its size, first or last entry cannot be.
+/// Opens an index file. Returns `None` if it is missing, or if its size, first entry or last entry is
+/// implausible.
 fn read_index<E: IndexEntry>(
     disk: &dyn Disk,
     path: &Path,

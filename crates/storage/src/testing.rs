@@ -1,4 +1,4 @@
-//! What the tests of this crate share: batches, and a log on a simulated disk.
+//! Test helpers of this crate: batch builders, and a log on a simulated disk.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use crate::config::{CleanupPolicy, LogConfig};
 use crate::io::Disk;
 use crate::io::simulated::SimulatedDisk;
 use crate::log::{Log, OpenContext, ReadRequest};
-use crate::recovery::{OnDamage, OpenError, RecoveryReport};
+use crate::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 pub(crate) const DIR: &str = "/data/orders-0";
 pub(crate) const TOPIC_ID: TopicId = TopicId(Uuid::from_u128(0x1234_5678_9abc_def0_1234_5678_9abc_def0));
 
-/// A configuration with small segments and an index entry after (nearly) every batch.
+/// Returns a config with small segments and an index entry for nearly every batch.
 pub(crate) fn small_segments(segment_bytes: u32) -> LogConfig {
     LogConfig {
         segment_bytes,
@@ -32,7 +32,7 @@ pub(crate) fn at(wall_ms: i64) -> Now {
     Now { wall: Timestamp(wall_ms), ..Now::default() }
 }
 
-/// A batch of records with these values, all of one timestamp.
+/// Builds a batch of records with these values and one timestamp.
 pub(crate) fn batch(timestamp: i64, values: &[&str]) -> Vec<u8> {
     build(BatchOptions::default(), timestamp, values)
 }
@@ -41,12 +41,12 @@ pub(crate) fn compressed(compression: Compression, timestamp: i64, values: &[&st
     build(BatchOptions { compression, ..BatchOptions::default() }, timestamp, values)
 }
 
-/// A batch of an idempotent producer.
+/// Builds a batch of an idempotent producer.
 pub(crate) fn idempotent(id: i64, epoch: i16, sequence: i32, count: usize) -> Vec<u8> {
     build(producer(id, epoch, sequence), 0, &vec!["value"; count])
 }
 
-/// A batch of a transaction.
+/// Builds a transactional batch.
 pub(crate) fn transactional(id: i64, epoch: i16, sequence: i32, count: usize) -> Vec<u8> {
     let options = BatchOptions { is_transactional: true, ..producer(id, epoch, sequence) };
     build(options, 0, &vec!["value"; count])
@@ -74,7 +74,7 @@ pub(crate) fn build(options: BatchOptions, timestamp: i64, values: &[&str]) -> V
     builder.build()
 }
 
-/// A log on a simulated disk, and how it is opened.
+/// A log on a simulated disk, with the context for reopening it.
 pub(crate) struct Fixture {
     pub disk: SimulatedDisk,
     pub config: Arc<LogConfig>,
@@ -97,7 +97,7 @@ impl Fixture {
             log_start_offset: Offset::ZERO,
             was_compacted: false,
             had_clean_shutdown: false,
-            on_damage: OnDamage::Refuse,
+            on_corruption: OnCorruption::Fail,
             now: at(0),
             seed: 1,
         };
@@ -110,7 +110,7 @@ impl Fixture {
         self.log.as_mut().expect("the log is open")
     }
 
-    /// Opens the log as the context says.
+    /// Reopens the log with the context in `self.open`.
     pub(crate) fn reopen(&mut self) -> Result<RecoveryReport, OpenError> {
         self.log = None;
         let config = Arc::clone(&self.config);
@@ -132,7 +132,7 @@ impl Fixture {
     /// Drops the log and opens it again, as after a `kill -9`.
     pub(crate) fn restart_uncleanly(&mut self) -> Result<RecoveryReport, OpenError> {
         if !self.log().is_log_start_known() {
-            // Where a log begins after a deletion is known after a kill once it was written down.
+            // A raised log start offset survives a kill only after a flush.
             self.flush();
         }
         self.open.recovery_point = self.log().recovery_point_checkpoint();
@@ -158,12 +158,12 @@ impl Fixture {
         batch.into_outcome()
     }
 
-    /// Appends as a client and answers the base offset.
+    /// Appends as a client and returns the base offset.
     pub(crate) fn append(&mut self, bytes: &[u8]) -> i64 {
         self.append_from(AppendOrigin::Client, bytes).unwrap().base_offset.0
     }
 
-    /// Appends as a coordinator and answers the base offset.
+    /// Appends as a coordinator and returns the base offset.
     pub(crate) fn mark(&mut self, bytes: &[u8]) -> i64 {
         self.append_from(AppendOrigin::Coordinator, bytes).unwrap().base_offset.0
     }
@@ -180,7 +180,7 @@ impl Fixture {
         }
     }
 
-    /// The bytes from `offset` on, up to `upper_bound`.
+    /// Reads the bytes from `offset` up to `upper_bound`.
     pub(crate) fn read_up_to(&mut self, offset: i64, upper_bound: i64, max_bytes: u32) -> Vec<u8> {
         let request = ReadRequest {
             offset: Offset(offset),
@@ -194,7 +194,7 @@ impl Fixture {
         bytes
     }
 
-    /// Everything from `offset` on, segment by segment, as (base offset, value) of each record.
+    /// Reads the offset and value of every record from `offset` on, across segments.
     pub(crate) fn records_from(&mut self, offset: i64) -> Vec<(i64, String)> {
         let end = self.log().log_end_offset().0;
         let mut records = Vec::new();
@@ -218,7 +218,7 @@ impl Fixture {
         Path::new(DIR).join(name)
     }
 
-    /// Names of the files in the log's directory.
+    /// Returns the names of the files in the log's directory.
     pub(crate) fn names(&self) -> Vec<String> {
         self.disk.list(Path::new(DIR)).unwrap().into_iter().map(|entry| entry.name).collect()
     }

@@ -1,6 +1,6 @@
-//! The gate for what clients send: is this one well-formed batch that the topic allows?
+//! Validation of client input: it must be one well-formed batch that satisfies the topic's config.
 //!
-//! The checks themselves are [`ottla_protocol::record::validate`]'s; this is their bridge to the log.
+//! The checks are implemented in [`ottla_protocol::record::validate`]. This module adapts them to the log.
 
 use std::time::Duration;
 
@@ -14,26 +14,28 @@ use ottla_protocol::time::Timestamp;
 
 use crate::append::LeaderBatch;
 
-/// What a topic asks of the batches that clients send.
+/// A topic's requirements for client batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchRules {
-    /// Largest batch (`max.message.bytes`), checked before and after recompression.
+    /// Maximum batch size in bytes (`max.message.bytes`), checked before and after recompression.
     pub batch_bytes_max: u32,
-    /// Codec and level of stored batches (`compression.type`, `compression.*.level`); `None` keeps the producer's.
+    /// Codec and level of stored batches (`compression.type`, `compression.*.level`); `None` keeps the
+    /// producer's.
     pub compression: Option<(Compression, Option<i32>)>,
-    /// Whose clock counts (`message.timestamp.type`).
+    /// Source of the timestamps (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
-    /// How far in the past a `CreateTime` may lie (`message.timestamp.before.max.ms`); `None` is no bound.
+    /// Maximum age of a `CreateTime` (`message.timestamp.before.max.ms`). `None` is unlimited.
     pub timestamp_before_max: Option<Duration>,
-    /// How far in the future a `CreateTime` may lie (`message.timestamp.after.max.ms`); `None` is no bound.
+    /// Maximum distance of a `CreateTime` into the future (`message.timestamp.after.max.ms`). `None` is
+    /// unlimited.
     pub timestamp_after_max: Option<Duration>,
-    /// Records must have keys (`cleanup.policy` holds `compact`).
+    /// Records must have keys (`cleanup.policy` includes `compact`).
     pub keys_required: bool,
-    /// Bound on what one batch may decompress to, in bytes.
+    /// Maximum decompressed size of one batch in bytes.
     pub decompressed_bytes_max: usize,
 }
 
-/// Why a client's bytes are refused. Nothing was appended.
+/// Reason for rejecting client input. Nothing was appended.
 #[derive(Debug, thiserror::Error)]
 pub enum BatchRejection {
     /// Some records have timestamps out of bounds: INVALID_TIMESTAMP (32).
@@ -42,13 +44,14 @@ pub enum BatchRejection {
     /// Some records lack a key: INVALID_RECORD (87).
     #[error("{} records are invalid", .0.len())]
     Records(Vec<RejectedRecord>),
-    /// A compressed batch whose records do not count their offsets from 0: INVALID_RECORD (87). Kafka 4.3.1 fails on it.
+    /// A compressed batch whose offset deltas do not count up from 0: INVALID_RECORD (87). Kafka 4.3.1 fails
+    /// on it.
     #[error("the records of a compressed batch must count their offsets from 0")]
     Offsets,
-    /// An lz4 frame whose blocks refer to each other, which Java's readers refuse: INVALID_RECORD (87).
+    /// An lz4 frame with dependent blocks, which Java consumers reject: INVALID_RECORD (87).
     #[error("lz4 blocks must be independent")]
     DependentBlocks,
-    /// The batch is not what it must be.
+    /// The batch as a whole is invalid.
     #[error(transparent)]
     Batch(ValidationError),
 }
@@ -77,12 +80,13 @@ impl From<&BatchRejection> for ErrorCode {
     }
 }
 
-/// Checks the bytes that a client sent for one partition and makes them ready for the log: timestamps and codec are the
-/// topic's afterwards.
+/// Validates the bytes that a client sent for one partition, and converts them to the topic's timestamp type
+/// and codec.
 ///
-/// O(size) for the CRC and for a look at the shape of the records. Compressed records are unpacked for it piece by piece, as Kafka
-/// does: a batch that claims other records than it holds would stop every consumer of the partition, and a bomb is refused at
-/// the cap. Source: Kafka `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`.
+/// O(size), for the CRC and the structure of the records. Like Kafka, this decompresses records incrementally
+/// to check them, because a batch whose header contradicts its records would block every consumer of the
+/// partition. A decompression bomb is rejected at the size limit. Source: Kafka
+/// `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`.
 pub fn validate<'a>(
     bytes: &'a [u8],
     rules: &BatchRules,
@@ -105,7 +109,7 @@ pub fn validate<'a>(
     Ok(LeaderBatch::from_parts(valid.header, valid.records))
 }
 
-/// Whether the flags of an lz4 frame say so. The magic number comes before them.
+/// Returns `true` if the flags of an lz4 frame, which follow its magic number, declare dependent blocks.
 fn has_dependent_blocks(frame: &[u8]) -> bool {
     const INDEPENDENT: u8 = 0x20;
     frame.get(4).is_some_and(|flags| flags & INDEPENDENT == 0)
@@ -161,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_that_changes_nothing_is_borrowed() {
+    fn unchanged_batch_is_borrowed() {
         for compression in Compression::ALL {
             let bytes = batch(compression, 1000);
             let valid = validate(&bytes, &rules(), Timestamp(1000)).unwrap();
@@ -171,7 +175,7 @@ mod tests {
     }
 
     #[test]
-    fn refusals_have_kafkas_codes() {
+    fn rejections_use_kafka_error_codes() {
         let good = batch(Compression::None, 1000);
         assert_eq!(code(&good, &rules()), ErrorCode::NONE);
         assert_eq!(code(&[], &rules()), ErrorCode::INVALID_RECORD);
@@ -186,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn another_codec_or_clock_makes_another_batch() {
+    fn topic_codec_or_timestamp_type_rewrites_batch() {
         let bytes = batch(Compression::Gzip, 1000);
         let zstd = BatchRules { compression: Some((Compression::Zstd, Some(1))), ..rules() };
         let valid = validate(&bytes, &zstd, Timestamp(1000)).unwrap();

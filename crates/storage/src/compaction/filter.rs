@@ -1,14 +1,14 @@
-//! What of a batch stays: all of it, some of its records, its header, or nothing.
+//! The compaction filter, which retains a whole batch, some of its records, only its header, or nothing.
 //!
-//! | batch | stays |
+//! | batch | retained |
 //! |---|---|
-//! | data, a record | if no later one has its key; a tombstone, until the delete horizon that its first compaction sets |
+//! | data | each record that is the latest of its key; a tombstone until its delete horizon |
 //! | data of an aborted transaction | no record |
 //! | a marker | until its transaction has no batch left, and then until the delete horizon |
-//! | any, the last of a producer that the log remembers | at least its header: it has the producer's last sequence and epoch |
-//! | any, the last of the round | at least its header: it has the last offset |
+//! | the last batch of an active producer | at least the header, for the last sequence and the epoch |
+//! | the last batch of the round | at least the header, for the last offset |
 //!
-//! A batch that loses records keeps its offsets, sequence and codec, with gaps between its records.
+//! A batch that loses records keeps its offset range, sequence and codec, with gaps between its records.
 //!
 //! Source: Kafka `Cleaner.cleanInto`, `MemoryRecords.filterTo`; KIP-534.
 
@@ -28,21 +28,21 @@ use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
 
 use super::offset_map::OffsetMap;
 use super::source::Batch;
-use super::transactions::{ControlVerdict, WalkedTransactions};
+use super::transactions::{ControlDecision, TransactionTracker};
 use crate::index::transaction::AbortedTransactionEntry;
 
-/// Most bytes that the records of one batch may decompress to: they are held in memory.
+/// Maximum decompressed size of one batch in bytes. The records are held in memory.
 pub(super) const DECOMPRESSED_SIZE_MAX: usize = 256 << 20;
 
-/// The last batch of a producer that the log remembers.
+/// The last batch of a producer that the log has state for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LastRecord {
-    /// Last offset of its last batch of data under its present epoch.
+    /// Last offset of the producer's last data batch in its current epoch.
     pub data_offset: Option<Offset>,
     pub epoch: ProducerEpoch,
 }
 
-/// A batch whose records cannot be read or written.
+/// Failure to read or rewrite the records of a batch.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FilterError {
     #[error(transparent)]
@@ -63,53 +63,53 @@ pub(super) enum FilterError {
     UnknownTransaction(ProducerId),
 }
 
-/// What becomes of a batch.
+/// Decision of the filter for one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Outcome {
-    /// It stays as it is.
+    /// The batch is retained unchanged.
     Kept,
-    /// This takes its place.
+    /// The batch is replaced by these bytes.
     Rewritten(Vec<u8>),
-    /// It goes.
+    /// The batch is removed.
     Dropped,
 }
 
-/// What was done to a batch.
+/// Result of filtering one batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Filtered {
     pub outcome: Outcome,
-    /// For the transaction index: the transaction that the batch aborts, if any of it is left.
+    /// The transaction index entry, if the batch aborts a transaction of which a batch is retained.
     pub aborted: Option<AbortedTransactionEntry>,
     pub records: u64,
     pub records_kept: u64,
-    /// Records without a key, which have no place in a compacted log and go.
+    /// Number of records without a key. They are invalid in a compacted log and are removed.
     pub records_without_key: u64,
 }
 
-/// What a batch is judged by.
+/// The inputs that decide which records are retained.
 #[derive(Debug)]
 pub(super) struct Filter<'a> {
     pub map: &'a OffsetMap,
     pub last_records: &'a BTreeMap<ProducerId, LastRecord>,
-    /// Where the round ends.
+    /// End offset of the round.
     pub first_uncleanable: Offset,
-    /// The time that the round began at.
+    /// Start time of the round.
     pub now: Timestamp,
     pub delete_retention_ms: i64,
-    /// Tombstones of the old formats, which have no delete horizon, may go.
+    /// Tombstones of the legacy formats, which have no delete horizon, may be removed.
     pub drops_legacy_tombstones: bool,
-    /// Other tombstones, and markers, may not go either.
+    /// Retain tombstones and markers even past their delete horizon.
     pub keeps_deletions: bool,
 }
 
-/// What becomes of a batch that loses all of its records.
+/// Treatment of a batch that loses all of its records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WhenEmpty {
     KeepHeader,
     Drop,
 }
 
-/// What of the records of a batch stays.
+/// The records of one batch that are retained.
 #[derive(Debug, Default)]
 struct Selection {
     kept: Vec<bool>,
@@ -124,19 +124,20 @@ impl Selection {
         self.without_key = 0;
     }
 
-    fn push(&mut self, stays: bool, has_value: bool) {
-        self.kept.push(stays);
-        self.kept_count += u64::from(stays);
-        self.has_tombstone |= stays && !has_value;
+    fn push(&mut self, is_retained: bool, has_value: bool) {
+        self.kept.push(is_retained);
+        self.kept_count += u64::from(is_retained);
+        self.has_tombstone |= is_retained && !has_value;
     }
 }
 
 impl Filter<'_> {
-    /// Judges the next batch of the walk. Errors: its records cannot be read, or written with what its header says.
+    /// Filters the next batch of the pass. Errors: its records cannot be read, or cannot be rewritten under
+    /// its header.
     pub(super) fn apply(
         &self,
         batch: &Batch<'_>,
-        transactions: &mut WalkedTransactions,
+        transactions: &mut TransactionTracker,
     ) -> Result<Filtered, FilterError> {
         match batch {
             Batch::Current(batch) => self.apply_current(batch, transactions),
@@ -147,36 +148,37 @@ impl Filter<'_> {
     fn apply_current(
         &self,
         batch: &BatchView<'_>,
-        transactions: &mut WalkedTransactions,
+        transactions: &mut TransactionTracker,
     ) -> Result<Filtered, FilterError> {
         let header = *batch.header();
         let plain = match header.record_count {
             0 => Cow::Borrowed(&[][..]),
             _ => batch.uncompressed_records(DECOMPRESSED_SIZE_MAX)?,
         };
-        let (can_go, aborted) = if header.attributes.is_control() {
+        let (is_removable, aborted) = if header.attributes.is_control() {
             let kind = control_kind(&header, &plain)?;
-            let ControlVerdict { can_go, aborted, is_unknown } = transactions.on_control(&header, kind);
+            let ControlDecision { is_removable, aborted, is_unknown } =
+                transactions.on_control(&header, kind);
             if is_unknown {
                 return Err(FilterError::UnknownTransaction(header.producer_id));
             }
-            (can_go, aborted)
+            (is_removable, aborted)
         } else {
             (transactions.on_data(&header), None)
         };
-        let is_emptied_marker = can_go && header.attributes.is_control();
-        let loses_all = if is_emptied_marker { self.is_past_horizon(&header) } else { can_go };
+        let is_emptied_marker = is_removable && header.attributes.is_control();
+        let loses_all = if is_emptied_marker { self.is_past_horizon(&header) } else { is_removable };
         let mut selection = Selection::default();
         for record in records(&plain, header.record_count) {
             let record = record?;
-            let stays = if loses_all {
+            let is_retained = if loses_all {
                 false
             } else if header.attributes.is_control() {
                 true
             } else {
-                self.stays(&header, &record, &mut selection)
+                self.is_retained(&header, &record, &mut selection)
             };
-            selection.push(stays, record.value.is_some());
+            selection.push(is_retained, record.value.is_some());
         }
         let outcome = if selection.kept_count > 0 {
             let sets_horizon =
@@ -188,8 +190,9 @@ impl Filter<'_> {
                 let horizon = if sets_horizon { Some(horizon) } else { header.delete_horizon() };
                 match rewrite(&header, &plain, &selection.kept, horizon) {
                     Ok(bytes) => Outcome::Rewritten(bytes),
-                    // A producer can send what no producer should, and nobody can write it anew: a transaction without a producer, a
-                    // time before all times. Kafka's cleaner gives the partition up for it; here the batch stays as it is.
+                    // A producer can send a batch that cannot be rebuilt, such as a transactional batch
+                    // without a producer id or one with an invalid timestamp. Kafka's cleaner marks the
+                    // partition uncleanable; Ottla retains the batch unchanged.
                     Err(FilterError::Options(_) | FilterError::Append(_)) => {
                         selection.keep_all();
                         Outcome::Kept
@@ -207,12 +210,12 @@ impl Filter<'_> {
         Ok(filtered(outcome, aborted, &selection))
     }
 
-    /// A message of magic 0 or 1. What stays of it becomes a batch of magic 2.
+    /// Filters a message of magic 0 or 1. The retained records are converted to a batch of magic 2.
     fn apply_legacy(&self, batch: &LegacyView<'_>) -> Result<Filtered, FilterError> {
         let set = batch.records(DECOMPRESSED_SIZE_MAX)?;
         let mut selection = Selection::default();
         for record in set.iter() {
-            let stays = if record.offset > self.map.latest() {
+            let is_retained = if record.offset > self.map.latest() {
                 true
             } else if let Some(key) = record.key {
                 let is_needed = record.value.is_some() || !self.drops_legacy_tombstones;
@@ -221,11 +224,15 @@ impl Filter<'_> {
                 selection.without_key += 1;
                 false
             };
-            selection.push(stays, record.value.is_some());
+            selection.push(is_retained, record.value.is_some());
         }
         let header = batch.header();
-        let kept: Vec<LegacyRecord<'_>> =
-            set.iter().zip(&selection.kept).filter(|(_, stays)| **stays).map(|(record, _)| record).collect();
+        let kept: Vec<LegacyRecord<'_>> = set
+            .iter()
+            .zip(&selection.kept)
+            .filter(|(_, is_retained)| **is_retained)
+            .map(|(record, _)| record)
+            .collect();
         let outcome = if !kept.is_empty() {
             let horizon = Timestamp(self.now.0.saturating_add(self.delete_retention_ms));
             Outcome::Rewritten(convert(batch, &kept, selection.has_tombstone.then_some(horizon))?)
@@ -237,8 +244,8 @@ impl Filter<'_> {
         Ok(filtered(outcome, None, &selection))
     }
 
-    /// Whether a record of data stays.
-    fn stays(&self, header: &BatchHeader, record: &RecordView<'_>, selection: &mut Selection) -> bool {
+    /// Returns `true` if a data record is retained.
+    fn is_retained(&self, header: &BatchHeader, record: &RecordView<'_>, selection: &mut Selection) -> bool {
         let offset = record.offset(header);
         if offset > self.map.latest() {
             return true;
@@ -254,7 +261,7 @@ impl Filter<'_> {
         self.map.get(key).is_none_or(|last| offset >= last)
     }
 
-    /// Whether the batch's delete horizon has come.
+    /// Returns `true` if the batch's delete horizon has passed and deletions may be removed.
     fn is_past_horizon(&self, header: &BatchHeader) -> bool {
         !self.keeps_deletions && header.delete_horizon().is_some_and(|horizon| horizon <= self.now)
     }
@@ -287,7 +294,8 @@ fn filtered(outcome: Outcome, aborted: Option<AbortedTransactionEntry>, selectio
     }
 }
 
-/// What the first record of a control batch says; `None` if there is none, or it is of a kind of the future.
+/// Returns the type of the first record of a control batch, or `None` if the batch is empty or the type is
+/// unknown.
 pub(super) fn control_kind(
     header: &BatchHeader,
     plain: &[u8],
@@ -298,7 +306,7 @@ pub(super) fn control_kind(
     }
 }
 
-/// The batch with some of its records.
+/// Rebuilds a batch with only the records selected by `kept`.
 fn rewrite(
     header: &BatchHeader,
     plain: &[u8],
@@ -320,7 +328,8 @@ fn rewrite(
     };
     options.check()?;
     let mut builder = BatchBuilder::with_capacity(options, plain.len());
-    for (record, _) in records(plain, header.record_count).zip(kept).filter(|(_, stays)| **stays) {
+    for (record, _) in records(plain, header.record_count).zip(kept).filter(|(_, is_retained)| **is_retained)
+    {
         let record = record?;
         let (offset, timestamp) = (record.offset(header), record.timestamp(header));
         if offset > header.last_offset() {
@@ -332,7 +341,7 @@ fn rewrite(
     Ok(builder.build())
 }
 
-/// A batch of magic 2 with the records of an old message.
+/// Converts the retained records of a legacy message to a batch of magic 2.
 fn convert(
     batch: &LegacyView<'_>,
     kept: &[LegacyRecord<'_>],
@@ -355,7 +364,7 @@ fn convert(
     Ok(builder.build())
 }
 
-/// A batch without records at `offset`, in the place of an old message that was the last of the round.
+/// Builds an empty batch at `offset`, to replace a legacy message that was the last of the round.
 fn empty_at(offset: Offset, timestamp: Timestamp) -> Vec<u8> {
     let header = BatchHeader {
         base_offset: offset,

@@ -1,17 +1,18 @@
-//! SipHash-2-4 with 128 bits of output: what a key is known by in the offset map.
+//! The key hash of the offset map: SipHash-2-4 with 128 bits of output.
 //!
-//! Kafka takes MD5, for which anybody can make two keys with one hash: compaction would drop the record of one for the sake of
-//! the other. With a secret that only this process knows, nobody can, and two keys of their own accord meet once in 2^64 keys.
+//! Kafka uses MD5, for which a client can construct two keys with the same hash, so that compaction drops the
+//! record of one key in favor of the other. A per-process secret prevents that, and accidental collisions
+//! take about 2^64 keys.
 //!
 //! Source: Aumasson and Bernstein, "SipHash: a fast short-input PRF".
 
 use siphasher::sip128::{Hash128, SipHasher24};
 
-/// Two words of secret, from a random source.
+/// The 128-bit SipHash key. It must come from a random source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HashSecret(pub [u64; 2]);
 
-/// The hash of a key.
+/// Hashes a record key.
 pub(super) fn hash(secret: HashSecret, key: &[u8]) -> [u64; 2] {
     let HashSecret([k0, k1]) = secret;
     let Hash128 { h1, h2 } = SipHasher24::new_with_keys(k0, k1).hash(key);
@@ -22,9 +23,10 @@ pub(super) fn hash(secret: HashSecret, key: &[u8]) -> [u64; 2] {
 mod tests {
     use super::*;
 
-    /// From the reference implementation: the secret is the bytes 0 to 15, the key the bytes 0 up to its length.
+    /// Test vectors of the reference implementation: the secret is the bytes 0 to 15, and the input counts up
+    /// from 0.
     #[test]
-    fn hashes_are_those_of_the_reference() {
+    fn hash_matches_reference_vectors() {
         let secret = HashSecret([0x0706_0504_0302_0100, 0x0f0e_0d0c_0b0a_0908]);
         let hex = |length: u8| {
             let [first, second] = hash(secret, &(0..length).collect::<Vec<u8>>());
@@ -35,7 +37,7 @@ mod tests {
     }
 
     #[test]
-    fn every_byte_and_the_length_count() {
+    fn hash_depends_on_every_byte_and_length() {
         let secret = HashSecret([1, 2]);
         let mut seen = std::collections::BTreeSet::new();
         for length in 0..40 {

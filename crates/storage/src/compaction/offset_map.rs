@@ -1,11 +1,11 @@
-//! The last offset of each key, in memory of a fixed size.
+//! The offset map: the latest offset of each key, in a fixed amount of memory.
 //!
 //! ```text
 //! slot:  u64 hash | u64 hash | i64 offset + 1        24 bytes; all zero is empty; linear probing
 //! ```
 //!
-//! Keys are known by a hash of 16 bytes ([`super::key_hash`]), as in Kafka, and not by themselves: so the memory for a number of
-//! keys is known beforehand, whatever their sizes, and how far a round of compaction gets does not depend on them.
+//! As in Kafka, the map stores a 16-byte hash ([`super::key_hash`]) instead of each key. The memory per key,
+//! and hence the progress of a round, is therefore independent of key sizes.
 //!
 //! Source: Kafka `SkimpyOffsetMap`.
 
@@ -13,42 +13,42 @@ use ottla_protocol::types::Offset;
 
 use super::key_hash::{HashSecret, hash};
 
-/// Bytes of a slot, as in Kafka: the same memory holds the same number of keys.
+/// Size of a slot in bytes. It equals Kafka's, so the same memory holds the same number of keys.
 const SLOT_SIZE: u64 = 24;
 
 type Slot = [u64; 3];
 
-/// The map has no room for another key.
+/// The map is full.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Full;
 
-/// Keys with the last offset of each.
+/// Hash table from keys to their latest offsets.
 #[derive(Debug)]
 pub(crate) struct OffsetMap {
     secret: HashSecret,
-    /// Invariant: one more slot than there can be keys, at least.
+    /// Invariant: at least one slot is always empty.
     slots: Vec<Slot>,
     keys: u64,
     keys_max: u64,
-    /// Everything up to here is in the map; -1 if nothing is.
+    /// Highest offset that has been mapped, or -1.
     latest: Offset,
 }
 
 impl OffsetMap {
-    /// An empty map that takes `size_max` bytes of memory at most and is full when `load_factor` of it is taken. About `keys` keys
-    /// will be put, at most: less memory is taken if they need less.
+    /// Creates an empty map of at most `size_max` bytes, which is full at `load_factor`. `keys` is an
+    /// estimated upper bound of the number of keys; a small value reduces the allocation.
     pub(crate) fn new(secret: HashSecret, size_max: u64, load_factor: f64, keys: u64) -> Self {
         let slots_max = (size_max / SLOT_SIZE).max(2);
         let keys_max = ((slots_max as f64 * load_factor) as u64).clamp(1, slots_max - 1);
-        // Two slots a key are fast, and memory that is never written is never taken.
+        // Two slots per key keep probing fast, and pages that are never written use no memory.
         let slots = keys.saturating_mul(2).clamp(2, slots_max);
         let slots = usize::try_from(slots).unwrap_or(usize::MAX);
         Self { secret, slots: vec![[0; 3]; slots], keys: 0, keys_max, latest: Offset(-1) }
     }
 
-    /// Says that `key` is at `offset`. Errors: another key does not fit; nothing has changed.
+    /// Records that the latest offset of `key` is `offset`. Errors: the map is full, and is left unchanged.
     pub(crate) fn put(&mut self, key: &[u8], offset: Offset) -> Result<(), Full> {
-        // As in Kafka, which does not look whether the key is there.
+        // Like Kafka, fail even if the key is already present.
         if self.keys >= self.keys_max {
             return Err(Full);
         }
@@ -65,28 +65,28 @@ impl OffsetMap {
         Ok(())
     }
 
-    /// The last offset of `key`, if it is in the map.
+    /// Returns the latest offset of `key`, if it is in the map.
     pub(crate) fn get(&self, key: &[u8]) -> Option<Offset> {
         let [_, _, value] = self.slots[self.find(hash(self.secret, key))];
         (value > 0).then(|| Offset(value as i64 - 1))
     }
 
-    /// Everything up to `offset` has been put.
+    /// Records that everything up to `offset` has been mapped.
     pub(crate) fn set_latest(&mut self, offset: Offset) {
         self.latest = offset;
     }
 
-    /// The offset up to which everything has been put; -1 if nothing has.
+    /// Returns the highest offset that has been mapped, or -1.
     pub(crate) const fn latest(&self) -> Offset {
         self.latest
     }
 
-    /// Count of keys.
+    /// Returns the number of keys.
     pub(crate) const fn len(&self) -> u64 {
         self.keys
     }
 
-    /// The slot that has this hash, or the empty one where it would be.
+    /// Returns the slot that holds `hash`, or the empty slot for inserting it.
     fn find(&self, hash: [u64; 2]) -> usize {
         let count = self.slots.len();
         let mut at = ((u128::from(hash[0]) * count as u128) >> 64) as usize;
@@ -109,7 +109,7 @@ mod tests {
     const SECRET: HashSecret = HashSecret([7, 11]);
 
     #[test]
-    fn the_last_offset_of_a_key_counts() {
+    fn map_returns_latest_offset_of_each_key() {
         let mut map = OffsetMap::new(SECRET, 1 << 20, 0.9, 1000);
         let mut model = BTreeMap::new();
         for offset in 0..1000 {
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_map_takes_nothing_more() {
+    fn full_map_rejects_every_put() {
         for (size_max, load_factor, keys_max) in [(24 * 100, 0.5, 50), (24 * 100, 1.0, 99), (0, 0.5, 1)] {
             let mut map = OffsetMap::new(SECRET, size_max, load_factor, u64::MAX);
             for key in 0..keys_max {

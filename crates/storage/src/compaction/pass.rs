@@ -1,4 +1,5 @@
-//! The two walks of a round, batch by batch: over the dirty section for the map, and over all of it to write what stays.
+//! The two passes of a compaction round. The map pass reads the dirty section to build the offset map, and
+//! the clean pass rewrites all segments.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,18 +11,18 @@ use ottla_protocol::types::Offset;
 use super::filter::{DECOMPRESSED_SIZE_MAX, Filter, FilterError, Filtered, Outcome, control_kind};
 use super::offset_map::{Full, OffsetMap};
 use super::source::{Batch, BatchReader, Source};
-use super::transactions::WalkedTransactions;
+use super::transactions::TransactionTracker;
 use super::writer::CleanedSegment;
 use super::{CleanError, CleaningStats, Plan, ReadyGroup};
 use crate::io::{OpenMode, StorageError};
 use crate::layout::{FileKind, FileName};
 
-/// The walk that fills the map. Source: Kafka `Cleaner.buildOffsetMap`.
+/// The pass that builds the offset map. Source: Kafka `Cleaner.buildOffsetMap`.
 #[derive(Debug)]
 pub(super) struct MapPass {
     map: Option<OffsetMap>,
-    transactions: WalkedTransactions,
-    /// Index of the source that is walked.
+    transactions: TransactionTracker,
+    /// Index of the source segment being read.
     at: usize,
     reader: Option<BatchReader>,
     is_done: bool,
@@ -30,7 +31,7 @@ pub(super) struct MapPass {
 impl MapPass {
     pub(super) fn new(plan: &mut Plan) -> Result<Self, CleanError> {
         let (from, to) = (plan.first_dirty, plan.first_uncleanable);
-        let mut transactions = WalkedTransactions::default();
+        let mut transactions = TransactionTracker::default();
         transactions.add(plan.aborted.between(&*plan.disk, &plan.dir, from, to)?);
         let first_dirty = plan.sources.partition_point(|source| source.base_offset <= from).saturating_sub(1);
         let options = plan.options;
@@ -45,21 +46,21 @@ impl MapPass {
         self.is_done
     }
 
-    /// The map, once the walk is done.
+    /// Removes and returns the map, once the pass is done.
     pub(super) fn take_map(&mut self) -> OffsetMap {
         self.map.take().expect("taken once")
     }
 
-    /// Walks over the next batch.
+    /// Processes the next batch.
     pub(super) fn step(&mut self, plan: &Plan, stats: &mut CleaningStats) -> Result<(), CleanError> {
         let source = plan.sources[self.at];
-        let map = self.map.as_mut().expect("there until the walk is done");
+        let map = self.map.as_mut().expect("present until the pass is done");
         let reader = match &mut self.reader {
             Some(reader) => reader,
             None => self.reader.insert(open(plan, source)?),
         };
         let Some(batch) = reader.next()? else {
-            // Where compaction has left a gap before the next segment, there is nothing to come.
+            // Skip any offset gap that compaction has left before the next segment.
             map.set_latest(Offset(source.end_offset.0 - 1));
             self.reader = None;
             self.at += 1;
@@ -69,7 +70,7 @@ impl MapPass {
         let size = batch.bytes().len();
         stats.bytes_mapped += size as u64;
         let put = map_batch(&batch, plan.first_dirty, map, &mut self.transactions);
-        match put.map_err(|error| reader.damage_before(size, &error))? {
+        match put.map_err(|error| reader.corruption_before(size, &error))? {
             Ok(()) => Ok(()),
             Err(Full) => {
                 self.is_done = true;
@@ -84,7 +85,7 @@ fn map_batch(
     batch: &Batch<'_>,
     first_dirty: Offset,
     map: &mut OffsetMap,
-    transactions: &mut WalkedTransactions,
+    transactions: &mut TransactionTracker,
 ) -> Result<Result<(), Full>, FilterError> {
     let last_offset = batch.header().last_offset();
     match batch {
@@ -141,17 +142,17 @@ fn map_records(
     Ok(Ok(()))
 }
 
-/// The walk that writes. Source: Kafka `Cleaner.cleanSegments`.
+/// The pass that writes the cleaned segments. Source: Kafka `Cleaner.cleanSegments`.
 #[derive(Debug)]
 pub(super) struct CleanPass {
     map: OffsetMap,
-    transactions: WalkedTransactions,
+    transactions: TransactionTracker,
     groups: VecDeque<Range<usize>>,
     group: Option<GroupPass>,
     ready: Option<ReadyGroup>,
-    /// Base offset of the segment of which there may be `.cleaned` files.
-    making: Option<Offset>,
-    /// Tombstones of the old formats may go from segments that were last changed at or before this.
+    /// Base offset of the segment that may have `.cleaned` files.
+    in_progress: Option<Offset>,
+    /// Legacy tombstones may be removed from segments last modified at or before this time.
     legacy_horizon: Timestamp,
 }
 
@@ -159,7 +160,7 @@ pub(super) struct CleanPass {
 #[derive(Debug)]
 struct GroupPass {
     sources: Range<usize>,
-    /// Index of the source that is read.
+    /// Index of the source segment being read.
     at: usize,
     reader: Option<BatchReader>,
     drops_legacy_tombstones: bool,
@@ -180,42 +181,42 @@ impl CleanPass {
             }
             None => Timestamp(0),
         };
-        let transactions = WalkedTransactions::default();
-        Ok(Self { map, transactions, groups, group: None, ready: None, making: None, legacy_horizon })
+        let transactions = TransactionTracker::default();
+        Ok(Self { map, transactions, groups, group: None, ready: None, in_progress: None, legacy_horizon })
     }
 
     pub(super) fn is_done(&self) -> bool {
         self.groups.is_empty() && self.group.is_none() && self.ready.is_none()
     }
 
-    /// Everything below is compacted after the round.
+    /// Returns the first dirty offset after the round.
     pub(super) const fn end_offset(&self) -> Offset {
         self.map.latest().next()
     }
 
-    /// Base offset of the segment of which there may be `.cleaned` files.
-    pub(super) const fn making(&self) -> Option<Offset> {
-        self.making
+    /// Returns the base offset of the segment that may have `.cleaned` files.
+    pub(super) const fn in_progress(&self) -> Option<Offset> {
+        self.in_progress
     }
 
-    /// The group that is written and waits for its place.
+    /// Returns the group that is written and ready to be swapped in.
     pub(super) const fn ready(&self) -> Option<&ReadyGroup> {
         self.ready.as_ref()
     }
 
-    /// Takes that group: it has got its place.
+    /// Removes the ready group, which the caller swaps in.
     pub(super) fn take_ready(&mut self) -> Option<ReadyGroup> {
-        self.making = None;
+        self.in_progress = None;
         self.ready.take()
     }
 
-    /// Goes on by a batch, or to the next segment or group.
+    /// Processes the next batch, or advances to the next segment or group.
     pub(super) fn step(&mut self, plan: &mut Plan, stats: &mut CleaningStats) -> Result<(), CleanError> {
         let Some(group) = &mut self.group else {
             let Some(sources) = self.groups.pop_front() else { return Ok(()) };
             let base_offset = plan.sources[sources.start].base_offset;
             let interval = plan.config.index_interval_bytes;
-            self.making = Some(base_offset);
+            self.in_progress = Some(base_offset);
             let writer = CleanedSegment::create(&*plan.disk, &plan.dir, base_offset, interval)?;
             let at = sources.start;
             self.group =
@@ -223,7 +224,7 @@ impl CleanPass {
             return Ok(());
         };
         if group.at == group.sources.end {
-            let GroupPass { sources, writer, .. } = self.group.take().expect("looked at above");
+            let GroupPass { sources, writer, .. } = self.group.take().expect("checked above");
             let last_modified = modified(plan, plan.sources[sources.end - 1])?;
             let segment = writer.finish(&*plan.disk, &plan.dir, last_modified)?;
             stats.segments_written += 1;
@@ -232,7 +233,8 @@ impl CleanPass {
         }
         let source = plan.sources[group.at];
         let Some(reader) = &mut group.reader else {
-            // All that concern the segment, whole: its index is made anew from them.
+            // Load every aborted transaction that overlaps the segment, because its transaction index is
+            // rebuilt from them.
             let (from, to) = (source.base_offset, source.end_offset);
             self.transactions.add(plan.aborted.between(&*plan.disk, &plan.dir, from, to)?);
             group.drops_legacy_tombstones = modified(plan, source)? <= self.legacy_horizon;
@@ -260,7 +262,7 @@ impl CleanPass {
                 Outcome::Rewritten(bytes) => bytes,
                 Outcome::Dropped => &[],
             };
-            note(stats, size, bytes.len(), &filtered);
+            update_stats(stats, size, bytes.len(), &filtered);
             let appended = if bytes.is_empty() { Ok(()) } else { group.writer.append(bytes) };
             appended.map(|()| filtered.aborted)
         });
@@ -274,12 +276,12 @@ impl CleanPass {
             Err(FilterError::UnknownTransaction(_)) => {
                 Err(CleanError::TransactionIndex { base_offset: source.base_offset })
             }
-            Err(error) => Err(reader.damage_before(size, &error)),
+            Err(error) => Err(reader.corruption_before(size, &error)),
         }
     }
 }
 
-fn note(stats: &mut CleaningStats, read: usize, written: usize, filtered: &Filtered) {
+fn update_stats(stats: &mut CleaningStats, read: usize, written: usize, filtered: &Filtered) {
     stats.bytes_read += read as u64;
     stats.bytes_written += written as u64;
     stats.records_read += filtered.records;
@@ -293,7 +295,7 @@ fn open(plan: &Plan, source: Source) -> Result<BatchReader, StorageError> {
     Ok(BatchReader::new(source, file, plan.options.io_buffer_size))
 }
 
-/// When a segment was last written to, before it was compacted for the first time.
+/// Returns the modification time of a segment, which compaction preserves.
 fn modified(plan: &Plan, source: Source) -> Result<Timestamp, StorageError> {
     let path = FileName::live(source.base_offset, FileKind::Log).in_dir(&plan.dir);
     Ok(plan.disk.stat(&path)?.map_or(Timestamp::NONE, |stat| stat.modified))

@@ -1,5 +1,5 @@
-//! Reading a closed segment from batch to batch, with every check that there is: what compaction takes in it will write anew, with
-//! a new CRC, and damage that it does not see would be good data afterwards.
+//! Fully verified reading of a closed segment for compaction. Rewritten batches get a new CRC, so any
+//! corruption missed here would look valid afterwards.
 
 use std::sync::Arc;
 
@@ -9,11 +9,11 @@ use ottla_protocol::record::{BatchView, header::HEADER_SIZE_UP_TO_MAGIC};
 use ottla_protocol::types::Offset;
 
 use super::CleanError;
+use crate::batch_scanner::BatchFault;
 use crate::io::{DiskFile, read_exact_at};
 use crate::segment::is_in_range;
-use crate::walk::BatchFault;
 
-/// A segment to compact, as it was when compaction was planned. It will not change.
+/// An immutable segment to compact, as of the time the round was planned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Source {
     pub base_offset: Offset,
@@ -23,7 +23,7 @@ pub(crate) struct Source {
     pub size: u32,
 }
 
-/// One whole batch that has passed the checks.
+/// A complete, verified batch.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Batch<'a> {
     Current(BatchView<'a>),
@@ -52,40 +52,41 @@ pub(super) struct BatchReader {
     source: Source,
     file: Arc<dyn DiskFile>,
     buffer: Vec<u8>,
-    /// Where in the file the buffer begins, and how much of it is read.
+    /// File position and number of valid bytes of the buffer.
     held_from: u32,
     held: usize,
-    /// Where the next batch begins, in the file.
+    /// File position of the next batch.
     position: u32,
-    /// The least offset that it may have.
+    /// Lowest valid offset of the next batch.
     expected: Offset,
 }
 
 impl BatchReader {
-    /// A reader of `file`, which is the segment's, that reads `buffer_size` bytes at once.
+    /// Creates a reader of the segment's `file` that reads `buffer_size` bytes at a time.
     pub(super) fn new(source: Source, file: Arc<dyn DiskFile>, buffer_size: usize) -> Self {
         let buffer = vec![0; buffer_size.min(source.size as usize).max(HEADER_SIZE_UP_TO_MAGIC)];
         let expected = source.base_offset;
         Self { source, file, buffer, held_from: 0, held: 0, position: 0, expected }
     }
 
-    /// The next batch; `None` at the segment's end. Errors: the disk fails, or what is there is not the batch that must be.
+    /// Returns the next batch, or `None` at the end of the segment. Errors: the disk fails, or the batch is
+    /// corrupt.
     pub(super) fn next(&mut self) -> Result<Option<Batch<'_>>, CleanError> {
         let left = (self.source.size - self.position) as usize;
         if left == 0 {
             return Ok(None);
         }
-        self.hold(left.min(HEADER_SIZE_UP_TO_MAGIC))?;
+        self.fill_buffer(left.min(HEADER_SIZE_UP_TO_MAGIC))?;
         let size = match self.head_size() {
             Ok(size) if size <= left => size,
             Ok(needed) => {
-                return Err(self.damage(&BatchError::Incomplete { needed, available: left }.into()));
+                return Err(self.corruption_error(&BatchError::Incomplete { needed, available: left }.into()));
             }
-            Err(error) => return Err(self.damage(&error.into())),
+            Err(error) => return Err(self.corruption_error(&error.into())),
         };
-        self.hold(size)?;
+        self.fill_buffer(size)?;
         if let Err(fault) = self.check(size) {
-            return Err(self.damage(&fault));
+            return Err(self.corruption_error(&fault));
         }
         let at = (self.position - self.held_from) as usize;
         let bytes = &self.buffer[at..at + size];
@@ -98,20 +99,20 @@ impl BatchReader {
         Ok(Some(batch))
     }
 
-    /// The batch that was read last cannot be understood.
-    pub(super) fn damage_before(&self, size: usize, reason: &dyn std::fmt::Display) -> CleanError {
-        CleanError::Damaged {
+    /// Returns a corruption error for the batch of `size` bytes that ends at the current position.
+    pub(super) fn corruption_before(&self, size: usize, reason: &dyn std::fmt::Display) -> CleanError {
+        CleanError::Corrupt {
             path: self.file.path().to_path_buf(),
             position: u64::from(self.position) - size as u64,
             reason: reason.to_string(),
         }
     }
 
-    fn damage(&self, fault: &BatchFault) -> CleanError {
-        self.damage_before(0, fault)
+    fn corruption_error(&self, fault: &BatchFault) -> CleanError {
+        self.corruption_before(0, fault)
     }
 
-    /// Size of the batch whose first bytes are held.
+    /// Returns the size of the next batch, whose first bytes must be buffered.
     fn head_size(&self) -> Result<usize, BatchError> {
         let at = (self.position - self.held_from) as usize;
         ottla_protocol::record::batch::BatchPeek::parse(&self.buffer[at..self.held])
@@ -138,14 +139,14 @@ impl BatchReader {
         Ok(())
     }
 
-    /// Has `size` bytes from the position on in the buffer. There are so many in the file.
-    fn hold(&mut self, size: usize) -> Result<(), CleanError> {
+    /// Buffers `size` bytes from the current position. The file must contain them.
+    fn fill_buffer(&mut self, size: usize) -> Result<(), CleanError> {
         let at = (self.position - self.held_from) as usize;
         if at + size <= self.held {
             return Ok(());
         }
         if size > self.buffer.len() {
-            // No more than the file has: a length that claims more was refused.
+            // The size is bounded by the file, because a larger batch length was rejected.
             self.buffer.resize(size, 0);
         }
         self.held = 0;

@@ -1,11 +1,11 @@
-//! What compaction does to small logs on the simulated disk.
+//! Compaction tests on small logs, on the simulated disk.
 
-mod choosing;
+mod corruption;
 mod crashes;
-mod damage;
+mod dirty_section;
 mod model;
-mod surviving;
-mod swapping;
+mod retained_records;
+mod swap;
 mod transactions;
 
 use std::sync::Arc;
@@ -23,7 +23,7 @@ use crate::testing::*;
 /// Key and value of a record.
 type Pair<'a> = (&'a str, Option<&'a str>);
 
-/// A record that stays: offset, key, value.
+/// A retained record: offset, key, value.
 pub(super) type Survivor = (i64, Option<String>, Option<String>);
 
 pub(super) const OPTIONS: CleanerOptions = CleanerOptions {
@@ -34,7 +34,7 @@ pub(super) const OPTIONS: CleanerOptions = CleanerOptions {
     keeps_deletions: false,
 };
 
-/// A log that is compacted, with segments of this size.
+/// Returns the config of a compacted log with segments of this size.
 pub(super) fn compacted(segment_bytes: u32) -> LogConfig {
     LogConfig {
         cleanup_policy: CleanupPolicy { delete: false, compact: true },
@@ -52,12 +52,12 @@ pub(super) fn keyed_with(options: BatchOptions, timestamp: i64, pairs: &[Pair<'_
     builder.build()
 }
 
-/// A batch; an empty key is none.
+/// Builds a batch. An empty key stands for a null key.
 pub(super) fn keyed(pairs: &[Pair<'_>]) -> Vec<u8> {
     keyed_with(BatchOptions::default(), 0, pairs)
 }
 
-/// A batch of a transaction of producer `id`.
+/// Builds a transactional batch of producer `id`.
 pub(super) fn in_transaction(id: i64, base_sequence: i32, pairs: &[Pair<'_>]) -> Vec<u8> {
     let options = BatchOptions {
         producer_id: ProducerId(id),
@@ -69,7 +69,7 @@ pub(super) fn in_transaction(id: i64, base_sequence: i32, pairs: &[Pair<'_>]) ->
     keyed_with(options, 0, pairs)
 }
 
-/// A batch of idempotent producer `id`.
+/// Builds a batch of the idempotent producer `id`.
 pub(super) fn of_producer(id: i64, base_sequence: i32, pairs: &[Pair<'_>]) -> Vec<u8> {
     let options = BatchOptions {
         producer_id: ProducerId(id),
@@ -88,7 +88,7 @@ pub(super) fn commit(id: i64) -> Vec<u8> {
     marker(id, 0, TransactionResult::Commit)
 }
 
-/// How the batches of a log look: base offset, last offset, count of records.
+/// Base offset, last offset and record count of a batch.
 pub(super) type Shape = (i64, i64, i32);
 
 impl Fixture {
@@ -102,22 +102,22 @@ impl Fixture {
         end
     }
 
-    pub(super) fn dirt(&mut self, now: i64) -> Option<Dirt> {
+    pub(super) fn cleanable_stats(&mut self, now: i64) -> Option<CleanableStats> {
         let high_watermark = self.high_watermark();
-        self.log().dirt(high_watermark, Timestamp(now)).unwrap()
+        self.log().cleanable_stats(high_watermark, Timestamp(now)).unwrap()
     }
 
-    /// A round over what is dirty, in one go.
+    /// Runs a whole round over the dirty section.
     pub(super) fn clean(&mut self, now: i64) -> Cleaned {
         self.clean_with(now, OPTIONS).unwrap()
     }
 
     pub(super) fn clean_with(&mut self, now: i64, options: CleanerOptions) -> Result<Cleaned, CleanError> {
-        let dirt = self.dirt(now).expect("something to compact");
-        let mut cleaning = self.log().plan_cleaning(&dirt, options, Timestamp(now)).unwrap();
+        let cleanable = self.cleanable_stats(now).expect("something to compact");
+        let mut cleaning = self.log().plan_cleaning(&cleanable, options, Timestamp(now)).unwrap();
         loop {
             match cleaning.run(u64::MAX).1? {
-                CleaningStep::More(_) => panic!("there is no end to what may be done at once"),
+                CleaningStep::More(_) => panic!("an unlimited slice must not yield"),
                 CleaningStep::Ready(ready) => {
                     cleaning = ready;
                     let unlink = self.log().swap_in(&mut cleaning).unwrap();
@@ -131,7 +131,7 @@ impl Fixture {
         }
     }
 
-    /// The bytes of all batches, segment by segment.
+    /// Reads the bytes of all batches.
     pub(super) fn batches(&mut self) -> Vec<Vec<u8>> {
         let (start, end) = (self.log().log_start_offset().0, self.log().log_end_offset().0);
         let mut next = start;
@@ -164,12 +164,12 @@ impl Fixture {
         self.batches().iter().map(shape).collect()
     }
 
-    /// The records of data that are left.
+    /// Returns the retained data records.
     pub(super) fn survivors(&mut self) -> Vec<Survivor> {
         self.batches().iter().flat_map(|batch| survivors_of(batch)).collect()
     }
 
-    /// The same, without the offsets, as `key=value`.
+    /// Returns the retained data records as `key=value`.
     pub(super) fn pairs(&mut self) -> Vec<String> {
         let text = |field: Option<String>| field.unwrap_or("-".into());
         self.survivors().into_iter().map(|(_, key, value)| format!("{}={}", text(key), text(value))).collect()
@@ -194,7 +194,8 @@ fn survivors_of(batch: &[u8]) -> Vec<Survivor> {
     }
 }
 
-/// A log of one key per batch and a closed segment per list of keys, the values being the offsets.
+/// Builds a log with one closed segment per list of keys and one batch per key. Each value is the record's
+/// offset.
 pub(super) fn log_of(config: LogConfig, segments: &[&[&str]]) -> Fixture {
     let mut log = Fixture::new(config);
     for keys in segments {

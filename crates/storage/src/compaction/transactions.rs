@@ -1,8 +1,9 @@
-//! Which batches are of aborted transactions, and which markers are still needed, as a segment is walked from batch to batch.
+//! Transaction tracking during a compaction pass: identifies aborted batches and the markers that are still
+//! needed.
 //!
 //! ```text
-//! data of an aborted transaction ─► goes at once          its marker ─► stays while a batch of it does, and is indexed then
-//! data of a committed one ────────► by its keys           its marker ─► stays while a batch of it does
+//! aborted data ───► removed at once      its marker ─► retained and indexed while a batch remains
+//! committed data ─► compacted by key     its marker ─► retained while a batch remains
 //! ```
 //!
 //! Source: Kafka `CleanedTransactionMetadata`.
@@ -15,41 +16,41 @@ use ottla_protocol::types::{Offset, ProducerId};
 
 use crate::index::transaction::AbortedTransactionEntry;
 
-/// What a control batch is to compaction.
+/// Classification of a control batch for compaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct ControlVerdict {
-    /// Nothing needs it once readers have had time to see it.
-    pub can_go: bool,
-    /// The transaction that it aborts and of which a batch is left, for the index.
+pub(super) struct ControlDecision {
+    /// The marker is obsolete, and can be removed once consumers have had time to read it.
+    pub is_removable: bool,
+    /// The transaction index entry, if the marker aborts a transaction of which a batch was seen.
     pub aborted: Option<AbortedTransactionEntry>,
-    /// It aborts a transaction of which no index knew, and whose batches were therefore taken for committed.
+    /// The marker aborts a transaction that is in no index, so its batches were wrongly treated as committed.
     pub is_unknown: bool,
 }
 
-/// An aborted transaction in whose range the walk is.
+/// An aborted transaction whose offset range the pass has entered.
 #[derive(Clone, Copy, Debug)]
 struct Aborted {
     entry: AbortedTransactionEntry,
-    /// A batch of it has been met.
+    /// The pass has seen a batch of the transaction.
     has_batch: bool,
 }
 
-/// The transactions in whose range a walk is.
+/// The transactions that are ongoing at the current offset of a pass.
 #[derive(Debug, Default)]
-pub(super) struct WalkedTransactions {
-    /// Aborted ones that begin further on, by first offset.
+pub(super) struct TransactionTracker {
+    /// Aborted transactions that start later, by first offset.
     ahead: BTreeMap<(Offset, ProducerId), AbortedTransactionEntry>,
     aborted: BTreeMap<ProducerId, Aborted>,
     committed: BTreeSet<ProducerId>,
 }
 
-impl WalkedTransactions {
-    /// Adds what the indexes say of aborted transactions. Those that are known already may come again.
+impl TransactionTracker {
+    /// Adds entries from the transaction indexes. Duplicates are allowed.
     pub(super) fn add(&mut self, entries: impl IntoIterator<Item = AbortedTransactionEntry>) {
         self.ahead.extend(entries.into_iter().map(|entry| ((entry.first_offset, entry.producer_id), entry)));
     }
 
-    /// Takes note of a batch of data. Whether it is of an aborted transaction.
+    /// Tracks a data batch. Returns `true` if it belongs to an aborted transaction.
     pub(super) fn on_data(&mut self, header: &BatchHeader) -> bool {
         self.reach(header.last_offset());
         if !header.attributes.is_transactional() {
@@ -67,30 +68,30 @@ impl WalkedTransactions {
         }
     }
 
-    /// Takes note of a control batch, which holds `kind`; `None` if it is empty or of another kind than these that we know.
+    /// Tracks a control batch. `kind` is `None` if the batch is empty or its type is unknown.
     pub(super) fn on_control(
         &mut self,
         header: &BatchHeader,
         kind: Option<ControlRecordType>,
-    ) -> ControlVerdict {
+    ) -> ControlDecision {
         self.reach(header.last_offset());
         let producer_id = header.producer_id;
-        let mut verdict =
-            ControlVerdict { can_go: header.record_count == 0, aborted: None, is_unknown: false };
+        let mut decision =
+            ControlDecision { is_removable: header.record_count == 0, aborted: None, is_unknown: false };
         match kind {
             Some(ControlRecordType::Abort) => {
                 let known = self.aborted.remove(&producer_id);
-                verdict.aborted = known.filter(|known| known.has_batch).map(|known| known.entry);
-                verdict.can_go = verdict.aborted.is_none();
-                verdict.is_unknown = self.committed.remove(&producer_id);
+                decision.aborted = known.filter(|known| known.has_batch).map(|known| known.entry);
+                decision.is_removable = decision.aborted.is_none();
+                decision.is_unknown = self.committed.remove(&producer_id);
             }
-            Some(ControlRecordType::Commit) => verdict.can_go = !self.committed.remove(&producer_id),
+            Some(ControlRecordType::Commit) => decision.is_removable = !self.committed.remove(&producer_id),
             _ => {}
         }
-        verdict
+        decision
     }
 
-    /// The walk has come to `offset`.
+    /// Activates the aborted transactions that start at or before `offset`.
     fn reach(&mut self, offset: Offset) {
         while let Some(first) = self.ahead.first_entry()
             && first.key().0 <= offset

@@ -1,4 +1,4 @@
-//! A segment in the making: under its `.cleaned` names until it is whole and synced.
+//! Writer of a cleaned segment, which keeps its `.cleaned` names until it is complete and synced.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -14,15 +14,15 @@ use crate::io::{Disk, DiskFile, OpenMode, StorageError};
 use crate::layout::{FileKind, FileName, FileState};
 use crate::segment::Segment;
 
-/// Bytes that are gathered before they are written.
+/// Size of the write buffer in bytes.
 const BUFFER_SIZE: usize = 256 << 10;
-/// So many bytes are written before they are synced: a sync of all at the end would hold up the syncs of others.
+/// Number of bytes written between syncs. One large sync at the end would delay the syncs of other logs.
 const SYNC_SIZE: u64 = 8 << 20;
 
-/// A `.cleaned` segment that grows.
+/// A `.cleaned` segment being written.
 #[derive(Debug)]
 pub(super) struct CleanedSegment {
-    /// Its indexes and sizes, as of all batches, written or not.
+    /// Indexes and sizes, including the batches that are still buffered.
     segment: Segment,
     file: Arc<dyn DiskFile>,
     /// Batches that are not written yet.
@@ -33,7 +33,7 @@ pub(super) struct CleanedSegment {
 }
 
 impl CleanedSegment {
-    /// An empty one. What is left of an earlier one is removed.
+    /// Creates an empty segment, removing any files left by an earlier attempt.
     pub(super) fn create(
         disk: &dyn Disk,
         dir: &Path,
@@ -60,7 +60,7 @@ impl CleanedSegment {
         if u64::from(self.segment.size) + bytes.len() as u64 > i32::MAX as u64 {
             return Err(CleanError::TooLarge { base_offset: self.segment.base_offset });
         }
-        self.segment.note_batch(&header, self.index_interval_bytes);
+        self.segment.on_batch_written(&header, self.index_interval_bytes);
         self.buffer.extend_from_slice(bytes);
         if self.buffer.len() >= BUFFER_SIZE { self.write().map_err(CleanError::Storage) } else { Ok(()) }
     }
@@ -70,8 +70,8 @@ impl CleanedSegment {
         self.segment.transactions.push(entry);
     }
 
-    /// Writes the rest, and the indexes, and makes all of it durable under the `.cleaned` names. The files get `modified` as the
-    /// time of their last change.
+    /// Writes the remaining batches and the indexes, and syncs everything under the `.cleaned` names. Sets
+    /// the log file's modification time to `modified`.
     pub(super) fn finish(
         mut self,
         disk: &dyn Disk,
@@ -80,7 +80,7 @@ impl CleanedSegment {
     ) -> Result<Segment, StorageError> {
         self.write()?;
         let base_offset = self.segment.base_offset;
-        self.segment.note_max_timestamp();
+        self.segment.index_max_timestamp();
         self.segment.spill_as(disk, |kind| cleaned(base_offset, kind).in_dir(dir))?;
         disk.set_modified(&cleaned(base_offset, FileKind::Log).in_dir(dir), modified)?;
         self.file.sync_data()?;
@@ -107,7 +107,7 @@ impl CleanedSegment {
     }
 }
 
-/// The name of a file of a segment in the making.
+/// Returns the `.cleaned` name of a segment file.
 pub(crate) const fn cleaned(offset: Offset, kind: FileKind) -> FileName {
     FileName { offset, kind, state: FileState::Cleaned }
 }

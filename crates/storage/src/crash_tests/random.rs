@@ -1,17 +1,18 @@
-//! Random workloads, crashed at every operation in ways drawn at random, until enough crashes were survived.
+//! Random workloads, crashed in random ways at every operation until a target number of crashes is reached.
 //!
-//! `cargo xtask crashes --count 1000000` runs this in a release build; every run of the tests does a part of it.
+//! `cargo xtask crashes --count 1000000` runs this in an optimized build. A normal test run does a small
+//! part.
 
 use ottla_protocol::random::Random;
 
 use super::*;
 
-/// How many crashes every run of the tests tries.
+/// Number of crashes in a normal test run.
 const COUNT_DEFAULT: u64 = 3_000;
-/// Ways in which each operation's disk is crashed.
+/// Number of crashes per operation.
 const WAYS: usize = 8;
 
-/// A source of numbers that are the same for the same seed (splitmix64).
+/// Seeded generator with helpers for the workload.
 struct Dice(Random);
 
 impl Dice {
@@ -24,7 +25,7 @@ impl Dice {
     }
 }
 
-/// The producers of a workload: new ones after whatever makes the log forget.
+/// The producers of a workload. They are replaced after a truncation, which rolls their state back.
 struct Producers {
     first_id: i64,
     sequences: [i32; 2],
@@ -40,7 +41,7 @@ impl Producers {
         *self = Self { first_id: self.first_id + 10, ..Self::next() };
     }
 
-    /// A batch of an idempotent producer, or one of a transaction, or the transaction's end.
+    /// Generates an idempotent batch, a transactional batch, or a transaction marker.
     fn step(&mut self, dice: &mut Dice, epoch: i32) -> Step {
         let at = dice.below(2) as usize;
         let id = self.first_id + at as i64;
@@ -78,7 +79,7 @@ fn workload(seed: u64) -> (Run, LogConfig) {
             21 => Step::DeleteBefore(dice.offset(start, end)),
             22 => Step::Restart,
             _ => {
-                // Whoever truncates follows a new leader.
+                // A replica truncates only when it follows a new leader.
                 epoch += 1;
                 producers.renew();
                 Step::Truncate(dice.offset(start, end))
@@ -90,33 +91,33 @@ fn workload(seed: u64) -> (Run, LogConfig) {
     (run, config)
 }
 
-/// Lives through the workload of a seed, and crashes it everywhere; how often.
+/// Runs the workload of `seed` and crashes it at every operation. Returns the number of crashes.
 fn crash_everywhere(seed: u64) -> u64 {
     let (run, config) = workload(seed);
     let (forks, config, mut dice) = (run.log.disk.take_forks(), Arc::new(config), Dice(Random::new(!seed)));
     let mut count = 0;
     for fork in &forks {
-        let at = run.promises.iter().rposition(|promise| promise.from < fork.operation);
-        let promise = &run.promises[at.unwrap_or(0)];
+        let at = run.guarantees.iter().rposition(|guarantee| guarantee.from < fork.operation);
+        let guarantee = &run.guarantees[at.unwrap_or(0)];
         let size = fork.write_size().unwrap_or(0);
         for way in 0..WAYS {
             let torn = dice.below(size as u64 + 1) as usize;
-            let survival = match way {
-                0 => Survival::Everything,
-                1 => Survival::Nothing,
-                2 | 3 => Survival::Prefix,
-                _ => Survival::Sectors { size: [512, 4096][way % 2] },
+            let crash_mode = match way {
+                0 => CrashMode::ProcessKill,
+                1 => CrashMode::LoseUnsynced,
+                2 | 3 => CrashMode::KeepPrefix,
+                _ => CrashMode::KeepSectors { size: [512, 4096][way % 2] },
             };
-            let disk = fork.crash(torn, survival, dice.below(u64::MAX));
-            let name = format!("seed {seed}, operation {}, {torn} bytes, {survival:?}", fork.operation);
-            check_crash(&disk, &config, promise, &name);
+            let disk = fork.crash(torn, crash_mode, dice.below(u64::MAX));
+            let name = format!("seed {seed}, operation {}, {torn} bytes, {crash_mode:?}", fork.operation);
+            check_crash(&disk, &config, guarantee, &name);
             count += 1;
         }
     }
     count
 }
 
-// How many crashes there are is the caller's to say.
+// The environment sets the number of crashes and the first seed.
 #[allow(clippy::disallowed_methods)]
 #[test]
 fn random_workloads_survive_every_crash() {

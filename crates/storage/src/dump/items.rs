@@ -15,28 +15,28 @@ use crate::producer_state::snapshot::SnapshotEntry;
 /// One line of a dump.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DumpItem {
-    /// A segment begins.
+    /// Start of a segment.
     LogStart(Offset),
-    /// A metadata snapshot begins.
+    /// Start of a metadata snapshot.
     Snapshot(SnapshotName),
-    /// The bootstrap snapshot begins.
+    /// Start of the bootstrap snapshot.
     Bootstrap,
     /// A batch.
     Batch(Box<BatchItem>),
-    /// A record of the batch before.
+    /// A record of the preceding batch.
     Record(Box<RecordItem>),
-    /// Bytes at the end that are no batch.
+    /// Bytes at the end of the file that are not a valid batch.
     TrailingBytes {
-        /// How many.
+        /// Number of bytes.
         size: u64,
-        /// What is wrong with them.
+        /// Description of the problem.
         reason: String,
     },
     /// An entry of an offset index.
     OffsetEntry {
         /// Last offset of the batch.
         offset: Offset,
-        /// Where it begins.
+        /// Byte position of the batch.
         position: u32,
     },
     /// An entry of a time index.
@@ -48,24 +48,24 @@ pub enum DumpItem {
     },
     /// An entry of a transaction index.
     AbortedTransaction(AbortedTransactionEntry),
-    /// A producer of a snapshot.
+    /// An entry of a producer snapshot.
     Producer(SnapshotEntry),
-    /// An entry of the leader epochs.
+    /// An entry of the leader epoch checkpoint.
     Epoch(EpochEntry),
 }
 
-/// A batch, as its header tells it.
+/// The header fields of a batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BatchItem {
-    /// Where it begins, in bytes.
+    /// Byte position in the file.
     pub position: u64,
     /// Size in bytes.
     pub size: usize,
-    /// First offset; `None` for a compressed set of old.
+    /// First offset, or `None` for a compressed legacy message set.
     pub base_offset: Option<Offset>,
     /// Last offset.
     pub last_offset: Offset,
-    /// Count of records; `None` for magic 0 and 1.
+    /// Number of records, or `None` for magic 0 and 1.
     pub count: Option<i32>,
     /// Sequence of the first record, -1 if none.
     pub base_sequence: i32,
@@ -77,19 +77,19 @@ pub struct BatchItem {
     pub producer_epoch: ProducerEpoch,
     /// Epoch of the leader, -1 if not known.
     pub leader_epoch: LeaderEpoch,
-    /// It belongs to a transaction.
+    /// The batch is transactional.
     pub is_transactional: bool,
-    /// It holds control records.
+    /// The batch holds control records.
     pub is_control: bool,
-    /// When compaction may drop its tombstones.
+    /// Time from which compaction may remove the batch's tombstones.
     pub delete_horizon: Option<Timestamp>,
-    /// Whose clock the timestamps come from; `None` for magic 0.
+    /// Timestamp type, or `None` for magic 0.
     pub timestamp_type: Option<TimestampType>,
     /// Largest timestamp.
     pub max_timestamp: Timestamp,
-    /// Format.
+    /// Message format version.
     pub magic: i8,
-    /// Codec; `None` if the code names none.
+    /// Codec, or `None` if the codec id is unknown.
     pub compression: Option<Compression>,
     /// CRC as stored.
     pub crc: u32,
@@ -102,7 +102,7 @@ pub struct BatchItem {
 pub struct RecordItem {
     /// Its offset.
     pub offset: Offset,
-    /// Whose clock its timestamp comes from; `None` for magic 0.
+    /// Timestamp type, or `None` for magic 0.
     pub timestamp_type: Option<TimestampType>,
     /// Its timestamp.
     pub timestamp: Timestamp,
@@ -114,16 +114,16 @@ pub struct RecordItem {
     pub value: Option<Vec<u8>>,
     /// Its headers.
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    /// What it says if it is a control record.
+    /// The decoded content of a control record.
     pub control: Option<ControlItem>,
 }
 
 /// A control record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ControlItem {
-    /// `COMMIT`, `ABORT`, `LEADER_CHANGE` and so on; `UNKNOWN` if the type is from the future.
+    /// `COMMIT`, `ABORT`, `LEADER_CHANGE` and so on, or `UNKNOWN` for an unsupported type.
     pub kind: &'static str,
-    /// Epoch of the transaction coordinator, of a marker.
+    /// Coordinator epoch of a transaction marker.
     pub coordinator_epoch: Option<i32>,
 }
 
@@ -255,7 +255,7 @@ const fn timestamp_type_name(timestamp_type: Option<TimestampType>) -> &'static 
 }
 
 impl DumpItem {
-    /// The item as one JSON object. Keys and values that are not UTF-8 come as arrays of bytes.
+    /// Converts the item to one JSON object. Keys and values that are not UTF-8 become arrays of bytes.
     #[must_use]
     pub fn to_json(&self) -> Value {
         match self {

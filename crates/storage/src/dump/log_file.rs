@@ -12,14 +12,14 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 use super::items::{BatchItem, ControlItem, DumpItem, RecordItem};
 use super::{DumpError, DumpOptions};
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch};
 use crate::error::StorageError;
 use crate::io::{Disk, DiskFile, OpenMode};
-use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch};
 
-/// Most that the records of one batch may decompress to, in bytes.
+/// Maximum decompressed size of one batch in bytes.
 const DECOMPRESSED_SIZE_MAX: usize = 1 << 30;
 
-/// Tells the batches of a file, and their records if asked.
+/// Dumps the batches of a file, and their records if `options` selects them.
 pub(super) fn dump(
     disk: &dyn Disk,
     path: &Path,
@@ -28,7 +28,7 @@ pub(super) fn dump(
     visit: &mut dyn FnMut(&DumpItem) -> ControlFlow<()>,
 ) -> Result<Vec<String>, DumpError> {
     let mut dump = Dump { problems: Vec::new(), last_offset: None, options, visit };
-    if dump.tell(start).is_continue() {
+    if dump.emit(start).is_continue() {
         dump.batches(&Headers::open(disk, path)?)?;
     }
     Ok(dump.problems)
@@ -43,7 +43,7 @@ struct Dump<'a> {
 }
 
 impl Dump<'_> {
-    fn tell(&mut self, item: &DumpItem) -> ControlFlow<()> {
+    fn emit(&mut self, item: &DumpItem) -> ControlFlow<()> {
         if self.options.verify_only { ControlFlow::Continue(()) } else { (self.visit)(item) }
     }
 
@@ -60,7 +60,7 @@ impl Dump<'_> {
                         let rest = u64::from(size - position);
                         self.problems.push(format!("{rest} bytes at the end are no batch: {error}"));
                         let item = DumpItem::TrailingBytes { size: rest, reason: error.to_string() };
-                        let _ = self.tell(&item);
+                        let _ = self.emit(&item);
                     }
                     return Ok(());
                 }
@@ -79,7 +79,7 @@ impl Dump<'_> {
         if !item.is_valid {
             self.problems.push(format!("the crc of the batch at position {position} does not match"));
         }
-        self.tell(&DumpItem::Batch(Box::new(item)))?;
+        self.emit(&DumpItem::Batch(Box::new(item)))?;
         if !self.options.records {
             return ControlFlow::Continue(());
         }
@@ -98,7 +98,7 @@ impl Dump<'_> {
                 self.problems.push(format!("offset {last} is followed by {}", record.offset));
             }
             self.last_offset = Some(record.offset);
-            self.tell(&DumpItem::Record(Box::new(record)))?;
+            self.emit(&DumpItem::Record(Box::new(record)))?;
         }
         ControlFlow::Continue(())
     }
@@ -230,7 +230,7 @@ impl Headers {
         Ok(Self { file, size })
     }
 
-    /// The header at a position; `None` if there is no batch.
+    /// Reads the header at `position`. Returns `None` if no valid batch starts there.
     pub(super) fn at(&self, position: u32) -> Result<Option<AnyHeader>, StorageError> {
         if position >= self.size {
             return Ok(None);
@@ -240,19 +240,19 @@ impl Headers {
         Ok(reader.at(position).map_err(ReadFault::into_storage)?.ok())
     }
 
-    /// The headers one by one.
-    pub(super) const fn walk(self) -> Walk {
-        Walk { headers: self, position: 0 }
+    /// Returns a cursor over all headers.
+    pub(super) const fn cursor(self) -> HeaderCursor {
+        HeaderCursor { headers: self, position: 0 }
     }
 }
 
-/// A walk over the headers of a log file.
-pub(super) struct Walk {
+/// A cursor over the batch headers of a log file.
+pub(super) struct HeaderCursor {
     headers: Headers,
     position: u32,
 }
 
-impl Walk {
+impl HeaderCursor {
     pub(super) fn next(&mut self) -> Result<Option<AnyHeader>, StorageError> {
         let header = self.headers.at(self.position)?;
         if let Some(header) = &header {

@@ -36,7 +36,7 @@ fn example() -> Fixture {
 }
 
 #[test]
-fn a_log_is_told_as_kafka_tells_it() {
+fn log_dump_matches_kafka_format() {
     let (lines, problems) = dump_lines(&example(), "00000000000000000000.log", &DEEP);
     assert_eq!(problems, [""; 0]);
     let without_crc: Vec<_> = lines.iter().map(|line| line.split(" crc: ").next().unwrap()).collect();
@@ -64,27 +64,27 @@ fn a_log_is_told_as_kafka_tells_it() {
 }
 
 #[test]
-fn the_other_files_are_told_too() {
+fn indexes_snapshots_and_checkpoints_are_dumped() {
     let log = example();
-    let told = |name| dump_lines(&log, name, &DEEP).0;
-    assert_eq!(told("00000000000000000000.index"), ["offset: 2 position: 89", "offset: 3 position: 162"]);
-    assert_eq!(told("00000000000000000000.timeindex"), ["timestamp: 1001 offset: 1"]);
+    let lines = |name| dump_lines(&log, name, &DEEP).0;
+    assert_eq!(lines("00000000000000000000.index"), ["offset: 2 position: 89", "offset: 3 position: 162"]);
+    assert_eq!(lines("00000000000000000000.timeindex"), ["timestamp: 1001 offset: 1"]);
     assert_eq!(
-        told("00000000000000000000.txnindex"),
+        lines("00000000000000000000.txnindex"),
         ["version: 0 producerId: 9 firstOffset: 2 lastOffset: 3 lastStableOffset: 4"]
     );
     assert_eq!(
-        told("00000000000000000004.snapshot"),
+        lines("00000000000000000004.snapshot"),
         ["producerId: 9 producerEpoch: 1 coordinatorEpoch: 0 currentTxnFirstOffset: OptionalLong.empty \
           lastTimestamp: 0 firstSequence: 0 lastSequence: 0 lastOffset: 2 offsetDelta: 0 timestamp: 0"]
     );
-    assert_eq!(told("leader-epoch-checkpoint"), ["leaderEpoch: 2 startOffset: 0"]);
+    assert_eq!(lines("leader-epoch-checkpoint"), ["leaderEpoch: 2 startOffset: 0"]);
     let error = dump(&log.disk, &log.path("partition.metadata"), &DEEP, &mut |_| ControlFlow::Continue(()));
     assert!(matches!(error, Err(DumpError::UnknownFile(_))));
 }
 
 #[test]
-fn problems_are_found() {
+fn corrupt_files_are_reported() {
     let problems = |name: &str, change: &dyn Fn(&mut Vec<u8>)| {
         let log = example();
         log.disk.corrupt(&log.path(name), change);
@@ -105,7 +105,7 @@ fn problems_are_found() {
 }
 
 #[test]
-fn a_dump_ends_where_it_is_told_to() {
+fn dump_stops_at_break_or_max_bytes() {
     let log = example();
     let mut count = 0;
     dump(&log.disk, &log.path("00000000000000000000.log"), &DEEP, &mut |_| {
@@ -120,7 +120,7 @@ fn a_dump_ends_where_it_is_told_to() {
 }
 
 #[test]
-fn a_metadata_snapshot_is_told_as_a_log() {
+fn metadata_snapshot_is_dumped_like_log() {
     let log = example();
     let bytes = log.disk.contents(&log.path("00000000000000000000.log")).unwrap();
     let name = "00000000000000000004-0000000002.checkpoint";

@@ -1,4 +1,4 @@
-//! Finding the entries around an offset, in memory or in the file.
+//! Offset index lookup, across the entries in memory and in the file.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -7,15 +7,15 @@ use ottla_protocol::types::Offset;
 
 use super::offset::OffsetEntry;
 use super::{IndexEntry, SparseIndex};
+use crate::batch_scanner::{Access, ReadFault, read_at};
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{FileKind, FileName};
-use crate::walk::{Access, ReadFault, read_at};
 
-/// So many entries are read at once.
+/// Number of entries per block read.
 const BLOCK_ENTRIES: u32 = 512;
 const BLOCK_SIZE: usize = BLOCK_ENTRIES as usize * OffsetEntry::SIZE;
 
-/// The last block that was read of an index file: a reader that goes on where it was finds its next entries here.
+/// Cache of the last block read from an index file. A sequential reader finds its next entries here.
 #[derive(Debug)]
 pub(crate) struct IndexBlock {
     file: Arc<dyn DiskFile>,
@@ -27,19 +27,19 @@ pub(crate) struct IndexBlock {
 
 /// The entries around a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Neighbours {
-    /// The last entry at or below it.
+pub(crate) struct Neighbors {
+    /// The last entry at or below the key.
     pub floor: Option<OffsetEntry>,
-    /// The entry after it.
+    /// The first entry above the key.
     pub next: Option<OffsetEntry>,
 }
 
-/// What entries are looked up by: both ascend.
+/// Lookup key. The index is sorted by both kinds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Key {
     /// An offset relative to the segment's base.
     Offset(u32),
-    /// A position.
+    /// A byte position in the segment.
     Position(u32),
 }
 
@@ -62,42 +62,42 @@ impl Key {
     }
 }
 
-/// The entries around `key` in the index of a segment, which is in the directory `dir`.
-pub(crate) fn neighbours(
+/// Finds the entries around `key` in the offset index of the segment at `segment` in `dir`.
+pub(crate) fn neighbors(
     index: &SparseIndex<OffsetEntry>,
     key: Key,
     block: &mut Option<IndexBlock>,
     (disk, dir, segment): (&dyn Disk, &Path, Offset),
     access: Access,
-) -> Result<Neighbours, ReadFault> {
+) -> Result<Neighbors, ReadFault> {
     let tail = index.tail();
     if index.written() == 0 || tail.first().is_some_and(|first| key.is_at_or_above(first)) {
         let at = tail.partition_point(|entry| key.is_at_or_above(entry));
         let floor = at.checked_sub(1).map(|at| tail[at]);
-        return Ok(Neighbours { floor, next: tail.get(at).copied() });
+        return Ok(Neighbors { floor, next: tail.get(at).copied() });
     }
     let written = index.written();
     let last = index.last_written.map_or(0, |last| key.of(&last));
     let (mut low, mut high) = (0, (written - 1) / BLOCK_ENTRIES);
-    // Entries are spread evenly as a rule: the first guess is mostly right.
+    // Entries are usually spread evenly, so interpolation tends to hit the right block.
     let share = u64::from(key.target().min(last)) * u64::from(written) / (u64::from(last) + 1);
     let mut number = ((share / u64::from(BLOCK_ENTRIES)) as u32).min(high);
-    let (mut floor_before, mut next_behind) = (None, tail.first().copied());
+    let (mut floor_before, mut next_after) = (None, tail.first().copied());
     loop {
         let entries = read_block(block, (disk, dir, segment), number, written, access)?;
         let at = entries.partition_point(|entry| key.is_at_or_above(entry));
         if at == 0 && number > low {
-            next_behind = entries.first();
+            next_after = entries.first();
             high = number - 1;
         } else if at == entries.len() && number < high {
             floor_before = entries.last();
             low = number + 1;
         } else {
             let floor = at.checked_sub(1).map(|at| entries.get(at)).or(floor_before);
-            let next = if at < entries.len() { Some(entries.get(at)) } else { next_behind };
-            return Ok(Neighbours { floor, next });
+            let next = if at < entries.len() { Some(entries.get(at)) } else { next_after };
+            return Ok(Neighbors { floor, next });
         }
-        // A neighbour first: the guess was close.
+        // Try the adjacent block next, because the estimate was close.
         number = number.clamp(low, high);
     }
 }
@@ -154,7 +154,8 @@ fn read_block<'a>(
         (read.number, read.size) = (number, 0);
         let position = u64::from(number) * BLOCK_SIZE as u64;
         let got = read_at(&read.file, access, &mut read.bytes[..size], position)?;
-        // A file that was cut behind our back has fewer; what is missing is found by the walk over the batches.
+        // An externally truncated file has fewer entries. The caller's scan of the batches covers the missing
+        // ones.
         read.size = got / OffsetEntry::SIZE * OffsetEntry::SIZE;
         *block = Some(read);
     }
@@ -196,12 +197,12 @@ mod tests {
             let entry = |at: usize| {
                 offsets.get(at).map(|offset| OffsetEntry { relative_offset: *offset, position: at as u32 })
             };
-            let expected = Neighbours { floor: at.checked_sub(1).and_then(entry), next: entry(at) };
-            let place = (&disk as &dyn Disk, dir, Offset(0));
-            let found = neighbours(&index, Key::Offset(target), &mut block, place, Access::Wait).unwrap();
+            let expected = Neighbors { floor: at.checked_sub(1).and_then(entry), next: entry(at) };
+            let location = (&disk as &dyn Disk, dir, Offset(0));
+            let found = neighbors(&index, Key::Offset(target), &mut block, location, Access::Wait).unwrap();
             assert_eq!(found, expected, "{target}");
             let by_position =
-                neighbours(&index, Key::Position(at as u32), &mut block, place, Access::Wait).unwrap();
+                neighbors(&index, Key::Position(at as u32), &mut block, location, Access::Wait).unwrap();
             assert_eq!(
                 (by_position.floor, by_position.next),
                 (entry(at.min(offsets.len() - 1)), entry(at + 1))
@@ -210,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_found_in_memory_and_in_the_file() {
+    fn entries_are_found_in_memory_and_in_file() {
         let even: Vec<u32> = (1..=1300).map(|at| at * 3).collect();
         for in_memory in [0, 1, 276, 788, 1300] {
             check(&even, in_memory);
@@ -220,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_found_however_they_are_spread() {
+    fn unevenly_spread_entries_are_found() {
         let growing: Vec<u32> = (1..=1600).map(|at| at * at / 300 + at).collect();
         check(&growing, 7);
         let clustered: Vec<u32> = (0..1100).chain(5000..5600).collect();
@@ -228,19 +229,19 @@ mod tests {
     }
 
     #[test]
-    fn a_cold_block_is_said_to_be_cold() {
+    fn uncached_block_returns_cold_read() {
         let (disk, dir) = (SimulatedDisk::new(0), Path::new("/"));
         let index = index(&disk, dir, &[1, 2, 3], 0);
         disk.evict();
-        let place = (&disk as &dyn Disk, dir, Offset(0));
+        let location = (&disk as &dyn Disk, dir, Offset(0));
         let mut block = None;
         let Err(ReadFault::Cold(cold)) =
-            neighbours(&index, Key::Offset(2), &mut block, place, Access::Cached)
+            neighbors(&index, Key::Offset(2), &mut block, location, Access::Cached)
         else {
             panic!("it is cold");
         };
         cold.run().unwrap();
-        let found = neighbours(&index, Key::Offset(2), &mut block, place, Access::Cached).unwrap();
+        let found = neighbors(&index, Key::Offset(2), &mut block, location, Access::Cached).unwrap();
         assert_eq!(found.floor.map(|floor| floor.relative_offset), Some(2));
     }
 }

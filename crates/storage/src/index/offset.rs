@@ -1,4 +1,4 @@
-//! The offset index: which batch lies where. An entry says that the batch whose last offset it has begins at its position.
+//! The offset index. Each entry maps the last offset of a batch to the batch's position in the segment.
 //!
 //! ```text
 //! i32 offset relative to the segment's base | i32 position           ascending in both
@@ -11,9 +11,9 @@ use super::IndexEntry;
 /// An entry of the offset index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct OffsetEntry {
-    /// Last offset of the batch, less the segment's base offset. At most 2³¹ - 1.
+    /// Last offset of the batch, relative to the segment's base offset. At most 2³¹ - 1.
     pub relative_offset: u32,
-    /// Where the batch begins, in bytes.
+    /// Byte position of the batch.
     pub position: u32,
 }
 
@@ -34,7 +34,7 @@ fn be_u32(bytes: &[u8]) -> u32 {
     u32::from_be_bytes([bytes[0], bytes[1], bytes[2], bytes[3]])
 }
 
-/// All entries in the bytes of an index file. Bytes that do not make a whole entry at the end are left out.
+/// Decodes all entries of an index file, ignoring an incomplete entry at the end.
 pub fn entries(bytes: &[u8]) -> impl Iterator<Item = OffsetEntry> + '_ {
     bytes.chunks_exact(OffsetEntry::SIZE).map(OffsetEntry::decode)
 }

@@ -1,5 +1,5 @@
-//! The time index: up to which offset no timestamp is larger. An entry says that its timestamp is the largest of all batches up
-//! to the one that ends with its offset, which has it.
+//! The time index. Each entry holds the largest timestamp so far, and the last offset of the batch that
+//! contains it.
 //!
 //! ```text
 //! i64 timestamp | i32 offset relative to the segment's base          ascending in both
@@ -16,7 +16,7 @@ use super::IndexEntry;
 pub struct TimeEntry {
     /// Largest timestamp so far.
     pub timestamp: Timestamp,
-    /// Last offset of the batch that has it, less the segment's base offset. At most 2³¹ - 1.
+    /// Last offset of the batch that has it, relative to the segment's base offset. At most 2³¹ - 1.
     pub relative_offset: u32,
 }
 
@@ -37,7 +37,7 @@ impl IndexEntry for TimeEntry {
     }
 }
 
-/// All entries in the bytes of an index file. Bytes that do not make a whole entry at the end are left out.
+/// Decodes all entries of an index file, ignoring an incomplete entry at the end.
 pub fn entries(bytes: &[u8]) -> impl Iterator<Item = TimeEntry> + '_ {
     bytes.chunks_exact(TimeEntry::SIZE).map(TimeEntry::decode)
 }

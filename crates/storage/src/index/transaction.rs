@@ -1,8 +1,8 @@
-//! The transaction index: the aborted transactions whose markers are in the segment, so that readers of committed records can
-//! skip what they wrote. There is no file if there are none.
+//! The transaction index: the aborted transactions whose markers are in the segment, so that `read_committed`
+//! consumers can skip their records. A segment without any has no file.
 //!
 //! ```text
-//! i16 version (0) | i64 producer id | i64 first offset | i64 last offset (the marker's) | i64 last stable offset after it
+//! i16 version (0) | i64 producer id | i64 first offset | i64 marker offset | i64 last stable offset
 //! ```
 //!
 //! Source: KIP-98; Kafka `TransactionIndex`, `AbortedTxn`.
@@ -17,7 +17,7 @@ use crate::io::{Disk, OpenMode, read_file};
 
 const VERSION: i16 = 0;
 const ENTRY_SIZE: usize = 2 + 4 * 8;
-/// Aborted transactions of one segment: 7 million are 256 MB.
+/// Maximum size of the file in bytes, enough for 7 million entries.
 const FILE_SIZE_MAX: u64 = 256 << 20;
 
 /// An aborted transaction.
@@ -29,7 +29,7 @@ pub struct AbortedTransactionEntry {
     pub first_offset: Offset,
     /// Offset of its marker.
     pub last_offset: Offset,
-    /// Last stable offset once the marker was written: no later entry concerns offsets below it.
+    /// Last stable offset after the marker was written. No later entry covers offsets below it.
     pub last_stable_offset: Offset,
 }
 
@@ -43,10 +43,10 @@ impl AbortedTransactionEntry {
     }
 }
 
-/// An index file that cannot be understood.
+/// A malformed transaction index.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactionIndexError {
-    /// A version from the future.
+    /// An entry has an unsupported version.
     #[error("unknown version {version} of entry {index} of the transaction index")]
     Version {
         /// Index of the entry.
@@ -54,7 +54,7 @@ pub enum TransactionIndexError {
         /// Its version.
         version: i16,
     },
-    /// Offsets that contradict each other, the entry before, or the segment.
+    /// An entry's offsets are inconsistent with each other, with the previous entry, or with the segment.
     #[error("entry {index} of the transaction index is out of order")]
     Order {
         /// Index of the entry.
@@ -62,8 +62,8 @@ pub enum TransactionIndexError {
     },
 }
 
-/// All entries in the bytes of the index of the segment at `base_offset`. Bytes that do not make a whole entry at the end are
-/// left out, as Kafka does.
+/// Decodes all entries of the index of the segment at `base_offset`. Like Kafka, ignores an incomplete entry
+/// at the end.
 pub fn entries(
     bytes: &[u8],
     base_offset: Offset,
@@ -93,16 +93,16 @@ pub fn entries(
 /// The transaction index of one segment.
 #[derive(Debug, Default)]
 pub(crate) struct TransactionIndex {
-    /// All entries, once they were needed or the segment is being written.
+    /// All entries, once they have been loaded or the segment is being written.
     entries: Option<Vec<AbortedTransactionEntry>>,
-    /// Entries in the file.
+    /// Number of entries in the file.
     written: usize,
-    /// There is a file.
+    /// The file exists.
     has_file: bool,
 }
 
 impl TransactionIndex {
-    /// The index of a segment that has a file or not; it is read when it is needed.
+    /// Creates the index of an existing segment. The file, if any, is read on demand.
     pub(crate) const fn on_disk(has_file: bool) -> Self {
         Self { entries: None, written: 0, has_file }
     }
@@ -111,12 +111,12 @@ impl TransactionIndex {
         self.has_file
     }
 
-    /// Whether there is certainly no entry.
+    /// Returns `true` if the index is known to be empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.entries.as_ref().map_or(!self.has_file, Vec::is_empty)
     }
 
-    /// The entries. `Ok(Err)` if the file cannot be understood.
+    /// Returns the entries, reading them if necessary. Returns `Ok(Err)` if the file is malformed.
     pub(crate) fn load(
         &mut self,
         disk: &dyn Disk,
@@ -136,7 +136,7 @@ impl TransactionIndex {
         Ok(Ok(self.loaded()))
     }
 
-    /// The entries, as far as they are known without reading the file.
+    /// Returns the entries if they are known without reading the file.
     pub(crate) fn known(&self) -> Option<&[AbortedTransactionEntry]> {
         match &self.entries {
             Some(entries) => Some(entries),
@@ -145,31 +145,31 @@ impl TransactionIndex {
         }
     }
 
-    /// The entries that were loaded or replaced.
+    /// Returns the entries that are in memory.
     pub(crate) fn loaded(&self) -> &[AbortedTransactionEntry] {
         self.entries.as_deref().unwrap_or_default()
     }
 
-    /// Takes the place of what the file holds, which is written anew with the next spill.
+    /// Replaces all entries. The next spill rewrites the file.
     pub(crate) fn replace(&mut self, entries: Vec<AbortedTransactionEntry>) {
         self.entries = Some(entries);
         self.written = 0;
     }
 
-    /// Forgets what was read of a file that has everything.
+    /// Drops the in-memory entries if all of them are in the file.
     pub(crate) fn release(&mut self) {
         if self.entries.as_ref().is_some_and(|entries| self.written == entries.len()) {
             self.entries = None;
         }
     }
 
-    /// Adds an entry behind those that there are, which must be known.
+    /// Appends an entry. Panics if the existing entries are not known.
     pub(crate) fn push(&mut self, entry: AbortedTransactionEntry) {
-        assert!(self.known().is_some(), "an entry behind entries that are not known");
+        assert!(self.known().is_some(), "existing entries must be loaded before a push");
         self.entries.get_or_insert_default().push(entry);
     }
 
-    /// Writes what the file lacks. Not synced. Does nothing if it lacks nothing.
+    /// Writes any entries that are not yet in the file. Does not sync.
     pub(crate) fn spill(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         let Some(entries) = &self.entries else { return Ok(()) };
         if self.written == entries.len() {
@@ -185,7 +185,7 @@ impl TransactionIndex {
         Ok(())
     }
 
-    /// Drops the entries, which must be loaded, whose markers are at `offset` or behind.
+    /// Removes the entries whose markers are at or after `offset`. The entries must be loaded.
     pub(crate) fn truncate(
         &mut self,
         disk: &dyn Disk,
@@ -202,7 +202,7 @@ impl TransactionIndex {
         Ok(())
     }
 
-    /// Begins anew, for a segment that is scanned from its beginning.
+    /// Removes all entries and the file, before a scan from the start of the segment.
     pub(crate) fn reset(&mut self, disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
         if self.has_file {
             disk.remove_file(path)?;
@@ -231,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_are_appended_read_and_cut() {
+    fn entries_are_appended_read_and_truncated() {
         let (disk, path) = (SimulatedDisk::new(0), Path::new("/a.txnindex"));
         let mut index = TransactionIndex::default();
         index.spill(&disk, path).unwrap();
@@ -252,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_refused() {
+    fn corrupt_file_is_rejected() {
         let mut bytes = Vec::new();
         entry(1, 10, 12).encode(&mut bytes);
         entry(2, 11, 15).encode(&mut bytes);
@@ -261,7 +261,7 @@ mod tests {
         assert_eq!(
             entries(&[0; ENTRY_SIZE], Offset(0)),
             Err(TransactionIndexError::Order { index: 0 }),
-            "what a power cut leaves of a write"
+            "zeros left by a power loss"
         );
         assert_eq!(entries(&bytes, Offset(13)), Err(TransactionIndexError::Order { index: 0 }));
         let mut wrong = bytes.clone();

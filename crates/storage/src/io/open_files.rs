@@ -2,8 +2,8 @@
 //!
 //! ```text
 //!  0 ───────────────── 1/2 ──────────────── 3/4 ─────────────── limit
-//!    segment files stay │ idle files are     │ responses and flushes no longer keep files open;
-//!    open after use     │ closed             │ the rest is for index, checkpoint and new files
+//!    segment files stay │ idle files are     │ responses and flushes keep no file open;
+//!    open after use     │ closed             │ the rest is for indexes, checkpoints, new files
 //! ```
 //!
 //! Any thread that opens a segment may close an idle one of any log, so no shard and no code path can hoard
@@ -15,7 +15,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
 
 use super::DiskFile;
 
-/// Maximum number of cache entries examined for one open, which keeps an open O(1) when most files are in use.
+/// Maximum number of cache entries examined for one open, which keeps an open O(1) when most files are in
+/// use.
 const SCAN_MAX: usize = 32;
 
 /// The open files of one [`Disk`](super::Disk). There is no limit until [`Self::set_limit`] is called.
@@ -162,7 +163,7 @@ mod tests {
     }
 
     #[test]
-    fn idle_files_are_reclaimed_below_the_limit() {
+    fn idle_files_are_reclaimed_below_limit() {
         let disk = SimulatedDisk::new(0);
         let idle = open(&disk);
         assert!(disk.files().reclaim());

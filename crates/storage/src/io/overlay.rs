@@ -1,7 +1,8 @@
-//! A disk that reads another one and keeps every change in memory: what a start, or a repair, would do can be tried without
-//! touching a byte.
+//! A copy-on-write overlay that reads from another disk and keeps all changes in memory. It allows a dry run
+//! of recovery or repair.
 //!
-//! Syncs do nothing, and a lock is always granted: whoever looks at a directory that is in use must know that it changes.
+//! Syncs do nothing and locks are always granted, so a caller that inspects a directory in use must expect
+//! concurrent changes.
 
 mod file;
 #[cfg(test)]
@@ -20,26 +21,26 @@ use super::{
 };
 use file::{Content, OverlayFile};
 
-/// What is different from the disk below, by path. What is not here is as it is there.
+/// Differences from the underlying disk, by path.
 type Differences = BTreeMap<PathBuf, Node>;
 
 #[derive(Clone, Debug)]
 enum Node {
-    /// A file that was made, written to or moved.
+    /// A file that was created, written or renamed.
     File(Arc<Content>),
-    /// A directory that was made (`None`), or that shows one of the disk below, which was moved.
+    /// A directory that was created (`None`), or renamed from this path on the underlying disk.
     Dir(Option<PathBuf>),
     Gone,
 }
 
-/// Where something is.
-enum Place {
+/// Result of resolving a path.
+enum Location {
     Here(Node),
-    /// On the disk below, if anywhere.
+    /// The path to look up on the underlying disk.
     Below(PathBuf),
 }
 
-/// Another disk, with changes of its own on top. Clones are the same disk.
+/// A disk with in-memory changes on top of another disk. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct OverlayDisk {
     below: Arc<dyn Disk>,
@@ -47,13 +48,13 @@ pub struct OverlayDisk {
 }
 
 impl OverlayDisk {
-    /// A disk that has what `below` has, and leaves it alone.
+    /// Creates an overlay that never modifies `below`.
     #[must_use]
     pub fn new(below: Arc<dyn Disk>) -> Self {
         Self { below, differences: Arc::default() }
     }
 
-    /// This disk, as the trait.
+    /// Returns this disk as a trait object.
     #[must_use]
     pub fn shared(&self) -> Arc<dyn Disk> {
         Arc::new(self.clone())
@@ -63,13 +64,14 @@ impl OverlayDisk {
         self.differences.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The file at `path`, taken over from the disk below if it is there.
-    fn take_over(&self, path: &Path) -> Result<Option<Arc<Content>>, StorageError> {
-        let place = find(&self.differences(), path);
-        match place {
-            Place::Here(Node::File(content)) => Ok(Some(content)),
-            Place::Here(Node::Dir(_) | Node::Gone) => Ok(None),
-            Place::Below(at) => match self.below.open(&at, OpenMode::ReadOnly) {
+    /// Returns the overlay's content for `path`, first adopting the file from the underlying disk if
+    /// necessary.
+    fn copy_up(&self, path: &Path) -> Result<Option<Arc<Content>>, StorageError> {
+        let location = find(&self.differences(), path);
+        match location {
+            Location::Here(Node::File(content)) => Ok(Some(content)),
+            Location::Here(Node::Dir(_) | Node::Gone) => Ok(None),
+            Location::Below(at) => match self.below.open(&at, OpenMode::ReadOnly) {
                 Ok(file) => {
                     let content = Arc::new(Content::of(file)?);
                     self.differences().insert(path.to_path_buf(), Node::File(Arc::clone(&content)));
@@ -83,12 +85,12 @@ impl OverlayDisk {
 
     fn is_dir(&self, path: &Path) -> bool {
         match find(&self.differences(), path) {
-            Place::Here(node) => matches!(node, Node::Dir(_)),
-            Place::Below(at) => self.below.list(&at).is_ok(),
+            Location::Here(node) => matches!(node, Node::Dir(_)),
+            Location::Below(at) => self.below.list(&at).is_ok(),
         }
     }
 
-    /// Takes away what is at `path` and below it; whether there was anything.
+    /// Removes `path` recursively. Returns `true` if it existed.
     fn remove(&self, path: &Path) -> Result<bool, StorageError> {
         let existed = self.exists(path)?;
         let mut differences = self.differences();
@@ -98,19 +100,19 @@ impl OverlayDisk {
     }
 }
 
-fn find(differences: &Differences, path: &Path) -> Place {
+fn find(differences: &Differences, path: &Path) -> Location {
     for ancestor in path.ancestors() {
         let Some(node) = differences.get(ancestor) else { continue };
         if ancestor == path {
-            return Place::Here(node.clone());
+            return Location::Here(node.clone());
         }
         let rest = path.strip_prefix(ancestor).unwrap_or(path);
         return match node {
-            Node::Dir(Some(shown)) => Place::Below(shown.join(rest)),
-            Node::Dir(None) | Node::File(_) | Node::Gone => Place::Here(Node::Gone),
+            Node::Dir(Some(shown)) => Location::Below(shown.join(rest)),
+            Node::Dir(None) | Node::File(_) | Node::Gone => Location::Here(Node::Gone),
         };
     }
-    Place::Below(path.to_path_buf())
+    Location::Below(path.to_path_buf())
 }
 
 fn failed(operation: Operation, path: &Path, kind: io::ErrorKind) -> StorageError {
@@ -124,11 +126,11 @@ impl Disk for OverlayDisk {
 
     fn open(&self, path: &Path, mode: OpenMode) -> Result<Arc<dyn DiskFile>, StorageError> {
         if mode == OpenMode::ReadOnly
-            && let Place::Below(at) = find(&self.differences(), path)
+            && let Location::Below(at) = find(&self.differences(), path)
         {
             return self.below.open(&at, mode);
         }
-        let content = match self.take_over(path)? {
+        let content = match self.copy_up(path)? {
             Some(content) => content,
             None if matches!(mode, OpenMode::ReadOnly | OpenMode::Existing) => {
                 return Err(failed(Operation::Open, path, io::ErrorKind::NotFound));
@@ -162,7 +164,7 @@ impl Disk for OverlayDisk {
             return Err(failed(Operation::Rename, from, io::ErrorKind::NotFound));
         }
         if !self.is_dir(from) {
-            let content = self.take_over(from)?;
+            let content = self.copy_up(from)?;
             let content = content.ok_or_else(|| failed(Operation::Rename, from, io::ErrorKind::NotFound))?;
             let mut differences = self.differences();
             differences.insert(to.to_path_buf(), Node::File(content));
@@ -171,9 +173,9 @@ impl Disk for OverlayDisk {
         }
         let mut differences = self.differences();
         let shown = match find(&differences, from) {
-            Place::Here(Node::Dir(shown)) => shown,
-            Place::Here(_) => None,
-            Place::Below(at) => Some(at),
+            Location::Here(Node::Dir(shown)) => shown,
+            Location::Here(_) => None,
+            Location::Below(at) => Some(at),
         };
         let inside: Vec<PathBuf> =
             differences.keys().filter(|at| at.starts_with(from) && *at != from).cloned().collect();
@@ -198,9 +200,9 @@ impl Disk for OverlayDisk {
     fn list(&self, dir: &Path) -> Result<Vec<Entry>, StorageError> {
         let differences = self.differences();
         let shown = match find(&differences, dir) {
-            Place::Here(Node::Dir(shown)) => shown,
-            Place::Here(_) => return Err(failed(Operation::List, dir, io::ErrorKind::NotFound)),
-            Place::Below(at) => Some(at),
+            Location::Here(Node::Dir(shown)) => shown,
+            Location::Here(_) => return Err(failed(Operation::List, dir, io::ErrorKind::NotFound)),
+            Location::Below(at) => Some(at),
         };
         let below = shown.map(|at| self.below.list(&at)).transpose()?.unwrap_or_default();
         let mut entries: BTreeMap<String, EntryKind> =
@@ -218,15 +220,15 @@ impl Disk for OverlayDisk {
 
     fn stat(&self, path: &Path) -> Result<Option<FileStat>, StorageError> {
         match find(&self.differences(), path) {
-            Place::Here(Node::File(content)) => Ok(Some(content.stat())),
-            Place::Here(Node::Dir(_)) => Ok(Some(FileStat { size: 0, modified: Timestamp(0) })),
-            Place::Here(Node::Gone) => Ok(None),
-            Place::Below(at) => self.below.stat(&at),
+            Location::Here(Node::File(content)) => Ok(Some(content.stat())),
+            Location::Here(Node::Dir(_)) => Ok(Some(FileStat { size: 0, modified: Timestamp(0) })),
+            Location::Here(Node::Gone) => Ok(None),
+            Location::Below(at) => self.below.stat(&at),
         }
     }
 
     fn set_modified(&self, path: &Path, modified: Timestamp) -> Result<(), StorageError> {
-        if let Some(content) = self.take_over(path)? {
+        if let Some(content) = self.copy_up(path)? {
             content.set_modified(modified);
         }
         Ok(())

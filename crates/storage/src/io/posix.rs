@@ -1,4 +1,4 @@
-//! The real file system. This file, and no other of the core, touches it.
+//! The real file system. No other module of the core accesses it.
 
 use std::io::{IoSlice, IoSliceMut};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -18,7 +18,7 @@ use super::{
     StorageError,
 };
 
-/// The system takes at most so many slices in one vectored write (`IOV_MAX`).
+/// Maximum number of slices in one vectored write (`IOV_MAX`).
 const SLICES_MAX: usize = 1024;
 
 /// Descriptors are a resource of the process, so all [`PosixDisk`] values share one count.
@@ -29,7 +29,7 @@ static OPEN_FILES: LazyLock<OpenFiles> = LazyLock::new(OpenFiles::default);
 pub struct PosixDisk;
 
 impl PosixDisk {
-    /// The disk, shared.
+    /// Returns this disk as a trait object.
     #[must_use]
     pub fn shared() -> Arc<dyn Disk> {
         Arc::new(Self)
@@ -50,11 +50,11 @@ impl Disk for PosixDisk {
         };
         let fd = open(path, flags).map_err(|errno| StorageError::new(Operation::Open, path, errno))?;
         let (path, _open) = (path.into(), OPEN_FILES.register());
-        Ok(Arc::new(PosixFile { fd, _open, path, is_read_as_asked: AtomicBool::new(false) }))
+        Ok(Arc::new(PosixFile { fd, _open, path, is_readahead_disabled: AtomicBool::new(false) }))
     }
 
     fn create_dir_all(&self, path: &Path) -> Result<(), StorageError> {
-        // The directory above exists as a rule: one call, not one per component.
+        // The parent usually exists, so try a single call first.
         match fs::mkdir(path, Mode::from_raw_mode(0o755)) {
             Ok(()) => Ok(()),
             Err(_) => std::fs::create_dir_all(path)
@@ -94,7 +94,7 @@ impl Disk for PosixDisk {
             }
             let mut file_type = entry.file_type();
             if matches!(file_type, FileType::Unknown | FileType::Symlink) {
-                // Some file systems do not tell, and a log directory may be a link.
+                // Some file systems do not report the type, and a log directory may be a symbolic link.
                 let Ok(stat) = fs::statat(&fd, entry.file_name(), AtFlags::empty()) else { continue };
                 file_type = FileType::from_raw_mode(stat.st_mode);
             }
@@ -148,8 +148,8 @@ impl Disk for PosixDisk {
         let failed = |errno| StorageError::new(Operation::Lock, path, errno);
         let flags = OFlags::RDWR | OFlags::CREATE | OFlags::CLOEXEC;
         let fd = fs::open(path, flags, Mode::from_raw_mode(0o644)).map_err(failed)?;
-        // Two kinds of lock, which do not see each other: `flock` keeps out a second taker within this process, and the POSIX
-        // lock is the one that Java's FileChannel takes.
+        // Take two independent locks. `flock` excludes a second holder within this process, and the POSIX
+        // lock excludes Java's `FileChannel`.
         match fs::flock(&fd, FlockOperation::NonBlockingLockExclusive) {
             Ok(()) => {}
             Err(Errno::WOULDBLOCK) => return Ok(None),
@@ -171,7 +171,7 @@ impl Disk for PosixDisk {
     }
 
     fn lifetime(&self, dir: &Path) -> Option<String> {
-        /// `STATX_MNT_ID_UNIQUE`, since Linux 6.8: the id of a mount that no later one gets.
+        /// `STATX_MNT_ID_UNIQUE`, since Linux 6.8: a mount id that is never reused.
         const MOUNT: StatxFlags = StatxFlags::from_bits_retain(0x4000);
         let boot = std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok()?;
         let stat = fs::statx(fs::CWD, dir, AtFlags::empty(), MOUNT).ok()?;
@@ -192,8 +192,8 @@ struct PosixFile {
     fd: OwnedFd,
     _open: Arc<()>,
     path: Box<Path>,
-    /// Whether the system brings just those pages from the disk that are asked for.
-    is_read_as_asked: AtomicBool,
+    /// Readahead has been disabled for this file.
+    is_readahead_disabled: AtomicBool,
 }
 
 impl PosixFile {
@@ -201,12 +201,13 @@ impl PosixFile {
         StorageError::new(operation, &self.path, errno)
     }
 
-    /// Ends reading ahead. It is the work of whoever touches a page, with as many megabytes as the system is set to: 20 ms for a thread
-    /// that must not wait. And what nobody asked for nobody checks (docs/decisions/0013).
-    fn read_as_asked(&self) {
-        if !self.is_read_as_asked.load(Ordering::Relaxed) {
-            self.is_read_as_asked.store(true, Ordering::Relaxed);
-            // Where the system cannot be told, it reads ahead.
+    /// Disables readahead. The thread that touches a page pays for it, up to the configured megabytes, which
+    /// can stall a shard for 20 ms. Pages that are read ahead would also bypass verification
+    /// (docs/decisions/0013).
+    fn disable_readahead(&self) {
+        if !self.is_readahead_disabled.load(Ordering::Relaxed) {
+            self.is_readahead_disabled.store(true, Ordering::Relaxed);
+            // If the hint is unsupported, readahead stays enabled.
             let _ = fs::fadvise(&self.fd, 0, None, Advice::Random);
         }
     }
@@ -232,7 +233,7 @@ impl DiskFile for PosixFile {
     }
 
     fn read_cached_at(&self, buffer: &mut [u8], position: u64) -> Result<Option<usize>, StorageError> {
-        self.read_as_asked();
+        self.disable_readahead();
         let mut done = 0;
         while done < buffer.len() {
             let slice = &mut [IoSliceMut::new(&mut buffer[done..])];
@@ -241,7 +242,7 @@ impl DiskFile for PosixFile {
                 Ok(0) => break,
                 Ok(read) => done += read,
                 Err(Errno::AGAIN) => return Ok(None),
-                // A file system that cannot tell: read, and wait if it must be.
+                // The file system does not support non-blocking reads, so fall back to a blocking one.
                 Err(Errno::OPNOTSUPP | Errno::NOSYS) => {
                     return Ok(Some(done + self.read_at(&mut buffer[done..], at)?));
                 }
@@ -280,7 +281,7 @@ impl DiskFile for PosixFile {
 
     fn allocate(&self, position: u64, size: u64) -> Result<(), StorageError> {
         match retry(|| fs::fallocate(&self.fd, FallocateFlags::KEEP_SIZE, position, size)) {
-            // Reserving is a favour; a file system without it stores the bytes all the same.
+            // Preallocation is only an optimization, so missing support is not an error.
             Ok(()) | Err(Errno::OPNOTSUPP | Errno::NOSYS) => Ok(()),
             Err(errno) => Err(self.failed(Operation::SetLen, errno)),
         }
@@ -292,7 +293,8 @@ impl DiskFile for PosixFile {
 }
 
 impl PosixFile {
-    /// What a short write left: a signal, a full disk or a quota came between. The next write tells which.
+    /// Writes the remainder of a short write, which a signal, a full disk or a quota can cause. The next
+    /// write reports the error, if any.
     fn write_rest(&self, slices: &[IoSlice<'_>], position: u64, mut skip: usize) -> Result<(), StorageError> {
         let mut at = position + skip as u64;
         for slice in slices {
@@ -351,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn files_are_written_read_and_cut() {
+    fn files_are_written_read_and_truncated() {
         let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("a");
         let file = PosixDisk.open(&path, OpenMode::Create).unwrap();
@@ -369,30 +371,31 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_read_ahead_for_who_must_not_wait() {
+    fn cached_read_disables_readahead() {
         let scratch = tempfile::tempdir().unwrap();
         let file = PosixDisk.open(&scratch.path().join("a"), OpenMode::Create).unwrap();
         file.write_at(&[IoSlice::new(&[1; 1 << 20])], 0).unwrap();
         file.sync_data().unwrap();
         assert_eq!(file.read_cached_at(&mut [0], 0).unwrap(), Some(1));
         fs::fadvise(file.as_fd().unwrap(), 0, None, Advice::DontNeed).unwrap();
-        // Counted, for to ask whether a page is there has the system read it, and a fast disk is there before the answer.
+        // Count the bytes read instead of probing the cache: a probe starts a read, which a fast disk
+        // completes before the probe returns.
         let fetched = || -> u64 {
             let counts = std::fs::read_to_string("/proc/thread-self/io").unwrap_or_default();
             let count = counts.lines().find_map(|line| line.strip_prefix("read_bytes: "));
             count.map_or(0, |bytes| bytes.parse().unwrap())
         };
-        // The code that counts may have to come from the disk itself.
+        // Warm up, because the counting code itself may have to be paged in.
         fetched();
         let before = fetched();
         file.read_at(&mut [0; 4096], 0).unwrap();
-        // Nothing comes where the file system is in memory, or the system does not count.
+        // The count stays 0 on an in-memory file system, or without I/O accounting.
         let bytes = fetched() - before;
         assert!(bytes <= 4096, "{bytes} bytes came from the disk for one page");
     }
 
     #[test]
-    fn more_slices_than_the_system_takes_are_written() {
+    fn write_of_more_than_iov_max_slices_succeeds() {
         let scratch = tempfile::tempdir().unwrap();
         let file = PosixDisk.open(&scratch.path().join("a"), OpenMode::Create).unwrap();
         let slices = vec![IoSlice::new(b"ab"); 3000];
@@ -424,7 +427,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lock_excludes_until_it_is_dropped() {
+    fn lock_is_exclusive_until_dropped() {
         let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join(".lock");
         let lock = PosixDisk.lock(&path).unwrap().unwrap();
@@ -434,7 +437,7 @@ mod tests {
     }
 
     #[test]
-    fn replacing_a_file_leaves_no_temporary_one() {
+    fn replace_file_leaves_no_temporary_file() {
         let scratch = tempfile::tempdir().unwrap();
         let path = scratch.path().join("checkpoint");
         super::super::replace_file(&PosixDisk, &path, b"old and long").unwrap();

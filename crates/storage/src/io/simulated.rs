@@ -1,11 +1,11 @@
-//! A file system in memory that knows what has been synced, and can be crashed.
+//! An in-memory file system that tracks which data is synced and can simulate crashes.
 //!
-//! Every operation has a number, from 1 on. A test runs a workload once to learn how many there are, and then again with the
-//! power cut at each of them: [`SimulatedDisk::cut_power_at`], then [`SimulatedDisk::crash`]. What had been synced is there
-//! afterwards; of what had not been, a [`Survival`] says how much is.
+//! Operations are numbered from 1. A test runs a workload once to count them, and then again with a power
+//! loss at each one: [`SimulatedDisk::lose_power_at`], then [`SimulatedDisk::crash`]. Synced data always
+//! survives, and a [`CrashMode`] determines how much unsynced data does.
 //!
-//! Directory entries are synced by the directory's sync, bytes and length by the file's, as POSIX has it: a synced file in a
-//! directory that was not synced is gone.
+//! As in POSIX, syncing a directory persists its entries, and syncing a file persists its bytes and length. A
+//! synced file in an unsynced directory can be lost.
 
 mod crash;
 mod faults;
@@ -25,10 +25,10 @@ use ottla_protocol::time::Timestamp;
 use super::{
     Disk, DiskFile, DiskLock, DiskSpace, Entry, FileStat, OpenFiles, OpenMode, Operation, StorageError,
 };
-pub use faults::{Fault, FaultKind, Survival};
+pub use faults::{CrashMode, Fault, FaultKind};
 use state::{InodeId, State};
 
-/// A file system in memory. Clones are the same disk.
+/// An in-memory file system. Clones share their state.
 #[derive(Clone)]
 pub struct SimulatedDisk {
     state: Arc<Mutex<State>>,
@@ -42,105 +42,106 @@ impl fmt::Debug for SimulatedDisk {
 }
 
 impl SimulatedDisk {
-    /// An empty disk. The same seed and the same operations give the same crashes.
+    /// Creates an empty disk. The same seed and the same operations give the same crashes.
     #[must_use]
     pub fn new(seed: u64) -> Self {
         Self { state: Arc::new(Mutex::new(State::new(seed))), files: Arc::default() }
     }
 
-    /// This disk, as the trait.
+    /// Returns this disk as a trait object.
     #[must_use]
     pub fn shared(&self) -> Arc<dyn Disk> {
         Arc::new(self.clone())
     }
 
-    /// How many files are open.
+    /// Returns the number of open files.
     #[must_use]
     pub fn open_files(&self) -> usize {
         self.files.count()
     }
 
-    /// Count of operations so far. Reads and lookups count like writes and syncs.
+    /// Returns the number of operations so far, including reads and lookups.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.state().faults.operations()
     }
 
-    /// Lets the operation with this number, and all after it, fail. If it is a write, `torn` says how many of its bytes reach
-    /// the page cache.
-    pub fn cut_power_at(&self, operation: u64, torn: usize) {
-        self.state().faults.cut_power_at(operation, torn);
+    /// Fails the operation with this number and all later ones. If it is a write, its first `torn` bytes
+    /// reach the page cache.
+    pub fn lose_power_at(&self, operation: u64, torn: usize) {
+        self.state().faults.lose_power_at(operation, torn);
     }
 
-    /// Crashes and starts the machine: open files are gone, injected faults are lifted, what was synced is there, and so much
-    /// of the rest as `survival` says.
-    pub fn crash(&self, survival: Survival) {
-        self.state().crash(survival);
+    /// Crashes and restarts the machine. Open files become invalid, injected faults are cleared, synced data
+    /// survives, and `mode` determines how much unsynced data does.
+    pub fn crash(&self, mode: CrashMode) {
+        self.state().crash(mode);
     }
 
-    /// Keeps a copy of the disk from before every operation that changes something, for [`Self::take_forks`].
+    /// Starts keeping a copy of the disk before every mutating operation, for [`Self::take_forks`].
     pub fn record_forks(&self) {
         self.state().forks = Some(Vec::new());
     }
 
-    /// The copies since [`Self::record_forks`], each a disk whose power was cut at an operation: a test runs its workload once
-    /// and then looks at every crash.
+    /// Returns the copies kept since [`Self::record_forks`]. They let a test run its workload once and then
+    /// examine a crash at every operation.
     #[must_use]
     pub fn take_forks(&self) -> Vec<DiskFork> {
         self.state().forks.take().unwrap_or_default()
     }
 
-    /// Lets operations fail, in the order that [`Fault`] says.
+    /// Schedules a [`Fault`].
     pub fn inject(&self, fault: Fault) {
         self.state().faults.inject(fault);
     }
 
-    /// Whether there are injected faults that have not happened.
+    /// Returns `true` if any injected fault has not triggered yet.
     #[must_use]
     pub fn has_faults(&self) -> bool {
         self.state().faults.has_any()
     }
 
-    /// Whether an operation has failed since the machine started, because of an injected fault or for want of room: whoever had it
-    /// done may find that out later.
+    /// Returns `true` if an operation has failed since the last restart, due to an injected fault or a full
+    /// disk. The code that issued it may notice the failure only later.
     #[must_use]
     pub fn has_failed(&self) -> bool {
-        self.state().faults.has_struck()
+        self.state().faults.has_failed()
     }
 
-    /// Lifts all injected faults that have not happened, and tells how many they were.
-    pub fn lift_faults(&self) -> usize {
-        self.state().faults.lift()
+    /// Clears the injected faults that have not triggered, and returns their number.
+    pub fn clear_faults(&self) -> usize {
+        self.state().faults.clear()
     }
 
-    /// Bounds the bytes that all files together may have; writes beyond it fail with `StorageFull` after what fits.
+    /// Limits the total size of all files. A write beyond the limit stores what fits and fails with
+    /// `StorageFull`.
     pub fn set_capacity(&self, bytes: u64) {
         self.state().set_capacity(bytes);
     }
 
-    /// Bytes that all files together have.
+    /// Returns the total size of all files in bytes.
     #[must_use]
     pub fn space_used(&self) -> u64 {
         self.state().used()
     }
 
-    /// The time that written files get.
+    /// Sets the modification time for later writes.
     pub fn set_time(&self, now: Timestamp) {
         self.state().now = now;
     }
 
-    /// Drops the page cache: [`DiskFile::read_cached_at`] finds nothing of a file until it was read.
+    /// Drops the page cache, so that [`DiskFile::read_cached_at`] misses until the data has been read.
     pub fn evict(&self) {
         self.state().evict();
     }
 
-    /// Drops the one page of a file that holds a position. Panics if there is no such file.
+    /// Evicts the page of a file that contains `position`. Panics if the file does not exist.
     pub fn evict_page(&self, path: &Path, position: u64) {
         self.state().evict_page(path, position);
     }
 
-    /// Changes the bytes of a file behind everybody's back, on the disk and in the page cache: bit rot, a misdirected write,
-    /// a lost tail. Panics if there is no such file.
+    /// Modifies a file directly, on disk and in the page cache, to simulate a bit flip, a misdirected write
+    /// or a lost tail. Panics if the file does not exist.
     pub fn corrupt(&self, path: &Path, change: impl FnOnce(&mut Vec<u8>)) {
         self.state().corrupt(path, change);
     }
@@ -153,20 +154,21 @@ impl SimulatedDisk {
         });
     }
 
-    /// The bytes of a file as a reader sees them, without counting as an operation; `None` if there is none.
+    /// Returns the bytes of a file as a reader sees them, or `None` if it does not exist. Does not count as
+    /// an operation.
     #[must_use]
     pub fn contents(&self, path: &Path) -> Option<Vec<u8>> {
         self.state().contents(path)
     }
 
-    /// The files of a directory with the bytes that no power cut takes away, without counting as an operation.
+    /// Returns the durable files of a directory with their durable bytes. Does not count as an operation.
     #[must_use]
     pub fn synced_files(&self, dir: &Path) -> BTreeMap<String, Vec<u8>> {
         self.state().synced_files(dir)
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
-        // A panic elsewhere in a test must not hide behind a second one here.
+        // Ignore poisoning, so that a second panic does not hide the test's original one.
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -280,21 +282,22 @@ pub struct DiskFork {
 }
 
 impl DiskFork {
-    /// Size of the write that the power cut, in bytes; `None` if the operation is no write.
+    /// Returns the size in bytes of the interrupted write, or `None` if the operation is not a write.
     #[must_use]
     pub fn write_size(&self) -> Option<usize> {
         self.write.as_ref().map(|(_, bytes, _)| bytes.len())
     }
 
-    /// The disk after the crash. Of the write that the power cut, so many bytes reached the page cache.
+    /// Returns the disk after a crash in which the first `torn` bytes of the interrupted write reached the
+    /// page cache.
     #[must_use]
-    pub fn crash(&self, torn: usize, survival: Survival, seed: u64) -> SimulatedDisk {
+    pub fn crash(&self, torn: usize, mode: CrashMode, seed: u64) -> SimulatedDisk {
         let mut state = self.state.clone();
         if let Some((inode, bytes, position)) = &self.write {
             state.write_torn(*inode, &bytes[..torn.min(bytes.len())], *position);
         }
         state.reseed(seed);
-        state.crash(survival);
+        state.crash(mode);
         SimulatedDisk { state: Arc::new(Mutex::new(state)), files: Arc::default() }
     }
 }

@@ -1,7 +1,7 @@
-//! Appending: the leader's way and the follower's.
+//! Leader and follower appends.
 //!
-//! Batches are checked and stamped one by one, gathered into groups that go into one segment, and each group is written with
-//! one call. What a group changed in memory is taken back if its write fails.
+//! Batches are validated and stamped one by one, and accumulated into groups that each go to one segment in
+//! one write. If the write fails, the group's in-memory changes are rolled back.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -14,21 +14,21 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::recent::RecentBatch;
+use super::recent_batches::RecentBatch;
 use crate::append::{
     AppendContext, AppendError, AppendOrigin, Appended, FollowerAppended, FollowerContext, LeaderAppended,
     LeaderBatch,
 };
+use crate::batch_scanner::{holds_marker, parse_marker};
 use crate::error::{Operation, StorageError};
 use crate::io::DiskFile;
-use crate::producer_state::{TransactionChange, Trust};
+use crate::producer_state::{SequenceValidation, TransactionChange};
 use crate::segment::{RELATIVE_OFFSET_MAX, is_in_range};
-use crate::walk::{holds_marker, parse_marker};
 
-/// So many batches go down in one write.
+/// Maximum number of batches in one write.
 const GROUP_BATCHES_MAX: usize = 64;
 
-/// Batches that are checked and wait to be written to the active segment.
+/// Validated batches that are waiting to be written to the active segment.
 #[derive(Clone, Copy, Debug, Default)]
 struct Group {
     /// Index of its first batch.
@@ -40,12 +40,13 @@ struct Group {
 }
 
 impl Log {
-    /// Appends as the leader: gives each batch its offsets and the leader's epoch, checks it against its producer's state, and
-    /// writes all that pass with one call. The verdict on each is in the batch; a refused one does not keep the others out.
+    /// Appends as the leader: assigns offsets and the leader epoch to each batch, validates it against its
+    /// producer's state, and writes the valid batches together. Each batch receives its own outcome, and a
+    /// rejected batch does not affect the others.
     ///
-    /// Errors: the disk failed. Batches whose outcome is `Ok` are in the log all the same (they were written before); the others
-    /// are not, and the log is ready for another try (the disk may have been full), unless taking back what was half written
-    /// failed too: then every later append fails as well.
+    /// Errors: the disk failed. Batches whose outcome is `Ok` were written before the failure and are in the
+    /// log; the others are not. The append can be retried, for example after a full disk, unless rolling back
+    /// the partial write failed too. Then every later append fails.
     pub fn append_as_leader(
         &mut self,
         batches: &mut [LeaderBatch<'_>],
@@ -104,7 +105,7 @@ impl Log {
         Ok((written, rolled))
     }
 
-    /// Stamps and checks a batch. Whether it shall be written; if not, its outcome says why.
+    /// Stamps and validates a batch. Returns `true` if it must be written; otherwise its outcome is set.
     fn admit(&mut self, batch: &mut LeaderBatch<'_>, base_offset: Offset, context: &AppendContext) -> bool {
         batch.header.base_offset = base_offset;
         batch.header.leader_epoch = context.leader_epoch;
@@ -122,7 +123,11 @@ impl Log {
             return false;
         }
         let AppendContext { origin, transaction_version, .. } = *context;
-        match self.producers.admit(&header, marker, Trust::Check { origin, transaction_version }) {
+        match self.producers.admit(
+            &header,
+            marker,
+            SequenceValidation::Enforce { origin, transaction_version },
+        ) {
             Ok(Ok(change)) => {
                 self.changes.extend(change);
                 batch.outcome = None;
@@ -139,7 +144,7 @@ impl Log {
         }
     }
 
-    /// Writes the batches of the group, which are those from its first on that have no outcome yet, as far as there are so many.
+    /// Writes the group: the first `group.count` batches from `group.first` on that have no outcome yet.
     fn write_leader_group(
         &mut self,
         batches: &mut [LeaderBatch<'_>],
@@ -160,7 +165,7 @@ impl Log {
         let waiting = batches[group.first..].iter_mut().filter(|batch| batch.outcome.is_none()).take(count);
         for batch in waiting {
             let header = batch.header;
-            self.note_batch(&AnyHeader::Current(header));
+            self.on_batch_written(&AnyHeader::Current(header));
             batch.outcome = Some(Ok(Appended {
                 base_offset: header.base_offset,
                 last_offset: header.last_offset(),
@@ -172,11 +177,11 @@ impl Log {
         Ok(())
     }
 
-    /// Appends what a follower fetched: whole batches with their offsets and epochs, and maybe a cut one at the end, which is
-    /// left out. Checks framing, CRC and order; producer state is followed, not enforced.
+    /// Appends fetched batches with the leader's offsets and epochs, ignoring a partial batch at the end.
+    /// Verifies framing, CRC and order. Producer state is updated but not enforced.
     ///
-    /// Errors: a batch that is not whole in another way, or not in order; those before it are appended. The disk failed: as
-    /// for [`Self::append_as_leader`].
+    /// Errors: a batch is corrupt or out of order, in which case the batches before it are appended; or the
+    /// disk failed, as in [`Self::append_as_leader`].
     pub fn append_as_follower(
         &mut self,
         records: &[u8],
@@ -201,7 +206,8 @@ impl Log {
         fault.map_or(Ok(appended), Err)
     }
 
-    /// Appends as many batches from the beginning of `bytes` as go into one segment, rolling first if the first one asks for it.
+    /// Appends the leading batches of `bytes` that fit one segment, rolling first if the first batch requires
+    /// it.
     fn append_follower_group(
         &mut self,
         bytes: &[u8],
@@ -227,7 +233,7 @@ impl Log {
                 }
                 self.roll_at(self.next_base(base_offset, last_offset), context.now.wall)?;
             }
-            if let Err(error) = self.follow(&header, rest) {
+            if let Err(error) = self.apply_to_producers(&header, rest) {
                 break Stop::Fault(error);
             }
             next_offset = last_offset.next();
@@ -241,7 +247,8 @@ impl Log {
         Ok((group.size as usize, stop))
     }
 
-    /// The header of the batch at the beginning of `bytes`, if it is whole, in order, and not of a higher epoch.
+    /// Verifies the first batch in `bytes` and returns its header. Returns `None` if it is partial or has a
+    /// higher epoch.
     fn check_follower_batch(
         &self,
         bytes: &[u8],
@@ -260,25 +267,25 @@ impl Log {
         };
         crc.map_err(|crc| AppendError::CorruptBatch { stored: crc.stored, computed: crc.computed })?;
         let got = header.base_offset().unwrap_or(header.last_offset());
-        let is_ordered = got >= expected || (self.begins_anew() && header.last_offset() >= expected);
+        let is_ordered = got >= expected || (self.has_no_batches() && header.last_offset() >= expected);
         if !is_ordered || got < Offset::ZERO || header.last_offset() < got {
             return Err(AppendError::UnexpectedOffset { expected, got });
         }
         Ok(Some(header))
     }
 
-    /// Whether the log has never held a batch, so that it may begin in the middle of one: what it is told to begin with after
-    /// DeleteRecords on the leader.
-    fn begins_anew(&self) -> bool {
+    /// Returns `true` if the log holds no batch. Its end offset may then lie inside the first fetched batch,
+    /// as after DeleteRecords on the leader.
+    fn has_no_batches(&self) -> bool {
         self.segments.len() == 1 && self.active().size == 0 && self.log_start_offset == self.log_end_offset
     }
 
-    /// Follows the producer of a batch.
-    fn follow(&mut self, header: &AnyHeader, bytes: &[u8]) -> Result<(), AppendError> {
+    /// Applies a fetched batch to the producer state.
+    fn apply_to_producers(&mut self, header: &AnyHeader, bytes: &[u8]) -> Result<(), AppendError> {
         let AnyHeader::Current(header) = header else { return Ok(()) };
         let records = &bytes[RECORD_BATCH_OVERHEAD..header.size_bytes];
         let marker = if holds_marker(header) { parse_marker(header, records) } else { None };
-        if let Ok(change) = self.producers.admit(header, marker, Trust::Follow)? {
+        if let Ok(change) = self.producers.admit(header, marker, SequenceValidation::Skip)? {
             self.changes.extend(change);
         }
         Ok(())
@@ -292,24 +299,24 @@ impl Log {
         let mut rest = bytes;
         while !rest.is_empty() {
             let header = AnyHeader::parse(rest).expect("checked before it was written");
-            self.note_batch(&header);
+            self.on_batch_written(&header);
             rest = &rest[header.size_bytes()..];
         }
         self.finish_group();
         Ok(())
     }
 
-    /// Writes at the end of the active segment. If that fails, nothing of it stays.
+    /// Writes at the end of the active segment, and rolls back on failure.
     fn write_slices(&mut self, slices: &[IoSlice<'_>]) -> Result<(), StorageError> {
         let result = self.active_file().and_then(|file| {
             let position = u64::from(self.active().size);
             file.write_at(slices, position).inspect_err(|_| {
-                // What was half written must not be there when the next append is.
+                // Remove the partial write before the next append.
                 self.has_failed = file.set_len(position).is_err();
                 (self.active_mut().reserved_to, self.active_mut().allocated_to) = (0, 0);
             })?;
             let size: usize = slices.iter().map(|slice| slice.len()).sum();
-            self.reserve_behind(&*file, position + size as u64);
+            self.preallocate_after(&*file, position + size as u64);
             Ok(())
         });
         if result.is_err() {
@@ -319,7 +326,8 @@ impl Log {
         result
     }
 
-    /// The active segment's file; its indexes are open as well, and what they gain comes behind what they have.
+    /// Returns the active segment's file. Also opens its indexes, so that new entries follow the existing
+    /// ones.
     fn active_file(&mut self) -> Result<Arc<dyn DiskFile>, StorageError> {
         let last = self.segments.len() - 1;
         self.ensure_indexes(last)?;
@@ -331,26 +339,27 @@ impl Log {
     }
 
     #[inline]
-    fn note_batch(&mut self, header: &AnyHeader) {
+    fn on_batch_written(&mut self, header: &AnyHeader) {
         let base_offset = header.base_offset().unwrap_or(self.log_end_offset);
         let position = self.active().size;
         if base_offset != self.log_end_offset {
-            // Compaction has left a gap here: an offset in it is not in the batch before.
+            // Compaction has left a gap here, and an offset in the gap must not resolve to the previous
+            // batch.
             self.recent.clear();
         }
         self.recent.push(RecentBatch { base_offset, position });
         let index_interval_bytes = self.config.index_interval_bytes;
-        self.active_mut().note_batch(header, index_interval_bytes);
+        self.active_mut().on_batch_written(header, index_interval_bytes);
         match header {
             AnyHeader::Current(header) => self.epochs.assign(header.leader_epoch, base_offset),
-            // Old batches have no epoch: truncation falls back to the high watermark.
+            // Legacy batches have no epoch, so truncation falls back to the high watermark.
             AnyHeader::Legacy(_) => self.epochs.clear(),
         }
         self.log_end_offset = header.next_offset();
         self.hole_from = None;
     }
 
-    /// The group is written: its changes stay.
+    /// Commits the in-memory changes of a group that has been written.
     fn finish_group(&mut self) {
         self.producers.commit();
         let mut changes = std::mem::take(&mut self.changes);
@@ -360,7 +369,7 @@ impl Log {
         self.changes = changes;
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         if let Err(error) = self.active_mut().maybe_spill(&*disk, &dir) {
-            tracing::warn!(%error, "index entries wait in memory");
+            tracing::warn!(%error, "failed to write index entries; keeping them in memory");
         }
     }
 
@@ -370,7 +379,7 @@ impl Log {
         }
     }
 
-    /// Whether a batch must begin a new segment, behind what the group will have added to the active one.
+    /// Returns `true` if a batch that follows `group` needs a new segment.
     fn must_roll(
         &mut self,
         group: &Group,
@@ -409,18 +418,19 @@ impl Log {
     }
 }
 
-/// Where a segment may begin that begins with this batch.
+/// Returns a valid base offset for a segment that starts with this batch.
 fn base_offset_of(header: &AnyHeader, next_offset: Offset) -> Offset {
-    // Only its inside tells where a compressed set of old begins; its records lie within 31 bits of the last one.
+    // The header of a compressed legacy message set has no first offset, but its records are within 31 bits
+    // of the last one.
     header.base_offset().unwrap_or_else(|| next_offset.max(header.last_offset().plus(-RELATIVE_OFFSET_MAX)))
 }
 
-/// Why a group of a follower's batches ends.
+/// Reason that a group of fetched batches ends.
 enum Stop {
-    /// The next batch begins a new segment.
+    /// The next batch needs a new segment.
     Full,
-    /// There is no whole batch left, or the next one is of a higher epoch.
+    /// No complete batch is left, or the next one has a higher epoch.
     End,
-    /// The next batch is bad.
+    /// The next batch is invalid.
     Fault(AppendError),
 }

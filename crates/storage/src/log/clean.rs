@@ -1,4 +1,4 @@
-//! Compaction, the log's side: how dirty it is, and what a round is about.
+//! The log's side of compaction: finding the dirty section and planning a round.
 //!
 //! Source: Kafka `LogCleanerManager.cleanableOffsets`, `LogToClean`.
 
@@ -10,44 +10,51 @@ use ottla_protocol::types::Offset;
 
 use super::Log;
 use crate::compaction::{
-    AbortedTransactions, Cleaned, CleanerOptions, Cleaning, Dirt, IndexedAborts, Plan, Source,
+    AbortedTransactions, CleanableStats, Cleaned, CleanerOptions, Cleaning, IndexedAborts, Plan, Source,
 };
 use crate::error::StorageError;
 
 impl Log {
-    /// Up to where the log has been compacted; `None` if it never was.
+    /// Returns the first dirty offset, or `None` if the log was never compacted.
     #[must_use]
     pub const fn cleaned_up_to(&self) -> Option<Offset> {
         self.cleaned_up_to
     }
 
-    /// The same for the cleaner checkpoint: where a segment begins, see [`Self::restore_cleaned_up_to`].
+    /// Returns the offset for the cleaner checkpoint, rounded down to a segment's base offset; see
+    /// [`Self::restore_cleaned_up_to`].
     #[must_use]
     pub fn cleaner_checkpoint(&self) -> Option<Offset> {
         self.cleaned_up_to.map(|offset| self.segments[self.segment_of(offset)].base_offset)
     }
 
-    /// Takes over what the cleaner checkpoint says, after opening.
+    /// Restores the first dirty offset from the cleaner checkpoint, after opening the log.
     ///
-    /// The file has no checksum. If it said too much, tombstones that were never compared with what lies below them would go in
-    /// time, and what they had deleted would be back. So it counts only if a segment begins there; else everything is dirty.
+    /// The checkpoint has no checksum. If its offset were too high, tombstones would expire without ever
+    /// being applied to older records, and deleted keys would reappear. The offset is therefore accepted only
+    /// if it is a segment's base offset; otherwise the whole log is dirty.
     pub fn restore_cleaned_up_to(&mut self, offset: Offset) {
         let is_base = self.segments.binary_search_by_key(&offset, |segment| segment.base_offset).is_ok();
         if !is_base {
-            tracing::info!(dir = %self.dir.display(), %offset, "no segment begins where the cleaner was: everything is dirty");
+            tracing::info!(dir = %self.dir.display(), %offset, "cleaner checkpoint is not at a segment base offset; treating the whole log as dirty");
         }
         self.cleaned_up_to = Some(if is_base { offset } else { self.segments[0].base_offset });
     }
 
-    /// Takes note that a round has ended, whose groups have all been swapped in.
+    /// Records the end of a round whose groups have all been swapped in.
     pub fn mark_cleaned(&mut self, cleaned: &Cleaned) {
         self.cleaned_up_to = Some(cleaned.end_offset);
     }
 
-    /// How dirty the log is; `None` if it is not to be compacted, or there is nothing in it but the active segment.
+    /// Returns the clean and dirty sections, or `None` if the log is not compacted or has no cleanable data.
     ///
-    /// Reads the time indexes and first batches of closed segments, once, if the topic has a compaction lag.
-    pub fn dirt(&mut self, high_watermark: Offset, now: Timestamp) -> Result<Option<Dirt>, StorageError> {
+    /// If the topic has a compaction lag, the first call reads the time indexes and first batches of the
+    /// closed segments.
+    pub fn cleanable_stats(
+        &mut self,
+        high_watermark: Offset,
+        now: Timestamp,
+    ) -> Result<Option<CleanableStats>, StorageError> {
         if !self.config.cleanup_policy.compact {
             return Ok(None);
         }
@@ -64,7 +71,7 @@ impl Log {
             return Ok(None);
         }
         let overdue_ms = self.overdue_ms(first_dirty, now)?;
-        Ok(Some(Dirt { first_dirty, first_uncleanable, clean_bytes, dirty_bytes, overdue_ms }))
+        Ok(Some(CleanableStats { first_dirty, first_uncleanable, clean_bytes, dirty_bytes, overdue_ms }))
     }
 
     /// Rolls the active segment if its first batch is older than `max.compaction.lag.ms`, so that it can be
@@ -83,15 +90,15 @@ impl Log {
         Ok(is_overdue)
     }
 
-    /// Plans a round over what [`Self::dirt`] told just now.
+    /// Plans a round over the dirty section that [`Self::cleanable_stats`] has just returned.
     pub fn plan_cleaning(
         &mut self,
-        dirt: &Dirt,
+        cleanable: &CleanableStats,
         options: CleanerOptions,
         now: Timestamp,
     ) -> Result<Box<Cleaning>, StorageError> {
         self.check_usable()?;
-        let end = self.segments.partition_point(|segment| segment.base_offset < dirt.first_uncleanable);
+        let end = self.segments.partition_point(|segment| segment.base_offset < cleanable.first_uncleanable);
         assert!(end < self.segments.len(), "the active segment is not compacted");
         let sources = (0..end).map(|index| Source {
             base_offset: self.segments[index].base_offset,
@@ -104,8 +111,8 @@ impl Log {
             config: Arc::clone(&self.config),
             generation: self.sync.generation(),
             now,
-            first_dirty: dirt.first_dirty,
-            first_uncleanable: dirt.first_uncleanable,
+            first_dirty: cleanable.first_dirty,
+            first_uncleanable: cleanable.first_uncleanable,
             sources: sources.collect(),
             aborted: self.indexed_aborts()?,
             last_records: self.producers.last_records(),
@@ -113,8 +120,8 @@ impl Log {
         })))
     }
 
-    /// Makes the transaction index of the segment at `base_offset` anew, after a round has found that it lacks entries. Waits for
-    /// the disk.
+    /// Rebuilds the transaction index of the segment at `base_offset`, after a round has found it incomplete.
+    /// Blocks on disk I/O.
     pub fn recover_transaction_index(&mut self, base_offset: Offset) -> Result<(), StorageError> {
         match self.segments.binary_search_by_key(&base_offset, |segment| segment.base_offset) {
             Ok(index) => self.rebuild_transactions(index),
@@ -127,7 +134,7 @@ impl Log {
         match self.cleaned_up_to {
             Some(offset) if offset > self.log_end_offset => {
                 tracing::warn!(dir = %self.dir.display(), %offset, end = %self.log_end_offset,
-                    "compacted further than the log reaches: everything is dirty");
+                    "first dirty offset is beyond the log end offset; treating the whole log as dirty");
                 start
             }
             Some(offset) => offset.max(start),
@@ -135,8 +142,8 @@ impl Log {
         }
     }
 
-    /// Base offset of the first segment that is to stay as it is: the active one, one that an undecided transaction reaches into,
-    /// or one that is too young.
+    /// Returns the base offset of the first segment that must not be compacted: the active one, one that
+    /// reaches the last stable offset, or one within `min.compaction.lag.ms`.
     fn first_uncleanable(
         &mut self,
         first_dirty: Offset,
@@ -161,11 +168,11 @@ impl Log {
         Ok(self.segments[self.segment_of(first_dirty.max(bound)).min(active)].base_offset)
     }
 
-    /// For how long the oldest record of the dirty section has been due.
+    /// Returns the milliseconds by which the oldest dirty record has exceeded `max.compaction.lag.ms`.
     fn overdue_ms(&mut self, first_dirty: Offset, now: Timestamp) -> Result<i64, StorageError> {
         let due = now.0.saturating_sub(self.config.compaction.max_compaction_lag_ms.max(0));
         let active = self.segments.len() - 1;
-        // Without a lag nothing is due, and no segment is asked.
+        // Without a maximum lag nothing is overdue, so avoid reading the segments.
         if due <= 0 || first_dirty > self.active().base_offset {
             return Ok(0);
         }
@@ -180,12 +187,12 @@ impl Log {
         Ok(overdue_ms)
     }
 
-    /// What the transaction indexes of all segments say, or where they are.
+    /// Collects the transaction indexes of all segments. Those that are not in memory are read later.
     fn indexed_aborts(&mut self) -> Result<AbortedTransactions, StorageError> {
         let active = self.segments.len() - 1;
         let mut indexes = BTreeMap::new();
         if self.segments[active].transactions.known().is_none() {
-            // The file of the active segment may grow while it is read.
+            // Load it now, because the active segment's file may grow while the round reads it.
             self.transaction_entries(active)?;
         }
         for index in 0..=active {

@@ -1,4 +1,4 @@
-//! The end of a log's use: a clean close, deletion, another name.
+//! Closing, deleting and renaming a log.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -11,28 +11,29 @@ use crate::io::{Disk, OpenMode};
 use crate::layout::{FileKind, ReplicaDirKind, ReplicaDirName};
 
 impl Log {
-    /// Writes out indexes and producer state and lets go of the files. Nothing of the log is lost once the ticket was run (see
-    /// [`FlushTicket::run_all`]); then the clean shutdown marker may be written.
+    /// Writes the indexes and the producer snapshot, and closes the files. The log is durable once the
+    /// returned ticket has run (see [`FlushTicket::run_all`]); only then may the clean shutdown marker be
+    /// written.
     ///
-    /// Errors: the disk fails, or an append could not be taken back. Then the log must be recovered when it is opened again.
+    /// Errors: the disk fails, or the log has failed earlier. The next open must then recover the log.
     pub fn close(mut self) -> Result<FlushTicket, StorageError> {
         self.check_usable()?;
         self.restore_transaction_indexes()?;
         if self.is_untouched() {
             return Ok(self.idle_ticket());
         }
-        self.cut_reserve()?;
+        self.trim_preallocation()?;
         let last = self.segments.len() - 1;
         self.ensure_indexes(last)?;
-        self.active_mut().note_max_timestamp();
+        self.active_mut().index_max_timestamp();
         self.sync_transaction_index()?;
         self.write_snapshot(self.log_end_offset);
-        self.sync.note_dir_change();
+        self.sync.mark_dir_changed();
         self.ticket(true)
     }
 
-    /// Syncs the active segment's transaction index, if it has entries and may have new ones. After a crash the snapshot at the log's end
-    /// says that the log was closed; an entry that had not reached the disk by then would be missed by nobody.
+    /// Syncs the active segment's transaction index if it may have new entries. Recovery treats a snapshot at
+    /// the log end offset as proof of a clean close, so it would not notice a missing entry.
     fn sync_transaction_index(&mut self) -> Result<(), StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = self.active_mut();
@@ -45,27 +46,29 @@ impl Log {
         disk.sync_dir(&dir)
     }
 
-    /// Renames the directory to its `-delete` name; the files go when the answer is run. `unique_id` must be random.
+    /// Renames the directory to its `-delete` name, and returns the job that removes it. `unique_id` must be
+    /// random.
     ///
-    /// Afterwards the log and its pending jobs fail with `NotFound` on every path: the name may be reused.
+    /// Afterwards, every path operation of the log and its pending jobs fails with `NotFound`, because the
+    /// name may be reused.
     pub fn delete(&self, unique_id: Uuid) -> Result<Unlink, StorageError> {
         self.fence.fence(|disk| delete_replica(disk, &self.dir, unique_id))
     }
 
-    /// Renames the directory, and goes on in it (`-future` to current, current to `-stray`). The rename is synced with the next
-    /// flush.
+    /// Renames the log's directory (`-future` to current, or current to `-stray`). The log stays usable, and
+    /// the next flush syncs the rename.
     pub fn rename_dir(&mut self, dir: &Path) -> Result<(), StorageError> {
         self.disk.rename(&self.dir, dir)?;
         self.dir = Arc::from(dir);
         self.index_block = None;
-        self.sync.note_rename();
-        // The parent has a new entry.
-        self.sync.note_new();
+        self.sync.on_rename();
+        // The parent directory has a new entry.
+        self.sync.mark_new();
         Ok(())
     }
 }
 
-/// [`Log::delete`] for a directory whose log need not be open, nor fit to be opened.
+/// Like [`Log::delete`], for a directory whose log is not open and may be impossible to open.
 pub fn delete_replica(disk: &dyn Disk, dir: &Path, unique_id: Uuid) -> Result<Unlink, StorageError> {
     let name = dir.file_name().and_then(|name| name.to_str()).and_then(ReplicaDirName::parse);
     let dir = match name {
@@ -75,7 +78,7 @@ pub fn delete_replica(disk: &dyn Disk, dir: &Path, unique_id: Uuid) -> Result<Un
             disk.rename(dir, &deleted)?;
             deleted
         }
-        // A directory by another name is none that a scan would take for a replica.
+        // A directory scan never mistakes such a name for a replica, so no rename is needed.
         None => dir.to_path_buf(),
     };
     Ok(Unlink::dir(dir))

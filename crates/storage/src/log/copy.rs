@@ -1,7 +1,8 @@
-//! What a copy of a log in another directory needs to take the log's place.
+//! Support for replacing a log with its copy in another log directory (a future replica).
 //!
-//! The copy gets its batches as a follower does. What batches do not tell (producers whose records retention has taken, epochs
-//! without records) it takes over at the end, when both logs end at the same offset.
+//! The copy receives batches as a follower does. State that the batches do not contain, such as producers
+//! whose records were deleted and epochs without records, is inherited at the end, once the copy has caught
+//! up.
 
 use std::sync::Arc;
 
@@ -12,27 +13,30 @@ use super::Log;
 use crate::error::StorageError;
 
 impl Log {
-    /// Counts truncations and renames: a copy of the log is behind it only as long as this stays the same.
+    /// Returns a counter of truncations and renames. A copy is a prefix of the log only while the counter is
+    /// unchanged.
     #[must_use]
     pub const fn generation(&self) -> u32 {
         self.sync.generation()
     }
 
-    /// Whether a search by timestamp, on another thread, reads the segments by their names: the directory must keep its own.
+    /// Returns `true` if a timestamp lookup on another thread may open segments by path. The directory must
+    /// not be renamed meanwhile.
     #[must_use]
-    pub fn is_searched(&self) -> bool {
+    pub fn has_running_lookup(&self) -> bool {
         Arc::strong_count(&self.lookups) > 1
     }
 
-    /// The offset up to which this log holds the same records as `other`, by their leader epochs: the end of the last epoch
-    /// that both have. The log start offset if they share none.
+    /// Returns the offset up to which this log and `other` have the same records: the end of their last
+    /// common leader epoch. Returns the log start offset if they share no epoch.
     ///
-    /// Source: Kafka `ReplicaAlterLogDirsThread`, which asks OffsetForLeaderEpoch of the current replica.
+    /// Source: Kafka `ReplicaAlterLogDirsThread`, which runs OffsetForLeaderEpoch against the current
+    /// replica.
     #[must_use]
     pub fn common_end(&self, other: &Self) -> Offset {
         let ours = self.leader_epochs();
         if ours.is_empty() || other.leader_epochs().is_empty() {
-            // Records of old have no epoch.
+            // Legacy records have no epoch.
             return self.log_end_offset.min(other.log_end_offset);
         }
         let shared = ours.iter().rev().find_map(|entry| {
@@ -43,18 +47,20 @@ impl Log {
         shared.unwrap_or(self.log_start_offset)
     }
 
-    /// Whether this log goes on where `other`, a log of the same replica, has stopped: it has a later epoch, or more of the same one. Its
-    /// length alone does not tell, since a follower's log is cut and written anew.
+    /// Returns `true` if this log is more recent than `other`, a log of the same replica: it has a later
+    /// epoch, or more records of the same epoch. The length alone is not enough, because a follower's log can
+    /// be truncated and rewritten.
     #[must_use]
     pub fn is_newer_than(&self, other: &Self) -> bool {
         (self.latest_epoch(), self.log_end_offset) > (other.latest_epoch(), other.log_end_offset)
     }
 
-    /// Takes the place of `original`, whose records it has: takes over what its batches do not tell, and begins a new segment, so
-    /// that the producer state is on the disk with the next flush. Panics if it ends behind the original.
+    /// Prepares this copy to replace `original`, whose records it has. Inherits the state that the batches do
+    /// not contain, and rolls so that the next flush persists the producer state. Panics if the copy ends
+    /// after the original.
     ///
-    /// Errors: the new segment cannot be made. Then nothing has changed that matters: both logs go on.
-    pub fn take_over(&mut self, original: &Self, now: Timestamp) -> Result<(), StorageError> {
+    /// Errors: the new segment cannot be created. Both logs then remain usable.
+    pub fn inherit_from(&mut self, original: &Self, now: Timestamp) -> Result<(), StorageError> {
         let (end, original_end) = (self.log_end_offset, original.log_end_offset);
         assert!(end <= original_end, "the copy ends at {end}, its original at {original_end}");
         if end < original_end {

@@ -1,7 +1,7 @@
 //! Keeps the background jobs of a deleted log out of the directory that reuses its name.
 //!
-//! Flushes, searches and compaction open files by path on other threads. A topic can be deleted and created
-//! again while such a job is queued, and the same paths then belong to the new topic.
+//! Flushes, timestamp lookups and compaction open files by path on other threads. A topic can be deleted and
+//! created again while such a job is queued, and the same paths then belong to the new topic.
 
 use std::io;
 use std::path::Path;

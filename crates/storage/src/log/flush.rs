@@ -1,7 +1,7 @@
-//! Making a log durable, on another thread.
+//! Flushing a log to disk on another thread.
 //!
-//! Indexes and producer snapshots need to be on the disk only before the recovery point passes their segment: until then
-//! recovery would make them anew. So a sync of the active segment is a sync of one file.
+//! Indexes and producer snapshots must be durable only before the recovery point passes their segment; until
+//! then, recovery rebuilds them. Flushing the active segment therefore syncs a single file.
 
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,8 +9,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::Offset;
 
-use super::doubtful::DoubtfulSnapshots;
-use super::marks::{MarksRemoval, TruncationMarks};
+use super::truncation_marker::{MarkerRemoval, TruncationMarkers};
+use super::untrusted_snapshots::UntrustedSnapshots;
 use super::{Log, log_start};
 use crate::checkpoint::format_epochs;
 use crate::error::StorageError;
@@ -18,40 +18,41 @@ use crate::io::{Disk, DiskFile, OpenMode, replace_file};
 use crate::layout::{FileKind, FileName, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, TEMPORARY_SUFFIX};
 use crate::leader_epochs::EpochEntry;
 
-/// From so many files on, one sync of the whole file system is cheaper than one of each.
+/// Number of syncs from which one sync of the whole file system is cheaper than individual ones.
 const FILES_MAX: usize = 32;
 
-/// Appends are synced often if no more than so many bytes come between two syncs.
+/// A log counts as frequently flushed if fewer bytes than this are appended between two flushes.
 const FREQUENT_BYTES_MAX: u32 = 32 << 10;
 
-/// What is synced, and what is not.
+/// Tracks which parts of a log are durable.
 #[derive(Debug)]
 pub(super) struct SyncState {
-    /// Everything below is on the disk.
+    /// All records below this offset are durable.
     recovery_point: Offset,
-    /// The log start offset that the leader epochs on the disk bear out.
+    /// The log start offset that the leader epochs on disk confirm.
     log_start_offset: Offset,
     /// The highest log start offset that must survive a crash even if no checkpoint has it.
     deleted_before: Offset,
-    /// Counts truncations and renames: tickets from before one prove nothing.
+    /// Number of truncations and renames. A ticket from an earlier generation is ignored.
     generation: u32,
-    /// The active segment was cut, and that may not be on the disk yet.
-    is_cut: bool,
-    /// Counts changes of the directory's entries, and how many of them are synced.
+    /// The active segment was truncated, and the truncation may not be durable yet.
+    has_unsynced_truncation: bool,
+    /// Number of changes to the directory's entries, and the number of those that are synced.
     dir_changes: u64,
     dir_changes_synced: u64,
-    /// The directory itself may not be in its parent yet, nor its `partition.metadata` on the disk.
+    /// The directory's entry in its parent, and its `partition.metadata`, may not be durable yet.
     is_new: bool,
-    /// Counts versions of the leader epochs, and which one is in their checkpoint.
+    /// Current version of the leader epochs, and the version in their checkpoint.
     epochs_version: u64,
     epochs_written: u64,
-    /// The newest version; `None` if what is in the checkpoint is not known.
+    /// The entries of the current version, or `None` if the checkpoint's content is unknown.
     epochs: Option<Vec<EpochEntry>>,
-    /// The active segment and its size when the last ticket was made.
+    /// Base offset and size of the active segment when the last ticket was created.
     ticket_at: (Offset, u32),
-    /// Whether little was appended between the last two tickets.
+    /// Few bytes were appended between the last two tickets.
     is_frequent: bool,
-    /// The version that a ticket wrote last, held while it writes: there is one writer.
+    /// The version that a ticket wrote last. The lock is held during the write, so that there is only one
+    /// writer.
     epochs_writer: Arc<Mutex<u64>>,
 }
 
@@ -62,7 +63,7 @@ impl SyncState {
             log_start_offset: Offset::ZERO,
             deleted_before: Offset::ZERO,
             generation: 0,
-            is_cut: false,
+            has_unsynced_truncation: false,
             dir_changes: u64::from(is_new),
             dir_changes_synced: 0,
             is_new,
@@ -79,7 +80,8 @@ impl SyncState {
         self.is_frequent
     }
 
-    /// Bytes of the active segment, which ends at `end`, that were written since its last ticket was made.
+    /// Returns the number of bytes written to the active segment, which ends at `end`, since the last ticket
+    /// was created.
     pub(super) fn grown_to(&self, active_base: Offset, end: u64) -> u64 {
         let (base, size) = self.ticket_at;
         end.saturating_sub(if base == active_base { u64::from(size) } else { 0 })
@@ -105,7 +107,7 @@ impl SyncState {
         self.deleted_before
     }
 
-    pub(super) fn note_deletion(&mut self, offset: Offset) {
+    pub(super) fn on_deletion(&mut self, offset: Offset) {
         self.deleted_before = self.deleted_before.max(offset);
     }
 
@@ -113,72 +115,72 @@ impl SyncState {
         self.generation
     }
 
-    /// These epochs are in the checkpoint.
+    /// Records that the checkpoint holds these epochs.
     pub(super) fn set_epochs(&mut self, entries: &[EpochEntry]) {
         self.epochs = Some(entries.to_vec());
     }
 
-    /// What is in the checkpoint is not what it should be: it must be written again.
+    /// Marks the epoch checkpoint as stale, so that it is rewritten.
     pub(super) fn forget_epochs(&mut self) {
         self.epochs = None;
     }
 
-    /// Takes what the checkpoint is to hold; a new version if it differs from the one before.
-    fn note_epochs(&mut self, entries: &[EpochEntry]) {
+    /// Sets the entries to checkpoint, and bumps the version if they have changed.
+    fn update_epochs(&mut self, entries: &[EpochEntry]) {
         if self.epochs.as_deref() != Some(entries) {
             self.epochs_version += 1;
             self.epochs = Some(entries.to_vec());
         }
     }
 
-    /// Whether the directory's entries are as they were when the log was opened.
+    /// Returns `true` if the directory's entries are unchanged since the log was opened.
     pub(super) const fn is_as_opened(&self) -> bool {
         self.generation == 0 && self.dir_changes == 0 && self.epochs_version == 0
     }
 
-    pub(super) const fn note_dir_change(&mut self) {
+    pub(super) const fn mark_dir_changed(&mut self) {
         self.dir_changes += 1;
     }
 
-    pub(super) fn note_truncation(&mut self, offset: Offset) {
+    pub(super) fn on_truncation(&mut self, offset: Offset) {
         self.generation += 1;
         self.recovery_point = self.recovery_point.min(offset);
         self.log_start_offset = self.log_start_offset.min(offset);
     }
 
-    pub(super) const fn is_cut(&self) -> bool {
-        self.is_cut
+    pub(super) const fn has_unsynced_truncation(&self) -> bool {
+        self.has_unsynced_truncation
     }
 
-    pub(super) const fn set_cut(&mut self, is_cut: bool) {
-        self.is_cut = is_cut;
+    pub(super) const fn set_unsynced_truncation(&mut self, has_unsynced_truncation: bool) {
+        self.has_unsynced_truncation = has_unsynced_truncation;
     }
 
-    pub(super) const fn note_rename(&mut self) {
+    pub(super) const fn on_rename(&mut self) {
         self.generation += 1;
     }
 
-    /// The directory, or its `partition.metadata`, may not be on the disk.
-    pub(super) const fn note_new(&mut self) {
+    /// Records that the directory or its `partition.metadata` may not be durable.
+    pub(super) const fn mark_new(&mut self) {
         self.is_new = true;
         self.dir_changes += 1;
     }
 }
 
-/// Everything that must be synced for the recovery point to move up. Run it on another thread.
+/// A flush job: everything that must be synced to advance the recovery point. Run it on another thread.
 #[derive(Debug)]
 pub struct FlushTicket {
     disk: Arc<dyn Disk>,
     dir: Arc<Path>,
-    /// Files that are open, and files that are not.
+    /// The files to sync: those that are open, and the paths of the others.
     files: Vec<Arc<dyn DiskFile>>,
     paths: Vec<PathBuf>,
-    /// They must be gone before the recovery point passes them.
-    doubtful_snapshots: DoubtfulSnapshots,
-    truncation_marks: MarksRemoval,
+    /// Snapshots to delete before the recovery point passes them.
+    untrusted_snapshots: UntrustedSnapshots,
+    truncation_markers: MarkerRemoval,
     epochs: Option<EpochsWrite>,
     /// The log start offset to leave a marker file for.
-    log_start_mark: Option<Offset>,
+    log_start_marker: Option<Offset>,
     syncs_dir: bool,
     syncs_parent: bool,
     flushed: Flushed,
@@ -192,12 +194,12 @@ struct EpochsWrite {
     writer: Arc<Mutex<u64>>,
 }
 
-/// The proof that a ticket was run; hand it to [`Log::mark_flushed`] of the same log.
+/// Proof that a ticket has run. Pass it to [`Log::mark_flushed`] of the same log.
 #[derive(Debug)]
 pub struct Flushed {
     up_to: Offset,
     log_start_offset: Offset,
-    /// Base offset of the segment that was the active one.
+    /// Base offset of the segment that was active when the ticket was created.
     active_base: Offset,
     generation: u32,
     dir_changes: u64,
@@ -206,7 +208,7 @@ pub struct Flushed {
 }
 
 impl Flushed {
-    /// Where the recovery point will be.
+    /// Returns the recovery point after this flush.
     #[must_use]
     pub const fn up_to(&self) -> Offset {
         self.up_to
@@ -220,20 +222,21 @@ impl FlushTicket {
         &self.dir
     }
 
-    /// Where the recovery point will be.
+    /// Returns the recovery point after this flush.
     #[must_use]
     pub const fn up_to(&self) -> Offset {
         self.flushed.up_to
     }
 
-    /// Syncs. Waits for the disk. A failure ends the log, unless it passes and was not that of a sync: no sync is tried twice.
+    /// Runs the flush. Blocks on disk I/O. An error is fatal for the log unless it is transient; a failed
+    /// sync is never retried.
     pub fn run(self) -> Result<Flushed, StorageError> {
-        self.doubtful_snapshots.remove(&*self.disk, &self.dir)?;
-        // The oldest first: whatever a power cut leaves, nothing is missing before it.
+        self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
+        // Sync the oldest first, so that a power loss leaves no gap before synced data.
         for path in self.paths.iter().rev() {
             match self.disk.open(path, OpenMode::Existing) {
                 Ok(file) => file.sync_data()?,
-                // Retention has taken it meanwhile.
+                // Retention has deleted the file meanwhile.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error),
             }
@@ -244,8 +247,8 @@ impl FlushTicket {
                 synced => synced?,
             }
         }
-        if let Some(offset) = self.log_start_mark {
-            log_start::mark(&*self.disk, &self.dir, offset)?;
+        if let Some(offset) = self.log_start_marker {
+            log_start::create_marker(&*self.disk, &self.dir, offset)?;
         }
         let mut syncs_dir = self.syncs_dir;
         if let Some(epochs) = &self.epochs {
@@ -264,15 +267,15 @@ impl FlushTicket {
         {
             self.disk.sync_dir(parent)?;
         }
-        if let Some(offset) = self.log_start_mark {
-            log_start::remove_older_marks(&*self.disk, &self.dir, offset)?;
+        if let Some(offset) = self.log_start_marker {
+            log_start::remove_older_markers(&*self.disk, &self.dir, offset)?;
         }
-        self.truncation_marks.run(&*self.disk, &self.dir, self.flushed.up_to)?;
+        self.truncation_markers.run(&*self.disk, &self.dir, self.flushed.up_to)?;
         Ok(self.flushed)
     }
 
-    /// Syncs many logs of one log directory with as few calls as will do: file by file if they are few, the whole file system
-    /// at once if they are many. All or nothing. Waits for the disk.
+    /// Flushes many logs of one log directory with few calls: file by file if there are few, or with a sync
+    /// of the whole file system if there are many. Any error fails all tickets. Blocks on disk I/O.
     pub fn run_all(
         disk: &dyn Disk,
         log_dir: &Path,
@@ -288,12 +291,12 @@ impl FlushTicket {
         if tickets.iter().map(syncs).sum::<usize>() < FILES_MAX {
             return tickets.into_iter().map(Self::run).collect();
         }
-        // New checkpoints must be on the disk before they take the place of the old ones.
+        // New checkpoints must be durable before they replace the old ones.
         let mut renames = Vec::new();
         for ticket in &tickets {
-            ticket.doubtful_snapshots.remove(disk, &ticket.dir)?;
-            if let Some(offset) = ticket.log_start_mark {
-                log_start::mark(disk, &ticket.dir, offset)?;
+            ticket.untrusted_snapshots.remove(disk, &ticket.dir)?;
+            if let Some(offset) = ticket.log_start_marker {
+                log_start::create_marker(disk, &ticket.dir, offset)?;
             }
             let Some(epochs) = &ticket.epochs else { continue };
             let mut written = epochs.writer.lock().unwrap_or_else(PoisonError::into_inner);
@@ -314,22 +317,23 @@ impl FlushTicket {
             disk.sync_all(log_dir)?;
         }
         for ticket in &tickets {
-            ticket.truncation_marks.run(disk, &ticket.dir, ticket.flushed.up_to)?;
+            ticket.truncation_markers.run(disk, &ticket.dir, ticket.flushed.up_to)?;
         }
         Ok(tickets.into_iter().map(|ticket| ticket.flushed).collect())
     }
 }
 
 impl Log {
-    /// Everything below is on the disk.
+    /// Returns the offset below which all records are durable.
     #[must_use]
     pub const fn recovery_point(&self) -> Offset {
         self.sync.recovery_point
     }
 
-    /// The recovery point for its checkpoint. It passes the end of a segment only when the segment's indexes are on the disk too: a start
-    /// after a crash looks at no segment that ends there. The next append may end the active one there: of its indexes, that of transactions
-    /// would be missed by nobody.
+    /// Returns the recovery point to checkpoint. It reaches the end of a segment only once the segment's
+    /// indexes are durable too, because recovery skips a segment that ends at the recovery point. This also
+    /// applies to the active segment if it has aborted transactions: the next append may roll it, and the
+    /// loss of its transaction index would go unnoticed.
     #[must_use]
     pub fn recovery_point_checkpoint(&self) -> Offset {
         let recovery_point = self.sync.recovery_point;
@@ -344,14 +348,14 @@ impl Log {
         if lacks_indexes && !before.is_synced { recovery_point.plus(-1) } else { recovery_point }
     }
 
-    /// Whether everything is on the disk: the batches, and where the log begins.
+    /// Returns `true` if all batches and the log start offset are durable.
     #[must_use]
     pub fn is_synced(&self) -> bool {
         self.sync.recovery_point >= self.log_end_offset && self.is_log_start_known()
     }
 
-    /// What to sync for the recovery point to reach the log's end; `None` if nothing is left to sync. A failed sync, or a ticket
-    /// that is dropped, leaves the recovery point where it is.
+    /// Returns the job that advances the recovery point to the log end offset, or `None` if the log is
+    /// already durable. A failed or dropped ticket leaves the recovery point unchanged.
     pub fn flush_ticket(&mut self) -> Result<Option<FlushTicket>, StorageError> {
         if self.is_synced() {
             return Ok(None);
@@ -363,7 +367,7 @@ impl Log {
         self.ticket(false).map(Some)
     }
 
-    /// Moves the recovery point up after a ticket was run. A ticket from before a truncation has no effect.
+    /// Advances the recovery point after a ticket has run. A ticket from before a truncation has no effect.
     pub fn mark_flushed(&mut self, flushed: &Flushed) {
         if flushed.generation != self.sync.generation {
             return;
@@ -374,14 +378,14 @@ impl Log {
         sync.dir_changes_synced = sync.dir_changes_synced.max(flushed.dir_changes);
         sync.epochs_written = sync.epochs_written.max(flushed.epochs_version);
         sync.is_new &= !flushed.includes_new;
-        sync.is_cut = false;
+        sync.has_unsynced_truncation = false;
         self.maybe_unmark_gapless();
         let closed = self.segments.len() - 1;
         for index in (0..closed).rev() {
             if self.segments[index].is_synced {
                 break;
             }
-            // Of the segment that was the active one the indexes were not synced.
+            // The ticket did not sync the indexes of the segment that was active.
             if self.segments[index].base_offset < flushed.active_base {
                 self.segments[index].is_synced = true;
                 self.segments[index].release();
@@ -389,8 +393,9 @@ impl Log {
         }
     }
 
-    /// The leader epochs that have records: one that has none yet is begun anew by whoever leads next. If all records are deleted, the
-    /// epoch that begins where they end says so.
+    /// Returns the leader epochs that have records. An epoch without records is assigned again by the next
+    /// leader. If all records are deleted, the epoch at the log start offset is included, because it confirms
+    /// that offset.
     fn epochs_with_records(&self) -> &[EpochEntry] {
         let entries = self.epochs.entries();
         let end = self.epochs_end();
@@ -398,7 +403,7 @@ impl Log {
         &entries[..count]
     }
 
-    /// Epochs that begin here or behind say nothing that has to be kept.
+    /// Returns the offset from which epoch entries need not be persisted.
     pub(super) fn epochs_end(&self) -> Offset {
         if self.log_start_offset > self.segments[0].base_offset {
             self.log_end_offset.max(self.log_start_offset.next())
@@ -407,7 +412,8 @@ impl Log {
         }
     }
 
-    /// Whether closing the log would change nothing on the disk: it was opened after a clean close, and not written since.
+    /// Returns `true` if closing the log would change nothing on disk: it was opened after a clean close and
+    /// has not been written since.
     pub(super) fn is_untouched(&mut self) -> bool {
         let is_complete = self.snapshots.last().copied().unwrap_or(Offset::ZERO) >= self.log_end_offset;
         let epochs = self.epochs_with_records();
@@ -419,17 +425,17 @@ impl Log {
             && !has_new_epochs
     }
 
-    /// A ticket of which there is nothing to do.
+    /// Returns a ticket that does nothing.
     pub(super) fn idle_ticket(&self) -> FlushTicket {
         FlushTicket {
             disk: Arc::clone(&self.disk),
             dir: Arc::clone(&self.dir),
             files: Vec::new(),
             paths: Vec::new(),
-            doubtful_snapshots: DoubtfulSnapshots::default(),
-            truncation_marks: TruncationMarks::default().removal(),
+            untrusted_snapshots: UntrustedSnapshots::default(),
+            truncation_markers: TruncationMarkers::default().removal(),
             epochs: None,
-            log_start_mark: None,
+            log_start_marker: None,
             syncs_dir: false,
             syncs_parent: false,
             flushed: Flushed {
@@ -444,7 +450,7 @@ impl Log {
         }
     }
 
-    /// What is to be synced; with the active segment's indexes as well if the log `is_closing`.
+    /// Builds a ticket for all unsynced files. If `is_closing`, it includes the active segment's indexes.
     pub(super) fn ticket(&mut self, is_closing: bool) -> Result<FlushTicket, StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let (mut files, mut paths) = (Vec::new(), Vec::new());
@@ -477,13 +483,14 @@ impl Log {
         if self.sync.is_new && self.topic_id.is_some() {
             paths.push(dir.join(PARTITION_METADATA));
         }
-        // At the first offset of a segment, the segment's name is enough.
-        let needs_mark = self.has_unsynced_deletion() && self.log_start_offset > self.segments[0].base_offset;
-        if !self.doubtful_snapshots.is_empty() || self.has_unsynced_deletion() {
-            self.sync.note_dir_change();
+        // No marker is needed at a segment's base offset, because the segment's name records it.
+        let needs_marker =
+            self.has_unsynced_deletion() && self.log_start_offset > self.segments[0].base_offset;
+        if !self.untrusted_snapshots.is_empty() || self.has_unsynced_deletion() {
+            self.sync.mark_dir_changed();
         }
         let with_records = self.epochs_with_records().len();
-        self.sync.note_epochs(&self.epochs.entries()[..with_records]);
+        self.sync.update_epochs(&self.epochs.entries()[..with_records]);
         let sync = &self.sync;
         let epochs = (sync.epochs_version > sync.epochs_written).then(|| EpochsWrite {
             text: format_epochs(self.epochs_with_records()),
@@ -495,10 +502,10 @@ impl Log {
             dir,
             files,
             paths,
-            doubtful_snapshots: self.doubtful_snapshots.clone(),
-            truncation_marks: self.truncation_marks.removal(),
+            untrusted_snapshots: self.untrusted_snapshots.clone(),
+            truncation_markers: self.truncation_markers.removal(),
             epochs,
-            log_start_mark: needs_mark.then_some(self.log_start_offset),
+            log_start_marker: needs_marker.then_some(self.log_start_offset),
             syncs_dir: is_closing || sync.dir_changes > sync.dir_changes_synced,
             syncs_parent: sync.is_new,
             flushed: Flushed {

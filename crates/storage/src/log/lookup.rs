@@ -1,4 +1,4 @@
-//! From an offset to the batch that holds it.
+//! Lookup of the batch that contains an offset.
 
 use std::sync::Arc;
 
@@ -6,45 +6,47 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
 use super::Log;
-use super::recover::{BadBatch, Previous, Range, blame, check_batch};
+use super::recover::{BadBatch, BatchBounds, Previous, blame, check_batch};
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 use crate::error::StorageError;
-use crate::index::lookup::{Key, neighbours};
+use crate::index::lookup::{Key, neighbors};
 use crate::index::offset::OffsetEntry;
 use crate::io::DiskFile;
 use crate::layout::FileKind;
 use crate::recovery::Search;
-use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault, check_crc};
 
-/// What a lookup reads at once: the batches between two index entries are few kilobytes or one batch.
+/// Read size of a lookup in bytes. Two index entries are a few kilobytes or one batch apart.
 const LOOKUP_CHUNK_SIZE: usize = 1024;
 
-/// So many gaps in the page cache a lookup that waits fills one by one: of the index, and around two of its entries.
+/// Maximum number of page cache misses that a blocking lookup resolves one by one: in the index, and around
+/// two of its entries.
 const GAPS_MAX: usize = 6;
 
-/// Where a batch lies in its segment.
+/// Location of a batch in its segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct BatchPlace {
+pub(super) struct BatchLocation {
     pub position: u32,
     pub size: u32,
     pub base_offset: Offset,
-    /// Where the batch must begin: behind the one before it.
+    /// Lowest valid base offset of the batch: the end offset of the previous one.
     pub expected: Offset,
 }
 
 impl Log {
-    /// The first batch of the segment at `index` whose last offset is `offset` or above; `None` if all end before.
+    /// Finds the first batch in the segment at `index` whose last offset is at least `offset`. Returns `None`
+    /// if there is none.
     pub(super) fn find_batch(
         &mut self,
         index: usize,
         offset: Offset,
         access: Access,
-    ) -> Result<Option<BatchPlace>, ReadFault> {
-        if let Some(place) = self.find_recent(index, offset) {
-            return Ok(Some(place));
+    ) -> Result<Option<BatchLocation>, ReadFault> {
+        if let Some(location) = self.find_recent(index, offset) {
+            return Ok(Some(location));
         }
         match self.find_by_index(index, offset, access)? {
-            Ok(place) => Ok(place),
-            // The index points to where no such batch is: it is not this segment's.
+            Ok(location) => Ok(location),
+            // The index points to a position without the expected batch, so it is corrupt.
             Err(BadIndex) => {
                 self.rebuild_indexes(index)?;
                 Ok(self.find_by_index(index, offset, access)?.unwrap_or(None))
@@ -52,13 +54,13 @@ impl Log {
         }
     }
 
-    fn find_recent(&self, index: usize, offset: Offset) -> Option<BatchPlace> {
+    fn find_recent(&self, index: usize, offset: Offset) -> Option<BatchLocation> {
         if index + 1 != self.segments.len() || offset >= self.log_end_offset {
             return None;
         }
         let (batch, next) = self.recent.holder_of(offset)?;
         let end = next.map_or(self.active().size, |next| next.position);
-        Some(BatchPlace {
+        Some(BatchLocation {
             position: batch.position,
             size: end - batch.position,
             base_offset: batch.base_offset,
@@ -66,23 +68,24 @@ impl Log {
         })
     }
 
-    /// Whoever waits takes note of what comes from the disk, too: the next reader finds it in the page cache, and must not trust it.
+    /// Looks up `offset` in the index. A blocking lookup also marks the data that it loads as unverified,
+    /// because the next reader finds that data in the page cache and must not trust it.
     fn find_by_index(
         &mut self,
         index: usize,
         offset: Offset,
         access: Access,
-    ) -> Result<Result<Option<BatchPlace>, BadIndex>, ReadFault> {
+    ) -> Result<Result<Option<BatchLocation>, BadIndex>, ReadFault> {
         for _ in 0..GAPS_MAX {
             match self.follow_index(index, offset, Access::Cached) {
                 Err(ReadFault::Cold(cold)) if access == Access::Wait => {
-                    self.forget_cold(&cold, self.segments[index].base_offset);
+                    self.invalidate_cold(&cold, self.segments[index].base_offset);
                     cold.run()?;
                 }
                 found => return found,
             }
         }
-        self.segments[index].forget_from(0);
+        self.segments[index].invalidate_from(0);
         self.follow_index(index, offset, Access::Wait)
     }
 
@@ -91,7 +94,7 @@ impl Log {
         index: usize,
         offset: Offset,
         access: Access,
-    ) -> Result<Result<Option<BatchPlace>, BadIndex>, ReadFault> {
+    ) -> Result<Result<Option<BatchLocation>, BadIndex>, ReadFault> {
         let size = self.segments[index].size;
         if size == 0 {
             return Ok(Ok(None));
@@ -103,7 +106,7 @@ impl Log {
         let target = u32::try_from(offset.0.saturating_sub(base_offset.0).max(0)).unwrap_or(u32::MAX);
         let file = segment.file(&*disk, &dir)?;
         let offsets = &segment.indexes().expect("opened above").offsets;
-        let found = neighbours(
+        let found = neighbors(
             offsets,
             Key::Offset(target),
             &mut self.index_block,
@@ -113,12 +116,12 @@ impl Log {
         let mut buffer = [0; LOOKUP_CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, access, &mut buffer);
         if let Some(next) = found.next {
-            // Where most batches have an entry, the one after the offset's floor is the batch.
+            // If most batches are indexed, the entry after the floor is the wanted batch.
             let Some(header) = entry_header(&mut reader, next, base_offset, size)? else {
                 return Ok(Err(BadIndex));
             };
             if header.base_offset().is_some_and(|base| base <= offset) {
-                return Ok(Ok(Some(place(next.position, &header, offset))));
+                return Ok(Ok(Some(locate(next.position, &header, offset))));
             }
         }
         let (mut position, mut least) = (0, base_offset);
@@ -128,7 +131,7 @@ impl Log {
                 return Ok(Err(BadIndex));
             };
             if header.last_offset() >= offset {
-                return Ok(Ok(Some(place(floor.position, &header, offset))));
+                return Ok(Ok(Some(locate(floor.position, &header, offset))));
             }
             passed = Some((floor.position, header));
             (position, least) = (floor.position + header.size_bytes() as u32, header.next_offset());
@@ -143,18 +146,21 @@ impl Log {
                     let reason = other.map_or_else(
                         |error| format!("no batch at position {position}: {error}"),
                         |header| {
-                            format!("offset {} at position {position}, behind {least}", header.last_offset())
+                            format!(
+                                "offset {} at position {position}, expected at least {least}",
+                                header.last_offset()
+                            )
                         },
                     );
                     return Err(StorageError::invalid_data(&path, reason).into());
                 }
             };
             if header.last_offset() >= offset {
-                let found = place(position, &header, offset);
+                let found = locate(position, &header, offset);
                 if found.base_offset > offset {
                     self.check_before_gap(&file, passed)?;
                 }
-                return Ok(Ok(Some(BatchPlace { expected: least, ..found })));
+                return Ok(Ok(Some(BatchLocation { expected: least, ..found })));
             }
             passed = Some((position, header));
             least = header.next_offset();
@@ -166,8 +172,8 @@ impl Log {
         Ok(Ok(None))
     }
 
-    /// No batch holds an offset. Without compaction that is rare, and the batch before, at this position, may have a damaged header
-    /// that says too little: its reader would skip records. Waits for the disk.
+    /// Verifies the CRC of the batch before an offset gap. Gaps are rare without compaction, and a corrupt
+    /// last offset in that batch would make readers skip records. Blocks on disk I/O.
     fn check_before_gap(
         &self,
         file: &Arc<dyn DiskFile>,
@@ -179,11 +185,12 @@ impl Log {
         let (mut buffer, end) = ([0; LOOKUP_CHUNK_SIZE], position + header.size_bytes() as u32);
         let mut reader = HeaderReader::new(file, end, Access::Wait, &mut buffer);
         check_crc(&mut reader, position, &header, &mut vec![0; CHUNK_SIZE])?.map_err(|fault| {
-            StorageError::invalid_data(file.path(), format!("damaged at position {position}: {fault}"))
+            StorageError::invalid_data(file.path(), format!("corrupt at position {position}: {fault}"))
         })
     }
 
-    /// The last offset of an indexed batch that begins at `position` or behind; `None` if there is none, or the index is not open.
+    /// Returns the last offset of the first indexed batch at or after `position`, or `None` if there is none
+    /// or the index is not open.
     pub(super) fn indexed_offset_from(
         &mut self,
         index: usize,
@@ -194,12 +201,12 @@ impl Log {
         let Some(open) = segment.indexes() else { return Ok(None) };
         let base_offset = segment.base_offset;
         let key = Key::Position(position.saturating_sub(1));
-        let place = (&*self.disk, &*self.dir, base_offset);
-        let found = neighbours(&open.offsets, key, &mut self.index_block, place, access)?;
+        let location = (&*self.disk, &*self.dir, base_offset);
+        let found = neighbors(&open.offsets, key, &mut self.index_block, location, access)?;
         Ok(found.next.map(|entry| base_offset.plus(i64::from(entry.relative_offset))))
     }
 
-    /// Opens the indexes of a segment, and makes them anew if they are missing or cannot be its own.
+    /// Opens the indexes of a segment, and rebuilds them if they are missing or corrupt.
     pub(super) fn ensure_indexes(&mut self, index: usize) -> Result<(), StorageError> {
         if self.segments[index].indexes().is_some() {
             return Ok(());
@@ -207,54 +214,56 @@ impl Log {
         let end = self.segment_end(index);
         let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
         let is_usable = self.segments[index].open_indexes(&*disk, &dir, end, &config)?;
-        if !is_usable || !self.is_time_index_right(index)? {
+        if !is_usable || !self.is_time_index_valid(index)? {
             self.rebuild_indexes(index)?;
         }
         Ok(())
     }
 
-    /// Whether the last entry of a segment's time index has the timestamp of the batch that it points to: retention goes by it.
-    pub(super) fn is_time_index_right(&mut self, index: usize) -> Result<bool, StorageError> {
+    /// Returns `true` if the last time index entry has the timestamp of the batch that it points to.
+    /// Retention depends on that entry.
+    pub(super) fn is_time_index_valid(&mut self, index: usize) -> Result<bool, StorageError> {
         let segment = &self.segments[index];
         let Some(last) = segment.indexes().and_then(|open| open.times.last()) else { return Ok(true) };
         let offset = segment.base_offset.plus(i64::from(last.relative_offset));
         let found = match self.find_by_index(index, offset, Access::Wait).map_err(ReadFault::into_storage) {
-            // A damaged batch between the index and the one that is looked for: whoever makes the index anew passes it by.
-            Err(error) if error.is_damage() => return Ok(false),
+            // A corrupt batch lies between the index entry and the wanted batch. A rebuilt index skips it.
+            Err(error) if error.is_corruption() => return Ok(false),
             found => found?,
         };
-        let Ok(Some(place)) = found else { return Ok(false) };
+        let Ok(Some(location)) = found else { return Ok(false) };
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         let size = segment.size;
         let mut buffer = [0; 64];
         let file = segment.file(&*disk, &dir)?;
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
-        let header = reader.at(place.position).map_err(ReadFault::into_storage)?;
+        let header = reader.at(location.position).map_err(ReadFault::into_storage)?;
         Ok(header.is_ok_and(|header| header.max_timestamp() == last.timestamp))
     }
 
-    /// Makes offset and time index of a segment anew from its batches' headers, and writes them. What is damaged has no entry: readers
-    /// that reach it are told, those who want what lies behind it find that. Answers the end of the last batch. Waits for the disk.
+    /// Rebuilds and writes the offset and time indexes of a segment from its batch headers. Corrupt batches
+    /// get no entry, so reading them fails but later batches remain reachable. Returns the end offset of the
+    /// last batch. Blocks on disk I/O.
     pub(super) fn rebuild_indexes(&mut self, index: usize) -> Result<Offset, StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let index_interval_bytes = self.config.index_interval_bytes;
         self.index_block = None;
-        self.sync.note_dir_change();
+        self.sync.mark_dir_changed();
         let end = self.segment_end(index);
         let segment = &mut self.segments[index];
         let file = segment.file(&*disk, &dir)?;
-        tracing::info!(path = %file.path().display(), "making the indexes of a segment anew");
+        tracing::info!(path = %file.path().display(), "rebuilding segment indexes");
         segment.reset_sparse_indexes();
-        segment.forget_from(0);
+        segment.invalidate_from(0);
         let (base_offset, size) = (segment.base_offset, segment.size);
         let mut buffer = vec![0; CHUNK_SIZE];
         let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
         let (mut position, mut expected) = (0, base_offset);
-        // The last batch gets its entry when the next one shows that it was in its place.
+        // A batch is indexed only after the next one has confirmed its offsets.
         let mut last: Option<(u32, AnyHeader, Previous)> = None;
         while position < size {
-            let range = Range { base_offset, expected, end, epoch: None, checks_crc: false };
+            let range = BatchBounds { base_offset, expected, end, epoch: None, checks_crc: false };
             let fault = match check_batch(&mut reader, position, &range, &mut [])? {
                 Ok(header) => {
                     let previous = Previous::new(position, expected, None, header);
@@ -272,8 +281,8 @@ impl Log {
             let bad = BadBatch { position, expected, epoch_before: None, fault };
             let bad = blame(before.as_ref().map(|(.., previous)| previous), bad);
             expected = bad.expected;
-            if bad.is_whole() {
-                // It was the one before.
+            if bad.has_valid_crc() {
+                // The previous batch was the corrupt one, so check the current one again.
                 continue;
             }
             if let Some((position, header)) = entry {
@@ -287,29 +296,29 @@ impl Log {
                 expected,
                 reaches_beyond: false,
             };
-            let Some(behind) = search.run()? else { break };
-            (position, expected) = (behind.position, behind.base_offset);
+            let Some(next_valid) = search.run()? else { break };
+            (position, expected) = (next_valid.position, next_valid.base_offset);
         }
         if let Some((position, header, _)) = last {
             segment.index_batch(position, &header, index_interval_bytes);
         }
-        segment.note_max_timestamp();
+        segment.index_max_timestamp();
         segment.spill(&*disk, &dir)?;
         Ok(expected)
     }
 }
 
-/// The index led astray.
+/// An index entry does not match the segment.
 struct BadIndex;
 
-fn place(position: u32, header: &AnyHeader, offset: Offset) -> BatchPlace {
-    // A compressed set of old does not tell its first offset: the one asked for is in it.
+fn locate(position: u32, header: &AnyHeader, offset: Offset) -> BatchLocation {
+    // The header of a compressed legacy message set has no first offset, but the set contains `offset`.
     let base_offset = header.base_offset().unwrap_or(offset);
-    // Whoever found it by the index knows that its offsets are right.
-    BatchPlace { position, size: header.size_bytes() as u32, base_offset, expected: base_offset }
+    // The index has confirmed the offsets of this batch.
+    BatchLocation { position, size: header.size_bytes() as u32, base_offset, expected: base_offset }
 }
 
-/// The header of the batch that an index entry points to, if it is the one that the entry means.
+/// Returns the header of the batch that an index entry points to, if its last offset matches the entry.
 fn entry_header(
     reader: &mut HeaderReader<'_>,
     entry: OffsetEntry,

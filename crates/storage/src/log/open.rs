@@ -1,4 +1,4 @@
-//! Making and opening a log.
+//! Creating and opening a log.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io::IoSlice;
@@ -9,46 +9,47 @@ use ottla_protocol::random::Random;
 use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{Offset, TopicId};
 
-use super::doubtful::DoubtfulSnapshots;
 use super::fence::FencedDisk;
 use super::flush::SyncState;
-use super::marks::TruncationMarks;
-use super::recent::RecentBatches;
+use super::recent_batches::RecentBatches;
+use super::truncation_marker::TruncationMarkers;
+use super::untrusted_snapshots::UntrustedSnapshots;
 use super::{Log, log_start};
 use crate::checkpoint::{CheckpointError, read_epochs};
 use crate::config::LogConfig;
 use crate::error::{Operation, StorageError};
 use crate::io::{Disk, OpenMode};
-use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, gapless_of_mark};
+use crate::layout::{FileKind, LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, parse_roll_marker};
 use crate::leader_epochs::LeaderEpochs;
 use crate::partition_metadata::{self, PartitionMetadata};
 use crate::producer_state::ProducerStates;
-use crate::recovery::{OnDamage, OpenError, RecoveryReport, SegmentFiles, settle};
+use crate::recovery::{OnCorruption, OpenError, RecoveryReport, SegmentFiles, clean_up_dir};
 use crate::segment::Segment;
 
-/// What is known about a log before it is opened.
+/// Parameters for opening a log.
 #[derive(Clone, Debug)]
 pub struct OpenContext {
-    /// The id of the topic that the partition belongs to; `None` if the caller does not know. Checked against
-    /// `partition.metadata`, and written to it if that is missing.
+    /// The topic id, if the caller knows it. It is checked against `partition.metadata`, or written there if
+    /// the file is missing.
     pub topic_id: Option<TopicId>,
-    /// From the recovery point checkpoint; `Offset::ZERO` if it has none.
+    /// Offset from the recovery point checkpoint, or `Offset::ZERO` if it has no entry.
     pub recovery_point: Offset,
-    /// From the log start offset checkpoint; `Offset::ZERO` if it has none.
+    /// Offset from the log start offset checkpoint, or `Offset::ZERO` if it has no entry.
     pub log_start_offset: Offset,
-    /// The log has been compacted, whatever its policy is today: offsets may be missing between its segments.
+    /// The log has been compacted, regardless of its current policy, so there may be offset gaps between its
+    /// segments.
     pub was_compacted: bool,
-    /// The log directory has the clean shutdown marker: nothing is scanned.
+    /// The log directory had the clean shutdown marker, so no scan is needed.
     pub had_clean_shutdown: bool,
-    /// What to do about a damaged batch with valid ones behind it.
-    pub on_damage: OnDamage,
-    /// The time.
+    /// Policy for a corrupt batch that is followed by valid ones.
+    pub on_corruption: OnCorruption,
+    /// The current time.
     pub now: Now,
-    /// Makes the roll jitter of this log differ from others'.
+    /// Seed of this log's roll jitter.
     pub seed: u64,
 }
 
-/// How much of a log is read to learn where it ends and what is in it.
+/// The part of a log that is scanned when it is opened.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Extent {
     /// The last batches.
@@ -60,8 +61,9 @@ pub(super) enum Extent {
 }
 
 impl Log {
-    /// Makes a new, empty log that begins at `start_offset`. Nothing is synced: the first [`super::FlushTicket`] does that.
-    /// Errors: the disk fails, or the directory holds a log already.
+    /// Creates an empty log that starts at `start_offset`. Nothing is synced until the first
+    /// [`super::FlushTicket`] runs.
+    /// Errors: the disk fails, or the directory already holds a log.
     pub fn create(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -92,10 +94,12 @@ impl Log {
         Ok(log)
     }
 
-    /// Opens the log in `dir`, recovering it if it was not closed cleanly; makes a new one if there is none.
+    /// Opens the log in `dir`, and recovers it if it was not closed cleanly. Creates the log if it does not
+    /// exist.
     ///
-    /// After an unclean stop every segment from the recovery point on is read whole: its batches are checked, its indexes, the
-    /// leader epochs and the producer state are made anew, and it ends before the first bad batch. Waits for the disk.
+    /// After an unclean shutdown, every segment from the recovery point on is scanned: its batches are
+    /// verified, its indexes, the leader epochs and the producer state are rebuilt, and the log is truncated
+    /// at the first invalid batch. Blocks on disk I/O.
     /// Source: Kafka `LogLoader`.
     pub fn open(
         disk: Arc<dyn Disk>,
@@ -107,7 +111,7 @@ impl Log {
         Self::open_reading(disk, dir, config, context, extent)
     }
 
-    /// [`Self::open`], with a say in how much of the log is read.
+    /// Like [`Self::open`], but scans the given `extent`.
     pub(super) fn open_reading(
         disk: Arc<dyn Disk>,
         dir: &Path,
@@ -125,29 +129,30 @@ impl Log {
             }
             Err(error) => return Err(error.into()),
         };
-        let mut truncation_marks = TruncationMarks::found(&entries, context.recovery_point);
+        let mut truncation_markers = TruncationMarkers::load(&entries, context.recovery_point);
         if context.had_clean_shutdown {
-            truncation_marks.removal().run(&*disk, dir, context.recovery_point)?;
-            truncation_marks = TruncationMarks::default();
+            truncation_markers.removal().run(&*disk, dir, context.recovery_point)?;
+            truncation_markers = TruncationMarkers::default();
         }
-        let files = settle(&*disk, dir, &entries)?;
+        let files = clean_up_dir(&*disk, dir, &entries)?;
         report.files_removed = files.removed;
         let mut log = Self::empty(disk, dir, config, SyncState::new(Offset::ZERO, false), context.seed);
-        log.gapless_from = entries.iter().find_map(|entry| gapless_of_mark(&entry.name));
+        log.gapless_from = entries.iter().find_map(|entry| parse_roll_marker(&entry.name));
         log.load_topic_id(context.topic_id)?;
         log.load_segments(files, context.now.wall)?;
         let epochs_are_known = log.load_epochs()?;
         if log.segments.is_empty() {
             log.begin_at(context.log_start_offset, context.now.wall)?;
         }
-        let cut_at = truncation_marks.first();
-        log.truncation_marks = truncation_marks;
-        let checkpointed_start = log.borne_out_start(context.log_start_offset, &mut report);
+        let truncated_at = truncation_markers.first();
+        log.truncation_markers = truncation_markers;
+        let checkpointed_start = log.validated_log_start_offset(context.log_start_offset, &mut report);
         let marked_start = log_start::marked(&entries).zip(log.epochs.entries().first());
         let marked_start =
             marked_start.map_or(Offset::ZERO, |(marked, first)| marked.min(first.start_offset));
         let context = &OpenContext {
-            recovery_point: cut_at.map_or(context.recovery_point, |cut| cut.min(context.recovery_point)),
+            recovery_point: truncated_at
+                .map_or(context.recovery_point, |offset| offset.min(context.recovery_point)),
             log_start_offset: checkpointed_start.max(marked_start),
             ..context.clone()
         };
@@ -166,21 +171,22 @@ impl Log {
         if marked_start > checkpointed_start && !context.had_clean_shutdown {
             // After a kill, the marker may be in the page cache only.
             log.sync.set_log_start_offset(checkpointed_start);
-            log.sync.note_deletion(marked_start);
+            log.sync.on_deletion(marked_start);
         }
         if log.log_end_offset < context.recovery_point {
             report.lacks_synced_records = true;
             // Until the checkpoint is rewritten, it must not cover the records that replace the missing ones.
-            log.truncation_marks.add(&*log.disk, dir, log.log_end_offset, context.recovery_point)?;
+            log.truncation_markers.add(&*log.disk, dir, log.log_end_offset, context.recovery_point)?;
         }
         if !context.had_clean_shutdown {
-            // Whoever was killed may have cut the log, and no scan of the unsynced would meet what comes back behind its end.
-            log.sync.set_cut(recovery_point >= log.log_end_offset);
-            // Whoever was killed may have created what is in no directory on the disk yet.
+            // The killed process may have left an unsynced truncation. If a power loss restored that tail, no
+            // later recovery scan would cover it.
+            log.sync.set_unsynced_truncation(recovery_point >= log.log_end_offset);
+            // The killed process may have created directory entries that are not durable yet.
             if context.recovery_point == Offset::ZERO {
-                log.sync.note_new();
+                log.sync.mark_new();
             } else if report.segments_scanned > 0 {
-                log.sync.note_dir_change();
+                log.sync.mark_dir_changed();
             }
         }
         if !epochs_are_known && log.segments.iter().any(|segment| segment.size > 0) {
@@ -202,10 +208,10 @@ impl Log {
         Ok((log, report))
     }
 
-    /// Closes a log whose report has [`RecoveryReport::lacks_synced_records`], without having written to it, so that
-    /// the next [`Self::open`] reports the same. Errors: the disk failed.
+    /// Closes an unmodified log whose report has [`RecoveryReport::lacks_synced_records`], so that the next
+    /// [`Self::open`] reports the same. Errors: the disk failed.
     pub fn close_incomplete(self) -> Result<(), StorageError> {
-        self.truncation_marks.remove_up_to(&*self.disk, &self.dir, self.log_end_offset)
+        self.truncation_markers.remove_up_to(&*self.disk, &self.dir, self.log_end_offset)
     }
 
     fn empty(disk: Arc<dyn Disk>, dir: &Path, config: Arc<LogConfig>, sync: SyncState, seed: u64) -> Self {
@@ -221,12 +227,12 @@ impl Log {
             log_end_offset: Offset::ZERO,
             hole_from: None,
             gapless_from: None,
-            truncation_marks: TruncationMarks::default(),
+            truncation_markers: TruncationMarkers::default(),
             epochs: LeaderEpochs::default(),
             producers: ProducerStates::default(),
             lacks_producers: false,
             snapshots: BTreeSet::new(),
-            doubtful_snapshots: DoubtfulSnapshots::default(),
+            untrusted_snapshots: UntrustedSnapshots::default(),
             recent: RecentBatches::default(),
             index_block: None,
             bound: None,
@@ -240,7 +246,8 @@ impl Log {
         }
     }
 
-    /// Gives a log without a topic id one; the file is synced with the next flush. Panics if it has another.
+    /// Assigns a topic id to a log that has none. The next flush syncs the file. Panics if the log has a
+    /// different id.
     pub fn assign_topic_id(&mut self, topic_id: TopicId) -> Result<(), StorageError> {
         match self.topic_id {
             None => self.write_topic_id(topic_id),
@@ -255,7 +262,7 @@ impl Log {
         let file = self.disk.open(&self.dir.join(PARTITION_METADATA), OpenMode::Truncate)?;
         file.write_at(&[IoSlice::new(partition_metadata::format(topic_id).as_bytes())], 0)?;
         self.topic_id = Some(topic_id);
-        self.sync.note_new();
+        self.sync.mark_new();
         Ok(())
     }
 
@@ -277,8 +284,8 @@ impl Log {
     fn load_segments(&mut self, files: SegmentFiles, now: Timestamp) -> Result<(), StorageError> {
         self.snapshots = files.snapshots;
         for (base_offset, kinds) in files.segments {
-            // Every closed segment has the other two indexes. If one is missing, somebody has removed index files, and that there is no
-            // transaction index says nothing: it is made anew when it is needed.
+            // Every closed segment has an offset index and a time index. If one is missing, index files were
+            // removed externally, so a missing transaction index proves nothing and is rebuilt on demand.
             let has_lost_some =
                 !kinds.contains(&FileKind::OffsetIndex) || !kinds.contains(&FileKind::TimeIndex);
             let has_transactions = kinds.contains(&FileKind::TransactionIndex) || has_lost_some;
@@ -288,7 +295,7 @@ impl Log {
             if size > i32::MAX as u64 {
                 return Err(StorageError::invalid_data(
                     &path,
-                    format!("{size} bytes are too many for a segment"),
+                    format!("file size {size} exceeds the maximum size of a segment"),
                 ));
             }
             (segment.size, segment.written_from) = (size as u32, size as u32);
@@ -298,7 +305,7 @@ impl Log {
         Ok(())
     }
 
-    /// Reads the leader epochs; `false` if the file is missing or not understood.
+    /// Loads the leader epochs. Returns `false` if the file is missing or malformed.
     fn load_epochs(&mut self) -> Result<bool, StorageError> {
         match read_epochs(&*self.disk, &self.dir.join(LEADER_EPOCH_CHECKPOINT)) {
             Ok(Some(entries)) => {
@@ -307,39 +314,43 @@ impl Log {
                 return Ok(true);
             }
             Ok(None) => {}
-            Err(CheckpointError::Storage(error)) if !error.is_damage() => {
+            Err(CheckpointError::Storage(error)) if !error.is_corruption() => {
                 return Err(error);
             }
-            Err(error) => tracing::warn!(dir = %self.dir.display(), %error, "leader epochs are made anew"),
+            Err(error) => {
+                tracing::warn!(dir = %self.dir.display(), %error, "invalid leader epoch checkpoint; rebuilding it from the log")
+            }
         }
         Ok(false)
     }
 
-    /// The log start offset to go by. Its checkpoint has no checksum, and a digit too high would hide records, and then delete them. So
-    /// it counts as far as the leader epochs on the disk say the same, whose first begins where the log does, or the name of the
-    /// first segment. A digit too low shows records that were deleted, if they are still there.
-    fn borne_out_start(&self, checkpoint: Offset, report: &mut RecoveryReport) -> Offset {
-        // Logs without epochs, and those whose epochs are lost, have nothing but the checkpoint.
+    /// Validates the checkpointed log start offset. The checkpoint has no checksum, and a value that is too
+    /// high would hide and then delete records. It is therefore capped at the start of the first leader epoch
+    /// on disk or at the first segment's base offset, whichever is higher. A value that is too low only
+    /// exposes deleted records that still exist.
+    fn validated_log_start_offset(&self, checkpoint: Offset, report: &mut RecoveryReport) -> Offset {
+        // Without leader epochs, the checkpoint is the only source.
         let Some(first) = self.epochs.entries().first() else { return checkpoint };
-        let borne_out = first.start_offset.max(self.segments[0].base_offset);
-        if checkpoint > borne_out {
-            report.doubted_log_start = Some(checkpoint);
+        let confirmed = first.start_offset.max(self.segments[0].base_offset);
+        if checkpoint > confirmed {
+            report.unverified_log_start = Some(checkpoint);
         }
-        checkpoint.min(borne_out)
+        checkpoint.min(confirmed)
     }
 
-    /// Makes an empty first segment.
+    /// Creates an empty first segment.
     pub(super) fn begin_at(&mut self, offset: Offset, now: Timestamp) -> Result<(), StorageError> {
         let jitter_ms = self.draw_jitter_ms();
         let segment = Segment::new(offset, now, jitter_ms);
         self.disk.open(&segment.path(&self.dir, FileKind::Log), OpenMode::Truncate)?;
-        self.sync.note_dir_change();
+        self.sync.mark_dir_changed();
         self.segments.push_back(segment);
         self.log_end_offset = offset;
         Ok(())
     }
 
-    /// The log ends below what may be read: segments were taken away by hand. Goes on, empty, at the log start offset.
+    /// Restarts the log empty at the log start offset. The log ends below that offset if segments were
+    /// removed manually.
     fn start_over(
         &mut self,
         offset: Offset,

@@ -1,4 +1,4 @@
-//! Reading: from an offset to the bytes to send.
+//! Reading a log: resolves an offset to the file region to send.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -6,62 +6,63 @@ use std::sync::Arc;
 use ottla_protocol::types::{Offset, ProducerId};
 
 use super::Log;
-use super::check::BatchCheck;
-use super::lookup::BatchPlace;
+use super::lookup::BatchLocation;
+use super::verify_on_read::BatchVerification;
+use crate::batch_scanner::{Access, ReadFault};
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
 use crate::io::{CopiedRange, DiskFile};
 use crate::layout::FileKind;
-use crate::walk::{Access, ReadFault};
 
-/// What to read.
+/// Parameters of a read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ReadRequest {
-    /// First offset wanted; the batch that holds it comes whole.
+    /// First offset to read. The region starts with the batch that contains it.
     pub offset: Offset,
-    /// Nothing at or beyond this offset: high watermark, last stable offset, or log end offset.
+    /// Exclusive upper bound: the high watermark, the last stable offset, or the log end offset.
     pub upper_bound: Offset,
-    /// At most so many bytes. The last batch may be cut, as Kafka does.
+    /// Maximum size in bytes. As in Kafka, the last batch may be partial.
     pub max_bytes: u32,
-    /// The first batch comes whole even if it is larger than `max_bytes`.
+    /// Return the whole first batch even if it is larger than `max_bytes`.
     pub min_one_batch: bool,
 }
 
-/// Bytes of a segment file, to be sent to whoever asked.
+/// A byte range of a segment file, to be sent to a reader.
 #[derive(Clone, Debug)]
 pub struct Region {
     /// The segment's file. It stays readable after the segment was deleted.
     pub file: Arc<dyn DiskFile>,
-    /// Where the region begins, in bytes: at a batch.
+    /// Byte position of the region, always at the start of a batch.
     pub position: u64,
-    /// Its size in bytes, not 0.
+    /// Size in bytes. Never 0.
     pub size: u32,
-    /// Base offset of the first batch; may be below the offset asked for.
+    /// Base offset of the first batch. It may be below the requested offset.
     pub base_offset: Offset,
     /// Base offset of the segment.
     pub segment_base_offset: Offset,
-    /// No record at or beyond this offset is in the region. Exact if the region ends at the upper bound or at the segment's end;
-    /// else it may be too high: by an index interval if the log has aborted transactions, which are looked up with it.
+    /// Exclusive upper bound of the region's offsets. It is exact if the region ends at the request's upper
+    /// bound or at the end of the segment, and may be too high otherwise. If the log has aborted
+    /// transactions, which are looked up by this offset, the excess is at most one index interval.
     pub end_offset: Offset,
-    /// The first batch is larger than the region (it was asked for without `min_one_batch`).
-    pub first_batch_is_cut: bool,
-    /// Where the first batch must begin.
+    /// The first batch is larger than the region. Possible only without `min_one_batch`.
+    pub first_batch_is_partial: bool,
+    /// Lowest valid base offset of the first batch.
     pub(super) expected: Offset,
 }
 
-/// What [`Log::read_cached`] found.
+/// Result of [`Log::read_cached`].
 #[derive(Debug)]
 pub enum CachedRead {
-    /// Something to send.
+    /// A region to send.
     Region(Region),
-    /// Nothing between the offset and the upper bound.
+    /// There are no records between the offset and the upper bound.
     Empty,
-    /// The index, a batch header or the region itself is not in the page cache: run the job on another thread, then read
-    /// again.
+    /// The index, a batch header or the region is uncached or unverified. Run the job on another thread, then
+    /// read again.
     Cold(ColdRead),
 }
 
-/// A read that waits for the disk.
+/// A read job that blocks on disk I/O.
 #[derive(Debug)]
 pub struct ColdRead(Wanted);
 
@@ -69,8 +70,8 @@ pub struct ColdRead(Wanted);
 enum Wanted {
     /// Bytes of an index, or a header.
     Bytes { file: Arc<dyn DiskFile>, position: u64, size: usize },
-    /// Batches that a reader is to have.
-    Batches(BatchCheck),
+    /// Batches to load and verify for a reader.
+    Batches(BatchVerification),
 }
 
 impl ColdRead {
@@ -78,12 +79,12 @@ impl ColdRead {
         Self(Wanted::Bytes { file, position, size })
     }
 
-    pub(super) const fn checking(batches: BatchCheck) -> Self {
+    pub(super) const fn verifying(batches: BatchVerification) -> Self {
         Self(Wanted::Batches(batches))
     }
 
-    /// File, position and size of the bytes, unless they are batches that are to be checked.
-    pub(super) fn place(&self) -> Option<(&Arc<dyn DiskFile>, u64, usize)> {
+    /// Returns the file, position and size to load, or `None` for a verification job.
+    pub(super) fn location(&self) -> Option<(&Arc<dyn DiskFile>, u64, usize)> {
         match &self.0 {
             Wanted::Bytes { file, position, size } => Some((file, *position, *size)),
             Wanted::Batches(_) => None,
@@ -99,9 +100,9 @@ impl ColdRead {
         }
     }
 
-    /// Brings the bytes into the page cache, and checks them if they are batches. Waits for the disk.
+    /// Loads the bytes into the page cache, and verifies them if they are batches. Blocks on disk I/O.
     ///
-    /// Errors: the disk fails, or a batch is damaged.
+    /// Errors: the disk fails, or a batch is corrupt.
     pub fn run(self) -> Result<(), StorageError> {
         match self.0 {
             Wanted::Bytes { file, position, size } => warm(&*file, position, size),
@@ -125,8 +126,8 @@ fn warm(file: &dyn DiskFile, position: u64, size: usize) -> Result<(), StorageEr
 }
 
 impl Region {
-    /// Whether the region is in the page cache, by samples: what is read at once or let go of is larger than the stretch
-    /// between two of them, or nearly so. Its begin is: the header of the first batch was just read there.
+    /// Returns `true` if sampled bytes of the region are in the page cache. Loads and evictions usually span
+    /// at least the sampling distance. The start needs no sample, because the first header was just read.
     fn is_cached(&self) -> Result<bool, StorageError> {
         let last = self.position + u64::from(self.size) - 1;
         let samples = (self.position..last).step_by(SAMPLE_EVERY).skip(1).chain([last]);
@@ -139,25 +140,25 @@ impl Region {
     }
 }
 
-/// Most bytes that a cold read takes at once.
+/// Maximum number of bytes per call of a cold read.
 const READ_AT_ONCE: usize = 256 << 10;
-/// Distance in bytes of the places in a region at which the page cache is asked: so much is read at once.
+/// Distance in bytes between page cache samples in a region. It equals the size of one cold read.
 const SAMPLE_EVERY: usize = 256 << 10;
 
-/// Why nothing can be read.
+/// Failure of a read.
 #[derive(Debug, thiserror::Error)]
 pub enum ReadError {
     /// OFFSET_OUT_OF_RANGE (1).
     #[error("offset {offset} is not within {log_start_offset}..={log_end_offset}")]
     OffsetOutOfRange {
-        /// The offset asked for.
+        /// The requested offset.
         offset: Offset,
-        /// First offset that may be read.
+        /// First readable offset.
         log_start_offset: Offset,
         /// Offset of the next append.
         log_end_offset: Offset,
     },
-    /// The disk failed, or the bytes where the batch must be are no batch.
+    /// The disk failed, or the segment is corrupt.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
@@ -174,57 +175,58 @@ pub struct AbortedTransaction {
 }
 
 impl Log {
-    /// The bytes from the batch that holds `request.offset` on; `None` if there are none below the upper bound. May wait for
-    /// the disk if an index is cold.
+    /// Returns the region that starts with the batch containing `request.offset`, or `None` if there is no
+    /// batch below the upper bound. May block on disk I/O if the data is not cached.
     pub fn read(&mut self, request: &ReadRequest) -> Result<Option<Region>, ReadError> {
         self.check_in_range(request.offset)?;
         let region = match self.find_region(request, Access::Cached) {
             Err(ReadFault::Cold(cold)) => {
-                self.forget_cold(&cold, request.offset);
+                self.invalidate_cold(&cold, request.offset);
                 self.find_region(request, Access::Wait).map_err(ReadFault::into_storage)?
             }
             region => region.map_err(ReadFault::into_storage)?,
         };
         match region {
-            Some(region) if !self.was_just_written(&region) && !self.is_checked(&region) => {
-                let region = self.check_now(region)?;
+            Some(region) if !self.was_just_written(&region) && !self.is_verified(&region) => {
+                let region = self.verify_now(region)?;
                 Ok(Some(self.unpin(region)?))
             }
             region => Ok(region.map(|region| self.unpin(region)).transpose()?),
         }
     }
 
-    /// Like [`Self::read`], but does not wait for index blocks or headers that are not in the page cache, and gives no region
-    /// that is not: whoever sends it would wait. (An index that turns out to be damaged is made anew at once.)
+    /// Like [`Self::read`], but returns a job instead of blocking on uncached index blocks or headers. Never
+    /// returns an uncached region, which would block the thread that sends it. A corrupt index is still
+    /// rebuilt immediately.
     pub fn read_cached(&mut self, request: &ReadRequest) -> Result<CachedRead, ReadError> {
         self.check_in_range(request.offset)?;
         match self.find_region(request, Access::Cached) {
             Ok(Some(region)) if self.was_just_written(&region) => Ok(CachedRead::Region(self.unpin(region)?)),
             Ok(Some(region)) => {
                 if !region.is_cached()? {
-                    self.forget_region(&region);
+                    self.invalidate_region(&region);
                 }
-                let region = if self.is_checked(&region) {
+                let region = if self.is_verified(&region) {
                     region
-                } else if self.is_checked_in_passing(&region)? {
-                    self.check_now(region)?
+                } else if self.can_verify_inline(&region)? {
+                    self.verify_now(region)?
                 } else {
-                    return Ok(CachedRead::Cold(self.check(&region)));
+                    return Ok(CachedRead::Cold(self.verification_job(&region)));
                 };
                 Ok(CachedRead::Region(self.unpin(region)?))
             }
             Ok(None) => Ok(CachedRead::Empty),
             Err(ReadFault::Cold(cold)) => {
-                // What is read for a header brings its neighbours along.
-                self.forget_cold(&cold, request.offset);
+                // Loading a header also loads the data around it.
+                self.invalidate_cold(&cold, request.offset);
                 Ok(CachedRead::Cold(cold))
             }
             Err(ReadFault::Storage(error)) => Err(error.into()),
         }
     }
 
-    /// The aborted transactions that a reader of offsets `from..to` must know of, in the order of their markers. Reads the
-    /// transaction indexes of the segments that have any.
+    /// Returns the aborted transactions that overlap the offsets `from..to`, in the order of their markers.
+    /// Loads the transaction indexes of the segments that have any.
     ///
     /// Source: Kafka `LocalLog.collectAbortedTransactions`, `TransactionIndex.collectAbortedTxns`.
     pub fn aborted_transactions(
@@ -242,7 +244,7 @@ impl Log {
                     let AbortedTransactionEntry { producer_id, first_offset, last_offset, .. } = *entry;
                     found.push(AbortedTransaction { producer_id, first_offset, last_offset });
                 }
-                // Later entries are of transactions that begin behind this one's last stable offset.
+                // Later entries are of transactions that start at or after this entry's last stable offset.
                 if entry.last_stable_offset >= to {
                     return Ok(found);
                 }
@@ -251,7 +253,7 @@ impl Log {
         Ok(found)
     }
 
-    /// The entries of a segment's transaction index, made anew if its file is damaged.
+    /// Returns the entries of a segment's transaction index, rebuilding it if the file is corrupt.
     pub(super) fn transaction_entries(
         &mut self,
         index: usize,
@@ -261,7 +263,7 @@ impl Log {
         let base_offset = segment.base_offset;
         let path = segment.path(&dir, FileKind::TransactionIndex);
         let loaded = segment.transactions.load(&*disk, &path, base_offset)?;
-        // There is a file only if there was an entry.
+        // The file exists only if it had an entry, so an empty one is corrupt.
         if loaded.is_ok_and(|entries| !entries.is_empty()) {
             return Ok(self.segments[index].transactions.loaded());
         }
@@ -269,10 +271,10 @@ impl Log {
         Ok(self.segments[index].transactions.loaded())
     }
 
-    /// Copies a region into memory if descriptors are scarce: a slow reader would keep its file open. A region
-    /// without a whole batch is discarded by its reader, and is not worth copying.
+    /// Copies a region into memory if descriptors are scarce, because a slow reader would keep its file open.
+    /// A region without a complete batch is discarded by its reader, and is not worth copying.
     fn unpin(&self, region: Region) -> Result<Region, StorageError> {
-        if !self.disk.files().is_scarce() || region.first_batch_is_cut {
+        if !self.disk.files().is_scarce() || region.first_batch_is_partial {
             return Ok(region);
         }
         let copy = CopiedRange::read(&*region.file, region.position, region.size as usize)?;
@@ -287,7 +289,7 @@ impl Log {
         Ok(())
     }
 
-    /// Whether the region was appended by this process, and not long ago: nothing lets go of it so soon.
+    /// Returns `true` if this process appended the region so recently that it is assumed to be cached.
     fn was_just_written(&self, region: &Region) -> bool {
         let position = u32::try_from(region.position).unwrap_or(0);
         region.segment_base_offset == self.active().base_offset && self.recent.first_from(position).is_some()
@@ -303,7 +305,7 @@ impl Log {
             if let Some(first) = self.find_batch(index, request.offset, access)? {
                 break first;
             }
-            // Compaction may have taken the last batches of a segment: the next one goes on.
+            // Compaction may have removed the last batches of a segment, so continue with the next one.
             index += 1;
             if index == self.segments.len() || self.segments[index].base_offset >= upper_bound {
                 return Ok(None);
@@ -334,17 +336,18 @@ impl Log {
             base_offset: first.base_offset,
             segment_base_offset: segment.base_offset,
             end_offset,
-            first_batch_is_cut: size < first.size,
+            first_batch_is_partial: size < first.size,
             expected: first.expected,
         }))
     }
 
-    /// Where the batch begins in the segment at `index` that holds `bound`, or the segment ends.
+    /// Returns the position of the batch that contains `bound` in the segment at `index`, or the end of the
+    /// segment.
     fn bound_position(
         &mut self,
         index: usize,
         bound: Offset,
-        first: BatchPlace,
+        first: BatchLocation,
         access: Access,
     ) -> Result<u32, ReadFault> {
         if bound >= self.segment_end(index) {
@@ -360,13 +363,13 @@ impl Log {
             return Ok(first.position);
         }
         let found = self.find_batch(index, bound, access)?;
-        let position = found.map_or(self.segments[index].size, |place| place.position);
+        let position = found.map_or(self.segments[index].size, |location| location.position);
         self.bound = Some((bound, segment, position));
         Ok(position)
     }
 
-    /// An offset that no record before `end`, a position in the segment at `index`, has or passes. It is looked up only if there
-    /// are aborted transactions to be told of.
+    /// Returns an exclusive upper bound of the offsets before position `end` in the segment at `index`. Uses
+    /// the index only if there are aborted transactions to report.
     fn end_offset_at(
         &mut self,
         index: usize,

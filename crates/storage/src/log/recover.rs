@@ -1,4 +1,4 @@
-//! Recovery: reading a log's batches to learn where it ends and what is in it.
+//! Log recovery: scans the batches to find the log end offset and to rebuild the derived state.
 
 use std::sync::Arc;
 
@@ -9,30 +9,33 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::open::{Extent, OpenContext};
+use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, ReadFault, SCAN_SIZE, check_crc};
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::layout::{FileKind, FileName};
-use crate::recovery::{Behind, Damage, OnDamage, OpenError, RecoveryReport, Search, TornTail, is_lost_write};
+use crate::recovery::{
+    Corruption, NextValidBatch, OnCorruption, OpenError, RecoveryReport, Search, TornTail, is_lost_write,
+};
 use crate::segment::is_in_range;
-use crate::walk::{Access, BatchFault, CHUNK_SIZE, HeaderReader, ReadFault, SCAN_SIZE, check_crc};
 
-/// Where a scan ends before the segment does.
+/// The invalid batch at which a scan stopped.
 pub(super) struct BadBatch {
     pub position: u32,
     pub expected: Offset,
-    /// Leader epoch of the batch before.
+    /// Leader epoch of the preceding batch.
     pub epoch_before: Option<LeaderEpoch>,
     pub fault: BatchFault,
 }
 
 impl BadBatch {
-    /// Whether its CRC is right: what is wrong is what the CRC leaves out, and showed only in the next batch.
-    pub const fn is_whole(&self) -> bool {
+    /// Returns `true` if the CRC is valid, and only the next batch revealed an error in a field outside the
+    /// CRC.
+    pub const fn has_valid_crc(&self) -> bool {
         matches!(self.fault, BatchFault::Misplaced { .. } | BatchFault::EpochAhead { .. })
     }
 }
 
-/// A batch that looked good: the next one may show that it is not.
+/// A batch that passed its own checks, but that the next batch may still prove corrupt.
 pub(super) struct Previous {
     position: u32,
     expected: Offset,
@@ -56,7 +59,8 @@ impl Previous {
 }
 
 impl Log {
-    /// Finds the log's end: by a look at the last batches after a clean stop, else by a scan of all that may not be synced.
+    /// Finds the log end offset: from the last batches after a clean shutdown, and otherwise by scanning all
+    /// segments that may be unsynced.
     pub(super) fn find_end(
         &mut self,
         context: &OpenContext,
@@ -68,7 +72,7 @@ impl Log {
             if self.find_clean_end(report)? {
                 return Ok(());
             }
-            // Whatever closed the log, it did not leave it in order.
+            // The last segment is invalid despite the clean shutdown marker.
             return self.scan_from(last, context, report);
         }
         if extent == Extent::Unsynced && self.is_as_closed_at(context.recovery_point)? {
@@ -78,8 +82,8 @@ impl Log {
         self.scan_from(first, context, report)
     }
 
-    /// Whether nothing was written since the log was closed cleanly with its end at the recovery point. A crash has no part in such a
-    /// log: a close syncs everything, and leaves a producer snapshot at the end.
+    /// Returns `true` if nothing was written since the log was closed cleanly at `recovery_point`. A crash
+    /// cannot affect such a log, because a close syncs everything and leaves a producer snapshot at the end.
     fn is_as_closed_at(&mut self, recovery_point: Offset) -> Result<bool, StorageError> {
         let last = self.segments.len() - 1;
         let base_offset = self.segments[last].base_offset;
@@ -91,19 +95,20 @@ impl Log {
             self.log_end_offset = base_offset;
             return Ok(last == 0 && base_offset == recovery_point);
         }
-        // The end is what is looked for: no entry is too far.
+        // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
         let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
         let is_as_closed = self.segments[last].open_indexes(&*disk, &dir, Offset(i64::MAX), &config)?
-            && self.walk_tail(last)? == Some(recovery_point)
-            && self.is_time_index_right(last)?
+            && self.scan_tail(last)? == Some(recovery_point)
+            && self.is_time_index_valid(last)?
             && self.has_transactions_up_to(last, recovery_point)?;
         self.log_end_offset = recovery_point;
         Ok(is_as_closed)
     }
 
-    /// Whether the transaction index of a segment is readable and ends before `end`. What was written to it after a close may have outlived
-    /// the batches: readers would take what is written in their place for aborted.
+    /// Returns `true` if a segment's transaction index is valid and ends before `end`. Entries written after
+    /// a close may outlive their batches, and consumers would then treat new records at those offsets as
+    /// aborted.
     fn has_transactions_up_to(&mut self, index: usize, end: Offset) -> Result<bool, StorageError> {
         let segment = &mut self.segments[index];
         let path = segment.path(&self.dir, FileKind::TransactionIndex);
@@ -111,7 +116,8 @@ impl Log {
         Ok(entries.is_ok_and(|entries| entries.last().is_none_or(|last| last.last_offset < end)))
     }
 
-    /// The log's end by the batches behind the last index entry; `false` if the file does not end with a batch.
+    /// Finds the log end offset from the batches after the last index entry. Returns `false` if the file does
+    /// not end with a complete batch.
     fn find_clean_end(&mut self, report: &mut RecoveryReport) -> Result<bool, StorageError> {
         let last = self.segments.len() - 1;
         let base_offset = self.segments[last].base_offset;
@@ -120,7 +126,7 @@ impl Log {
             self.segments[last].reset_sparse_indexes();
             return Ok(true);
         }
-        // The end is what is looked for: no entry is too far.
+        // The end offset is still unknown, so accept any index entry.
         self.log_end_offset = Offset(i64::MAX);
         let (disk, dir, config) = (Arc::clone(&self.disk), Arc::clone(&self.dir), Arc::clone(&self.config));
         let mut is_usable = self.segments[last].open_indexes(&*disk, &dir, Offset(i64::MAX), &config)?;
@@ -129,8 +135,8 @@ impl Log {
                 report.indexes_rebuilt += 1;
                 self.rebuild_indexes(last)?;
             }
-            if let Some(end) = self.walk_tail(last)?
-                && self.is_time_index_right(last)?
+            if let Some(end) = self.scan_tail(last)?
+                && self.is_time_index_valid(last)?
             {
                 self.log_end_offset = end;
                 return Ok(true);
@@ -142,8 +148,9 @@ impl Log {
         }
     }
 
-    /// Walks from the last index entry to the end of the segment; `None` if it leads astray.
-    fn walk_tail(&mut self, index: usize) -> Result<Option<Offset>, StorageError> {
+    /// Scans from the last index entry to the end of the segment, and returns the end offset. Returns `None`
+    /// if the indexes and batches are inconsistent.
+    fn scan_tail(&mut self, index: usize) -> Result<Option<Offset>, StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         let (base_offset, size) = (segment.base_offset, segment.size);
@@ -160,8 +167,8 @@ impl Log {
             let is_indexed = entry.is_some_and(|entry| entry.position == position);
             let expected =
                 entry.filter(|_| is_indexed).map(|entry| base_offset.plus(i64::from(entry.relative_offset)));
-            let is_placed = header.last_offset() >= end && is_in_range(base_offset, header.last_offset());
-            if !is_placed || expected.is_some_and(|expected| expected != header.last_offset()) {
+            let is_in_order = header.last_offset() >= end && is_in_range(base_offset, header.last_offset());
+            if !is_in_order || expected.is_some_and(|expected| expected != header.last_offset()) {
                 return Ok(None);
             }
             if header.max_timestamp() > max {
@@ -180,7 +187,7 @@ impl Log {
         Ok((!time_entry.is_some_and(|entry| is_beyond(entry.relative_offset))).then_some(end))
     }
 
-    /// Scans the segments from `first` on, and cuts the log before the first bad batch.
+    /// Scans the segments from `first` on, and truncates the log at the first invalid batch.
     fn scan_from(
         &mut self,
         first: usize,
@@ -188,11 +195,12 @@ impl Log {
         report: &mut RecoveryReport,
     ) -> Result<(), OpenError> {
         let start = self.segments[first].base_offset;
-        // Those from there on may be torn, or of a history that was truncated.
-        self.doubtful_snapshots.add(self.snapshots.split_off(&start.next()));
+        // Later snapshots may be torn, or describe records that were truncated.
+        self.untrusted_snapshots.add(self.snapshots.split_off(&start.next()));
         if self.segments.range(first..).any(|segment| segment.transactions.has_file()) {
-            // The scan takes the transaction indexes away. A crash before they are written again must not find the log as it was closed.
-            self.doubtful_snapshots.remove(&*self.disk, &self.dir)?;
+            // The scan deletes the transaction indexes. If a crash occurs before they are rewritten, the log
+            // must not appear cleanly closed.
+            self.untrusted_snapshots.remove(&*self.disk, &self.dir)?;
             self.disk.sync_dir(&self.dir)?;
         }
         self.load_producers(start, context.now.wall)?;
@@ -206,9 +214,9 @@ impl Log {
             if let Some(bad) =
                 self.check_gap(index, first, context).map_or_else(|| self.scan(index), |bad| Ok(Some(bad)))?
             {
-                self.settle_bad_batch(index, &bad, context, report)?;
-                if bad.is_whole() {
-                    // It had been taken in.
+                self.truncate_at_bad_batch(index, &bad, context, report)?;
+                if bad.has_valid_crc() {
+                    // The scan had already applied this batch to the derived state.
                     self.scan_again(index, context)?;
                 }
                 break;
@@ -216,15 +224,16 @@ impl Log {
             let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
             if index + 1 < self.segments.len() {
                 let segment = &mut self.segments[index];
-                segment.note_max_timestamp();
+                segment.index_max_timestamp();
                 segment.spill(&*disk, &dir)?;
             }
         }
         Ok(())
     }
 
-    /// A segment that begins behind the end of the one before it: the end of that one was not synced, and is gone. In a compacted
-    /// log there may be such gaps, unless it is [marked](super::gapless).
+    /// Detects an offset gap before the segment at `index`, which means that the unsynced tail of the
+    /// previous segment was lost. A compacted log may have such gaps, unless a [roll
+    /// marker](super::roll_marker) excludes them.
     fn check_gap(&self, index: usize, first: usize, context: &OpenContext) -> Option<BadBatch> {
         let may_have_gaps = self.config.cleanup_policy.compact || context.was_compacted;
         let is_gap = index > first
@@ -236,7 +245,7 @@ impl Log {
         is_gap.then_some(BadBatch { position: 0, expected, epoch_before: None, fault })
     }
 
-    /// Forgets what was taken in of a segment, the last one now, and scans it once more.
+    /// Discards the state derived from the segment at `index`, now the last one, and scans it again.
     fn scan_again(&mut self, index: usize, context: &OpenContext) -> Result<(), OpenError> {
         let base_offset = self.segments[index].base_offset;
         self.load_producers(base_offset, context.now.wall)?;
@@ -246,12 +255,12 @@ impl Log {
         Ok(())
     }
 
-    /// Checks every batch of a segment, and makes what is derived from them anew.
+    /// Verifies every batch of a segment, and rebuilds the derived state.
     fn scan(&mut self, index: usize) -> Result<Option<BadBatch>, StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let index_interval_bytes = self.config.index_interval_bytes;
         self.segments[index].reset_indexes(&*disk, &dir)?;
-        // Every batch that stays is checked.
+        // The scan verifies every batch that remains.
         self.segments[index].written_from = 0;
         let (base_offset, size) = (self.segments[index].base_offset, self.segments[index].size);
         self.log_end_offset = self.log_end_offset.max(base_offset);
@@ -268,7 +277,7 @@ impl Log {
         while position < size {
             let expected = self.log_end_offset;
             let epoch = previous.as_ref().map(Previous::epoch);
-            let range = Range { base_offset, expected, end, epoch, checks_crc: true };
+            let range = BatchBounds { base_offset, expected, end, epoch, checks_crc: true };
             let header = match check_batch(&mut reader, position, &range, &mut bytes)? {
                 Ok(header) => header,
                 Err(fault) => {
@@ -276,7 +285,7 @@ impl Log {
                     return Ok(Some(blame(previous.as_ref(), bad)));
                 }
             };
-            self.take_in(index, position, &header, &file)?;
+            self.apply_scanned_batch(index, position, &header, &file)?;
             self.segments[index].index_batch(position, &header, index_interval_bytes);
             self.segments[index].maybe_spill(&*disk, &dir)?;
             self.log_end_offset = header.next_offset();
@@ -286,23 +295,24 @@ impl Log {
         Ok(None)
     }
 
-    /// Follows the epoch and the producer of a batch of a scanned segment.
-    fn take_in(
+    /// Applies a scanned batch to the leader epochs and the producer state.
+    fn apply_scanned_batch(
         &mut self,
         index: usize,
         position: u32,
         header: &AnyHeader,
         file: &Arc<dyn DiskFile>,
     ) -> Result<(), StorageError> {
-        self.note_epoch(header);
-        if let Some(entry) = self.follow_header(position, header, file)? {
+        self.track_epoch(header);
+        if let Some(entry) = self.replay_header(position, header, file)? {
             self.segments[index].transactions.push(entry);
         }
         Ok(())
     }
 
-    /// Decides what a bad batch is, and cuts the log before it if it may be cut.
-    fn settle_bad_batch(
+    /// Classifies an invalid batch as a torn write or as corruption, and truncates the log there if that is
+    /// allowed.
+    fn truncate_at_bad_batch(
         &mut self,
         index: usize,
         bad: &BadBatch,
@@ -312,36 +322,37 @@ impl Log {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let below_recovery_point = bad.expected < context.recovery_point;
         let path = self.segments[index].path(&dir, FileKind::Log);
-        if let Some(behind) = self.find_behind(index, bad)? {
+        if let Some(next_valid) = self.find_next_valid(index, bad)? {
             let file = self.segments[index].file(&*disk, &dir)?;
-            let is_in_later = behind.position == 0;
-            let end = if is_in_later { self.segments[index].size } else { behind.position };
+            let is_in_later = next_valid.position == 0;
+            let end = if is_in_later { self.segments[index].size } else { next_valid.position };
             let is_short = is_in_later
                 && matches!(
                     bad.fault,
                     BatchFault::Framing(BatchError::Incomplete { .. }) | BatchFault::Gap { .. }
                 );
             let is_lost = !below_recovery_point
-                && !bad.is_whole()
+                && !bad.has_valid_crc()
                 && (is_short || is_lost_write(&file, bad.position, end)?);
             if !is_lost {
-                let damage = Damage {
+                let corruption = Corruption {
                     path,
                     position: u64::from(bad.position),
                     offset: bad.expected,
-                    resumes_at: behind.base_offset,
+                    resumes_at: next_valid.base_offset,
                     reason: bad.fault.to_string(),
                 };
-                if context.on_damage == OnDamage::Refuse {
-                    return Err(OpenError::Damaged(Box::new(damage)));
+                if context.on_corruption == OnCorruption::Fail {
+                    return Err(OpenError::Corrupt(Box::new(corruption)));
                 }
-                report.damage = Some(damage);
+                report.corruption = Some(corruption);
             }
         }
-        // What is fetched again will lie below the checkpoint's recovery point without being synced, as after a truncation.
-        let is_fetched_again = below_recovery_point && context.on_damage == OnDamage::Cut;
+        // The refetched records will be unsynced but below the checkpointed recovery point, as after a
+        // truncation.
+        let is_fetched_again = below_recovery_point && context.on_corruption == OnCorruption::Truncate;
         if is_fetched_again {
-            self.truncation_marks.add(&*disk, &dir, bad.expected, context.recovery_point)?;
+            self.truncation_markers.add(&*disk, &dir, bad.expected, context.recovery_point)?;
         }
         let mut size = u64::from(self.segments[index].size - bad.position);
         while self.segments.len() > index + 1 {
@@ -351,7 +362,7 @@ impl Log {
         }
         let torn_segment = self.segments[index].base_offset;
         if torn_segment > bad.expected {
-            // The log ends with the segment before.
+            // The log now ends with the previous segment.
             self.segments.pop_back();
             report.files_removed += self.remove_segment_files(torn_segment)?;
         } else {
@@ -359,12 +370,12 @@ impl Log {
             let segment = &mut self.segments[index];
             segment.file(&*disk, &dir)?.set_len(u64::from(bad.position))?;
             segment.size = bad.position;
-            if is_fetched_again || report.damage.is_some() {
-                // No power cut shall bring the damage back.
+            if is_fetched_again || report.corruption.is_some() {
+                // Sync, so that a power loss cannot restore the corrupt data.
                 segment.file(&*disk, &dir)?.sync_data()?;
             }
         }
-        self.sync.note_dir_change();
+        self.sync.mark_dir_changed();
         report.torn_tail = Some(TornTail {
             segment: torn_segment,
             position: u64::from(bad.position),
@@ -388,8 +399,13 @@ impl Log {
         Ok(removed)
     }
 
-    /// The first valid batch behind a bad one: in its segment, or at the beginning of a later one (position 0).
-    fn find_behind(&mut self, index: usize, bad: &BadBatch) -> Result<Option<Behind>, StorageError> {
+    /// Finds the first valid batch after an invalid one: in the same segment, or at position 0 of a later
+    /// one.
+    fn find_next_valid(
+        &mut self,
+        index: usize,
+        bad: &BadBatch,
+    ) -> Result<Option<NextValidBatch>, StorageError> {
         let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
         let segment = &mut self.segments[index];
         let (base_offset, size) = (segment.base_offset, segment.size);
@@ -402,16 +418,16 @@ impl Log {
             reaches_beyond: matches!(bad.fault, BatchFault::Framing(BatchError::Incomplete { .. })),
         };
         if matches!(bad.fault, BatchFault::Gap { .. }) {
-            // A gap between segments: the batch itself is good.
-            return Ok(Some(Behind { position: 0, base_offset }));
+            // The fault is a gap between segments, so the batch itself is valid.
+            return Ok(Some(NextValidBatch { position: 0, base_offset }));
         }
         if let BatchFault::Misplaced { next, position } | BatchFault::EpochAhead { next, position, .. } =
             bad.fault
         {
-            return Ok(Some(Behind { position, base_offset: Offset(next) }));
+            return Ok(Some(NextValidBatch { position, base_offset: Offset(next) }));
         }
-        if let Some(behind) = search.run()? {
-            return Ok(Some(behind));
+        if let Some(next_valid) = search.run()? {
+            return Ok(Some(next_valid));
         }
         let mut bytes = vec![0; CHUNK_SIZE];
         for later in index + 1..self.segments.len() {
@@ -424,26 +440,27 @@ impl Log {
             let mut headers = [0; 64];
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut headers);
             let expected = bad.expected.max(base_offset);
-            let range = Range { base_offset, expected, end: Offset(i64::MAX), epoch: None, checks_crc: true };
+            let range =
+                BatchBounds { base_offset, expected, end: Offset(i64::MAX), epoch: None, checks_crc: true };
             if check_batch(&mut reader, 0, &range, &mut bytes)?.is_ok() {
-                return Ok(Some(Behind { position: 0, base_offset }));
+                return Ok(Some(NextValidBatch { position: 0, base_offset }));
             }
         }
         Ok(None)
     }
 }
 
-/// Where the offsets of a batch must lie.
-pub(super) struct Range {
-    /// Of the segment.
+/// Constraints on the offsets and the epoch of a batch.
+pub(super) struct BatchBounds {
+    /// Base offset of the segment.
     pub base_offset: Offset,
-    /// End of the batch before.
+    /// End offset of the preceding batch.
     pub expected: Offset,
     /// Base offset of the next segment.
     pub end: Offset,
-    /// Leader epoch of the batch before.
+    /// Leader epoch of the preceding batch.
     pub epoch: Option<LeaderEpoch>,
-    /// Whether the whole batch is read, and not only its header.
+    /// Read the whole batch and verify its CRC, instead of only the header.
     pub checks_crc: bool,
 }
 
@@ -451,7 +468,7 @@ pub(super) struct Range {
 pub(super) fn check_batch(
     reader: &mut HeaderReader<'_>,
     position: u32,
-    range: &Range,
+    range: &BatchBounds,
     bytes: &mut [u8],
 ) -> Result<Result<AnyHeader, BatchFault>, StorageError> {
     let header = match reader.at(position).map_err(ReadFault::into_storage)? {
@@ -485,9 +502,9 @@ pub(super) fn epoch_of(header: &AnyHeader) -> LeaderEpoch {
     }
 }
 
-/// Which of two batches is the bad one. The CRC covers neither the base offset nor the leader epoch: if a batch left a gap, and the
-/// one behind it is where it would be without, then the gap is the fault; and if one went ahead with its epoch, and the one behind
-/// it goes on with that from before, then its epoch is.
+/// Decides which of two adjacent batches is corrupt, since the CRC covers neither the base offset nor the
+/// leader epoch. The previous batch is blamed if it left an offset gap that the current batch fills, or if it
+/// raised the epoch and the current batch continues with the earlier one.
 pub(super) fn blame(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
     let Some(&Previous { position, expected, epoch_before, header }) = previous else { return bad };
     let fault = match bad.fault {
@@ -497,9 +514,9 @@ pub(super) fn blame(previous: Option<&Previous>, bad: BadBatch) -> BadBatch {
                 .then_some(BatchFault::Misplaced { next: got, position: bad.position })
         }
         BatchFault::Epoch { got, .. } if got >= 0 => {
-            let goes_on = epoch_before.is_none_or(|before| got >= before.0);
+            let continues = epoch_before.is_none_or(|before| got >= before.0);
             let next = header.next_offset().0;
-            goes_on.then_some(BatchFault::EpochAhead {
+            continues.then_some(BatchFault::EpochAhead {
                 got: epoch_of(&header).0,
                 next_epoch: got,
                 next,

@@ -1,4 +1,4 @@
-//! Retention: which segments go, and how files go.
+//! Retention and the deletion of segment files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::layout::{FileKind, FileName, FileState};
 pub use crate::retention::RetentionReason;
 use crate::retention::{Candidate, Rules, select};
 
-/// Files under their `.deleted` names, or a `-delete` directory, to be unlinked after `file.delete.delay.ms`.
+/// A job that unlinks `.deleted` files or a `-delete` directory. Run it after `file.delete.delay.ms`.
 #[derive(Debug, Default)]
 #[must_use = "the files stay until they are unlinked, or the log is opened again"]
 pub struct Unlink {
@@ -22,24 +22,24 @@ pub struct Unlink {
 }
 
 impl Unlink {
-    /// A whole directory.
+    /// Creates a job that removes a whole directory.
     pub const fn dir(dir: PathBuf) -> Self {
         Self { files: Vec::new(), dir: Some(dir) }
     }
 
-    /// Whether there is nothing to do.
+    /// Returns `true` if there is nothing to remove.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.files.is_empty() && self.dir.is_none()
     }
 
-    /// One of the paths to remove; all are in the same log directory.
+    /// Returns one of the paths to remove. All are in the same log directory.
     #[must_use]
     pub fn path(&self) -> Option<&Path> {
         self.dir.as_ref().or(self.files.first()).map(PathBuf::as_path)
     }
 
-    /// Unlinks. May wait for the disk.
+    /// Removes the paths. May block on disk I/O.
     pub fn run(self, disk: &dyn Disk) -> Result<(), StorageError> {
         for file in &self.files {
             disk.remove_file(file)?;
@@ -51,20 +51,20 @@ impl Unlink {
     }
 }
 
-/// What retention did.
+/// Result of applying retention.
 #[derive(Debug)]
 pub struct Retained {
-    /// Base offsets of the segments that went, with the reason, oldest first.
+    /// Base offset and reason of each deleted segment, oldest first.
     pub dropped: Vec<(Offset, RetentionReason)>,
-    /// Their files.
+    /// The job that removes their files.
     pub unlink: Unlink,
 }
 
 impl Log {
-    /// Applies retention: segments wholly below the high watermark go by log start offset, size and time. If all go, a new one
-    /// is begun first. The log start offset rises to what is left.
+    /// Deletes segments that are entirely below the high watermark, by log start offset, size and time. Rolls
+    /// first if every segment is deleted. Raises the log start offset to the first remaining segment.
     ///
-    /// Reads the time index of the oldest segment, once.
+    /// The first call reads the time index of the oldest segment.
     pub fn delete_old_segments(
         &mut self,
         high_watermark: Offset,
@@ -91,7 +91,7 @@ impl Log {
         let mut unlink = Unlink::default();
         for reason in reasons {
             let base_offset = self.segments[0].base_offset;
-            // The log start moves first: a reader must not be told of an offset whose segment is gone.
+            // Advance the log start offset first, so that it never points into a deleted segment.
             let next = self.segments[1].base_offset;
             self.advance_log_start_offset(next);
             self.drop_segment(0, &mut unlink)?;
@@ -100,7 +100,8 @@ impl Log {
         Ok(Retained { dropped, unlink })
     }
 
-    /// What retention asks of each segment. A segment that stays for its age ends the list: no later one is asked.
+    /// Returns the retention inputs of each segment. Timestamps are read only up to the first segment that is
+    /// too recent to delete.
     fn candidates(&mut self, now: Timestamp) -> Result<Vec<Candidate>, StorageError> {
         let mut candidates = Vec::with_capacity(self.segments.len());
         let mut reaches_age = self.config.cleanup_policy.delete;
@@ -114,7 +115,7 @@ impl Log {
             };
             if let Some(retention_ms) = self.config.retention_ms
                 && reaches_age
-                // What compaction has emptied is as old as its file.
+                // A segment that compaction has emptied is as old as its file.
                 && (candidate.size > 0 || !candidate.is_active)
             {
                 let largest = self.largest_timestamp(index)?;
@@ -126,7 +127,7 @@ impl Log {
         Ok(candidates)
     }
 
-    /// Largest timestamp of a segment; the time of its last write if its records have none.
+    /// Returns the largest timestamp of a segment, or its modification time if its records have none.
     pub(super) fn largest_timestamp(&mut self, index: usize) -> Result<Timestamp, StorageError> {
         if self.segments[index].max_timestamp().is_none() {
             self.ensure_indexes(index)?;
@@ -141,7 +142,8 @@ impl Log {
         }
     }
 
-    /// Takes a segment out of the log, and renames its files, with the producer snapshot at its base.
+    /// Removes a segment from the log, and renames its files and the producer snapshot at its base offset to
+    /// `.deleted`.
     pub(super) fn drop_segment(&mut self, index: usize, unlink: &mut Unlink) -> Result<(), StorageError> {
         let segment = self.segments.remove(index).expect("a segment of the log");
         self.index_block = None;
@@ -171,10 +173,10 @@ impl Log {
         match disk.rename(&live.in_dir(&self.dir), &deleted) {
             Ok(()) => {
                 unlink.files.push(deleted);
-                self.sync.note_dir_change();
+                self.sync.mark_dir_changed();
                 Ok(())
             }
-            // Index files come into being when there is something to write.
+            // Index files are created lazily and may not exist.
             Err(error) if error.is_not_found() => Ok(()),
             Err(error) => Err(error),
         }

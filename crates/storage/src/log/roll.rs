@@ -1,4 +1,4 @@
-//! Rolling: the active segment is closed, and a new one begun.
+//! Rolling: closing the active segment and starting a new one.
 
 use std::io::IoSlice;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::producer_state::snapshot;
 use crate::segment::{Segment, is_in_range};
 
 impl Log {
-    /// Begins a new segment at the log's end, unless the active one is empty.
+    /// Starts a new segment at the log end offset, unless the active one is empty.
     pub fn roll(&mut self, now: Timestamp) -> Result<(), StorageError> {
         self.check_usable()?;
         self.complete_producers(now)?;
@@ -24,27 +24,29 @@ impl Log {
         self.roll_at(self.next_base(self.log_end_offset, self.log_end_offset), now)
     }
 
-    /// Where a segment begins whose first batch has the offsets `first..=last`: at the end of the last batch, without a gap
-    /// between the segments, by which recovery knows that nothing is missing; with a gap only if the offsets would not fit.
+    /// Returns the base offset for a segment whose first batch has the offsets `first..=last`. This is the
+    /// end of the last batch, because recovery relies on contiguous segments to detect lost data. It is
+    /// `first` only if the offsets would not fit otherwise.
     pub(super) fn next_base(&self, first: Offset, last: Offset) -> Offset {
         let end = self.hole_from.unwrap_or(self.log_end_offset).min(first);
         if is_in_range(end, last) { end } else { first }
     }
 
-    /// Begins a new segment at `base_offset`, at or behind the last batch's end; in place of the active one if that is empty.
+    /// Starts a new segment at `base_offset`, which is at or after the end of the last batch. Replaces the
+    /// active segment if that is empty.
     ///
-    /// Waits for the disk if the active segment was cut and not flushed since. Errors: that fails, which ends the log; or the new file
-    /// cannot be made, and nothing has changed.
+    /// Blocks on disk I/O if the active segment has an unflushed truncation. Errors: that sync fails, which
+    /// is fatal for the log; or the new file cannot be created, which changes nothing.
     pub(super) fn roll_at(&mut self, base_offset: Offset, now: Timestamp) -> Result<(), StorageError> {
-        self.cut_reserve()?;
-        if self.sync.is_cut() {
-            // What was cut off must not come back in front of a segment that was written since.
+        self.trim_preallocation()?;
+        if self.sync.has_unsynced_truncation() {
+            // A crash must not restore the truncated tail in front of the new segment.
             let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
             let synced = self.active_mut().file(&*disk, &dir)?.sync_data();
-            // No sync is tried twice: the second one would succeed, whatever the first has lost.
+            // Never retry a failed sync: the retry would succeed even though the data was lost.
             self.has_failed |= synced.is_err();
             synced?;
-            self.sync.set_cut(false);
+            self.sync.set_unsynced_truncation(false);
         }
         self.mark_roll(base_offset)?;
         let jitter_ms = self.draw_jitter_ms();
@@ -53,13 +55,13 @@ impl Log {
         let mode =
             if self.active().base_offset == base_offset { OpenMode::Existing } else { OpenMode::Truncate };
         segment.set_file(&*self.disk, self.disk.open(&path, mode)?);
-        self.sync.note_dir_change();
+        self.sync.mark_dir_changed();
         self.write_snapshot(base_offset);
         self.recent.clear();
         if self.active().size == 0 {
             let empty = self.segments.pop_back().expect("a log has a segment");
             if empty.base_offset != base_offset {
-                // Nothing is in it: if its files stay, they do no harm.
+                // The segment is empty, so leftover files are harmless.
                 for kind in FileKind::OF_SEGMENT {
                     let _ = self.disk.remove_file(&empty.path(&self.dir, kind));
                 }
@@ -67,19 +69,20 @@ impl Log {
         } else {
             let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
             let sealed = self.active_mut();
-            sealed.note_max_timestamp();
+            sealed.index_max_timestamp();
             if let Err(error) = sealed.spill(&*disk, &dir) {
-                // The entries stay in memory; the flush that must come before the segment counts as synced tries again.
-                tracing::warn!(%error, "indexes of a closed segment wait in memory");
+                // The entries stay in memory. The flush that marks the segment as synced retries the write.
+                tracing::warn!(%error, "failed to write the indexes of a closed segment; retrying at the next flush");
             }
         }
         self.segments.push_back(segment);
         Ok(())
     }
 
-    /// Writes the producer state at `offset`, where a segment begins or the log ends. Not synced.
+    /// Writes a producer snapshot at `offset`, which is a segment's base offset or the log end offset. Does
+    /// not sync.
     ///
-    /// A failure is no harm: recovery reads more of the log then.
+    /// A failure is harmless, because recovery then scans more of the log.
     pub(super) fn write_snapshot(&mut self, offset: Offset) {
         let newest = self.snapshots.last().copied().unwrap_or(Offset::ZERO);
         if offset <= newest {
@@ -87,7 +90,7 @@ impl Log {
         }
         let path = FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir);
         let bytes = snapshot::encode(&self.producers);
-        self.doubtful_snapshots.forget(offset);
+        self.untrusted_snapshots.forget(offset);
         let written = self
             .disk
             .open(&path, OpenMode::Truncate)
@@ -98,13 +101,14 @@ impl Log {
                 self.remove_stray_snapshots(offset);
             }
             Err(error) => {
-                tracing::warn!(%error, "no producer snapshot");
+                tracing::warn!(%error, "failed to write producer snapshot");
                 let _ = self.disk.remove_file(&path);
             }
         }
     }
 
-    /// Removes snapshots that are neither at a segment's beginning nor `newest`: those of earlier closes.
+    /// Removes the snapshots of earlier closes: those that are neither at a segment's base offset nor at
+    /// `newest`.
     fn remove_stray_snapshots(&mut self, newest: Offset) {
         // Strays in older segments were removed when those were rolled, or when the log was opened.
         let from = self.segments[self.segments.len().saturating_sub(2)].base_offset.min(newest);
@@ -112,14 +116,14 @@ impl Log {
             |offset: &Offset| self.segments.binary_search_by_key(offset, |it| it.base_offset).is_ok();
         let strays: Vec<_> = self.snapshots.range(from..newest).copied().filter(|it| !is_base(it)).collect();
         for offset in strays {
-            // If it stays, the next opening removes it.
+            // On failure, the next open removes the file.
             let _ =
                 self.disk.remove_file(&FileName::live(offset, FileKind::ProducerSnapshot).in_dir(&self.dir));
             self.snapshots.remove(&offset);
         }
     }
 
-    /// Splitmix64: what is taken off `segment.ms` differs between the logs of a topic, so that not all roll at once.
+    /// Draws the jitter to subtract from `segment.ms`, so that the logs of a topic do not all roll at once.
     pub(super) fn draw_jitter_ms(&mut self) -> i64 {
         let random = self.random.next_u64();
         let range = self.config.segment_jitter_ms.min(self.config.segment_ms);

@@ -1,13 +1,14 @@
-//! Compaction: a group of segments gives its place to one.
+//! The final step of compaction: replacing a group of segments with the cleaned segment.
 //!
 //! ```text
-//!  .cleaned ─► .swap     a crash before: nothing has happened; from here on: opening finishes it
+//!  .cleaned ─► .swap     a crash before this changes nothing; after it, recovery completes the swap
 //!  live ─► .deleted      the segments of the group
 //!  .swap ─► live
 //! ```
 //!
-//! Directory entries reach the disk in the order in which they change, so no step waits for one before it to be synced. The log
-//! file comes first of its segment's: index files without it are nothing, and it without them has them made anew.
+//! Directory entries reach the disk in the order in which they change, so no step waits for a sync of the
+//! previous one. The log file is renamed before its indexes: recovery deletes indexes without a log file, and
+//! rebuilds missing ones.
 //!
 //! Source: Kafka `LocalLog.replaceSegments`.
 
@@ -18,39 +19,40 @@ use crate::compaction::{Cleaning, ReadyGroup, cleaned};
 use crate::error::StorageError;
 use crate::layout::{FileName, FileState};
 
-/// Why a group cannot take its place.
+/// Failure to swap in a cleaned segment.
 #[derive(Debug, thiserror::Error)]
 pub enum SwapError {
-    /// The log is no longer what the round was planned for: it was truncated, renamed, or segments have gone. The round is of no use.
+    /// The log was truncated or renamed, or segments were deleted, since the round was planned. The round
+    /// must be abandoned.
     #[error("the log has changed since the round was planned")]
     Stale,
-    /// A search by timestamp is reading the segments by their names. Try again later.
+    /// A timestamp lookup is opening the segments by name. Retry later.
     #[error("the segments are being read")]
     Busy,
-    /// The disk failed half way. Nothing more is written to the log; opening it again finishes the swap.
+    /// The disk failed during the swap. The log rejects further writes, and reopening it completes the swap.
     #[error(transparent)]
     Storage(#[from] StorageError),
 }
 
 impl Log {
-    /// Lets the group that is ready take the place of its segments. Their files wait to be unlinked. Nothing happens if no group is
-    /// ready.
+    /// Replaces the ready group's source segments with the cleaned segment, and returns the job that unlinks
+    /// their files. Does nothing if no group is ready.
     ///
-    /// Renames files, and does not wait for the disk: the round's next step syncs the directory.
+    /// Only renames files and does not block. The round's next step syncs the directory.
     pub fn swap_in(&mut self, cleaning: &mut Cleaning) -> Result<Unlink, SwapError> {
-        let Some(first) = self.place_of(cleaning)? else { return Ok(Unlink::default()) };
+        let Some(first) = self.ready_group_index(cleaning)? else { return Ok(Unlink::default()) };
         if Arc::strong_count(&self.lookups) > 1 {
             return Err(SwapError::Busy);
         }
-        let ready = cleaning.take_ready().expect("it has a place");
+        let ready = cleaning.take_ready().expect("a group is ready");
         self.replace(first, ready).map_err(|error| {
             self.has_failed = true;
             error.into()
         })
     }
 
-    /// Index of the first segment of the group that is ready.
-    fn place_of(&self, cleaning: &Cleaning) -> Result<Option<usize>, SwapError> {
+    /// Returns the index of the ready group's first segment, after checking that its sources are unchanged.
+    fn ready_group_index(&self, cleaning: &Cleaning) -> Result<Option<usize>, SwapError> {
         let plan = cleaning.plan();
         let Some(ready) = cleaning.ready() else { return Ok(None) };
         let sources = &plan.sources[ready.sources.clone()];
@@ -74,7 +76,7 @@ impl Log {
             disk.rename(&cleaned(segment.base_offset, kind).in_dir(&dir), &swap(kind).in_dir(&dir))?;
         }
         let mut unlink = Unlink::default();
-        // The producer snapshot at the group's beginning stays: it is that of the new segment.
+        // Keep the producer snapshot at the group's base offset, which now belongs to the new segment.
         let snapshot = self.snapshots.take(&segment.base_offset);
         for _ in sources {
             self.drop_segment(first, &mut unlink)?;
@@ -85,7 +87,7 @@ impl Log {
         }
         segment.roll_jitter_ms = self.draw_jitter_ms();
         self.segments.insert(first, segment);
-        self.sync.note_dir_change();
+        self.sync.mark_dir_changed();
         Ok(unlink)
     }
 }

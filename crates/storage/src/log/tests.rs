@@ -1,11 +1,11 @@
-//! What a log does, told in scenarios.
+//! Scenario tests of [`Log`](super::Log).
 
-mod appending;
-mod checking;
+mod append;
 mod checkpoints;
-mod examining;
-mod opening;
-mod power_cuts;
-mod reading;
-mod removing;
-mod syncing;
+mod flush;
+mod inspect;
+mod open;
+mod power_loss;
+mod read;
+mod removal;
+mod verify_on_read;

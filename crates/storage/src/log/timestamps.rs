@@ -1,4 +1,4 @@
-//! From a timestamp to an offset. The search reads and may decompress batches, so it is handed out as a job.
+//! Lookup of an offset by timestamp. It reads and may decompress batches, so it runs as a job.
 
 use std::cell::Cell;
 use std::path::Path;
@@ -12,6 +12,7 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch};
 use crate::error::{Operation, StorageError};
 use crate::index::IndexEntry;
 use crate::index::offset::OffsetEntry;
@@ -19,19 +20,18 @@ use crate::index::time::TimeEntry;
 use crate::io::{Disk, DiskFile, OpenMode, read_exact_at};
 use crate::layout::{FileKind, FileName};
 use crate::segment::{MaxTimestamp, Segment};
-use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault, read_batch};
 
-/// Most that the records of one batch may decompress to. They are looked at piece by piece.
+/// Maximum decompressed size of one batch in bytes. The records are scanned incrementally.
 const DECOMPRESSED_SIZE_MAX: usize = 1 << 30;
-/// Most that an old compressed set may decompress to: it is held in memory.
+/// Maximum decompressed size of a legacy message set in bytes. It is held in memory.
 const LEGACY_DECOMPRESSED_SIZE_MAX: usize = 64 << 20;
 
-/// Largest decompressed size of a batch, in bytes, that any number of searches may scan at the same time.
+/// Maximum decompressed size in bytes of a batch that any number of lookups may scan concurrently.
 const SMALL_BATCH_SIZE_MAX: usize = 8 << 20;
-/// Held while a larger batch is scanned. Its decoder may take 128 MiB, and every disk thread may run a search.
+/// Held while a larger batch is scanned. Its decoder may use 128 MiB, and every disk thread may run a lookup.
 static LARGE_BATCH: Mutex<()> = Mutex::new(());
 
-/// From so many segments on whose largest timestamp is unknown, a search takes noticeably longer.
+/// Number of segments with an unknown largest timestamp from which a lookup is noticeably slower.
 const MANY_UNREAD: usize = 64;
 
 /// A record found by timestamp.
@@ -41,29 +41,30 @@ pub struct TimestampedOffset {
     pub timestamp: Timestamp,
     /// Its offset.
     pub offset: Offset,
-    /// Epoch of the leader that appended it; `None` if the batch has none.
+    /// Leader epoch of its batch, or `None` if the batch has none.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
-/// A search by timestamp. It reads and decompresses batches: run it on another thread.
+/// A job that looks up an offset by timestamp. It reads and decompresses batches, so run it on another
+/// thread.
 #[derive(Debug)]
 pub struct TimestampLookup {
     disk: Arc<dyn Disk>,
     dir: Arc<std::path::Path>,
     log_start_offset: Offset,
     segments: Vec<SegmentView>,
-    /// `None` looks for the largest timestamp.
+    /// The timestamp to find. `None` selects the largest timestamp.
     target: Option<Timestamp>,
-    /// While it is held, compaction moves no segment.
-    lookups: Arc<Learned>,
+    /// While this reference exists, compaction swaps no segment.
+    lookups: Arc<MaxTimestampCache>,
 }
 
-/// The largest timestamps of segments, by base offset and size, that searches had to read and the log has yet to take note of:
-/// the next search reads them no more.
+/// Largest timestamps that lookups have read, with the base offset and size of each segment. The log moves
+/// them into its segments, so that later lookups need not read them again.
 #[derive(Debug, Default)]
-pub(super) struct Learned(Mutex<Vec<(Offset, u32, MaxTimestamp)>>);
+pub(super) struct MaxTimestampCache(Mutex<Vec<(Offset, u32, MaxTimestamp)>>);
 
-/// A segment as it was when the search was handed out.
+/// A snapshot of a segment's state when the lookup was created.
 #[derive(Debug)]
 struct SegmentView {
     base_offset: Offset,
@@ -75,46 +76,48 @@ struct SegmentView {
 }
 
 impl Log {
-    /// The search for the first record from the log start on whose timestamp is `timestamp` or later.
+    /// Creates a lookup of the first record at or after the log start offset whose timestamp is at least
+    /// `timestamp`.
     ///
     /// Source: Kafka `UnifiedLog.searchOffsetInLocalLog`, `LogSegment.findOffsetByTimestamp`.
     pub fn offset_for_timestamp(&mut self, timestamp: Timestamp) -> Result<TimestampLookup, StorageError> {
         Ok(self.timestamp_lookup(Some(timestamp)))
     }
 
-    /// The search for the record with the largest timestamp; the first of several.
+    /// Creates a lookup of the first record with the largest timestamp.
     pub fn offset_of_max_timestamp(&mut self) -> Result<TimestampLookup, StorageError> {
         Ok(self.timestamp_lookup(None))
     }
 
-    /// A search that nobody waits for, if many segments' largest timestamps are still to be read, as after a restart: it reads them
-    /// ahead of the first one that somebody waits for.
+    /// Creates a background lookup that prefetches the segments' largest timestamps, so that the first client
+    /// lookup is fast. Returns `None` unless many are unknown, as after a restart.
     pub fn read_timestamps_ahead(&mut self) -> Option<TimestampLookup> {
-        self.take_learned();
-        let is_unread = |segment: &&Segment| segment.max_timestamp().or(segment.searched).is_none();
+        self.apply_cached_timestamps();
+        let is_unread =
+            |segment: &&Segment| segment.max_timestamp().or(segment.cached_max_timestamp).is_none();
         let unread = self.segments.iter().filter(is_unread).count();
         (unread >= MANY_UNREAD).then(|| self.timestamp_lookup(None))
     }
 
     fn timestamp_lookup(&mut self, target: Option<Timestamp>) -> TimestampLookup {
-        self.take_learned();
+        self.apply_cached_timestamps();
         let view = |segment: &Segment| SegmentView {
             base_offset: segment.base_offset,
             size: segment.size,
-            max_timestamp: segment.max_timestamp().or(segment.searched),
+            max_timestamp: segment.max_timestamp().or(segment.cached_max_timestamp),
             offsets_tail: segment.indexes().map_or_else(Vec::new, |open| open.offsets.tail().to_vec()),
             times_tail: segment.indexes().map_or_else(Vec::new, |open| open.times.tail().to_vec()),
         };
         let mut segments = Vec::new();
         for segment in self.segments.iter().filter(|segment| segment.size > 0) {
-            let known = segment.max_timestamp().or(segment.searched);
+            let known = segment.max_timestamp().or(segment.cached_max_timestamp);
             let (Some(target), Some(max)) = (target, known) else {
                 segments.push(view(segment));
                 continue;
             };
             if max.timestamp >= target {
                 segments.push(view(segment));
-                // The record that has it can be read: no later segment is asked.
+                // That record is not deleted, so later segments are not needed.
                 if max.offset >= self.log_start_offset {
                     break;
                 }
@@ -130,15 +133,15 @@ impl Log {
         }
     }
 
-    /// Takes note of what earlier searches have read.
-    fn take_learned(&mut self) {
-        let learned = std::mem::take(&mut *self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner));
-        for (base_offset, size, max) in learned {
+    /// Stores the largest timestamps that earlier lookups have read.
+    fn apply_cached_timestamps(&mut self) {
+        let cached = std::mem::take(&mut *self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner));
+        for (base_offset, size, max) in cached {
             let index = self.segment_of(base_offset);
             let segment = &mut self.segments[index];
-            // Truncation and compaction leave others.
+            // Skip segments that truncation or compaction has changed since.
             if (segment.base_offset, segment.size) == (base_offset, size) {
-                segment.searched = Some(max);
+                segment.cached_max_timestamp = Some(max);
             }
         }
     }
@@ -151,7 +154,7 @@ impl TimestampLookup {
         &self.dir
     }
 
-    /// The record found, or `None` if there is none. Waits for the disk.
+    /// Runs the lookup, and returns `None` if no record matches. Blocks on disk I/O.
     pub fn run(self) -> Result<Option<TimestampedOffset>, StorageError> {
         match self.target {
             Some(target) => self.find_first(target),
@@ -200,7 +203,8 @@ impl TimestampLookup {
         self.scan(segment, &file, position, |timestamp| timestamp >= max.timestamp)
     }
 
-    /// The largest timestamp of the records that are left in the segment that holds the log start offset.
+    /// Returns the largest timestamp of the undeleted records in the segment that contains the log start
+    /// offset.
     fn max_timestamp_after_log_start(
         &self,
         segment: &SegmentView,
@@ -217,7 +221,7 @@ impl TimestampLookup {
             if offset >= self.log_start_offset {
                 let timestamp = Cell::new(header.max_timestamp());
                 if largest.is_none() {
-                    // Only the first batch can be deleted in part.
+                    // Only the first batch can be partly deleted.
                     timestamp.set(Timestamp::NONE);
                     first_record(
                         &self.dir,
@@ -243,7 +247,8 @@ impl TimestampLookup {
         Ok(largest)
     }
 
-    /// The first record from `position` on, at or above the log start, that `is_wanted`.
+    /// Returns the first record from `position` on that is at or above the log start offset and satisfies
+    /// `is_wanted`.
     fn scan(
         &self,
         segment: &SegmentView,
@@ -255,7 +260,7 @@ impl TimestampLookup {
         let mut reader = HeaderReader::new(file, segment.size, Access::Wait, &mut buffer);
         while position < segment.size {
             let Ok(header) = reader.at(position).map_err(ReadFault::into_storage)? else { break };
-            // If any of its records is wanted, its largest timestamp is one that is.
+            // If any record of the batch matches, then so does its largest timestamp.
             if header.last_offset() >= self.log_start_offset && is_wanted(header.max_timestamp()) {
                 let bytes = read_batch(file, position, header.size_bytes())?;
                 let found = first_record(&self.dir, &bytes, &header, |timestamp, offset| {
@@ -274,7 +279,7 @@ impl TimestampLookup {
         Ok(None)
     }
 
-    /// Where to begin in order not to miss the batch that holds `offset`.
+    /// Returns a position at or before the batch that contains `offset`.
     fn position_of(
         &self,
         segment: &SegmentView,
@@ -285,7 +290,7 @@ impl TimestampLookup {
         let is_at_or_below = |entry: &OffsetEntry| i64::from(entry.relative_offset) <= target;
         let floor = self.floor(segment, FileKind::OffsetIndex, &segment.offsets_tail, is_at_or_below)?;
         let Some(entry) = floor.filter(|entry| entry.position < segment.size) else { return Ok(0) };
-        // An index that is not the segment's own is worth nothing.
+        // Verify the entry, and scan from the start if the index is corrupt.
         let mut head = [0; 64];
         let read = file.read_at(&mut head, u64::from(entry.position))?;
         let expected = segment.base_offset.plus(i64::from(entry.relative_offset));
@@ -293,7 +298,7 @@ impl TimestampLookup {
         Ok(if is_right { entry.position } else { 0 })
     }
 
-    /// An offset before which no timestamp reaches `target`.
+    /// Returns an offset before which every timestamp is below `target`.
     fn time_floor(&self, segment: &SegmentView, target: Timestamp) -> Result<Option<Offset>, StorageError> {
         let is_at_or_below = |entry: &TimeEntry| entry.timestamp <= target;
         let floor = self.floor(segment, FileKind::TimeIndex, &segment.times_tail, is_at_or_below)?;
@@ -309,17 +314,17 @@ impl TimestampLookup {
             timestamp: last.timestamp,
             offset: segment.base_offset.plus(i64::from(last.relative_offset)),
         });
-        // An index that is damaged says nothing: the segment is looked through.
+        // Without a valid index entry, the caller scans the segment.
         let Some(max) = max else { return Ok(None) };
         if !self.has_timestamp(segment, max)? {
             return Ok(None);
         }
-        let mut learned = self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner);
-        learned.push((segment.base_offset, segment.size, max));
+        let mut cached = self.lookups.0.lock().unwrap_or_else(PoisonError::into_inner);
+        cached.push((segment.base_offset, segment.size, max));
         Ok(Some(max))
     }
 
-    /// Whether the batch that ends at `max.offset` has this timestamp.
+    /// Returns `true` if the batch that ends at `max.offset` has `max.timestamp`.
     fn has_timestamp(&self, segment: &SegmentView, max: MaxTimestamp) -> Result<bool, StorageError> {
         let Some(file) = self.open(segment, FileKind::Log)? else { return Ok(false) };
         let mut position = self.position_of(segment, &file, max.offset)?;
@@ -335,7 +340,7 @@ impl TimestampLookup {
         Ok(false)
     }
 
-    /// The last entry that `is_at_or_below`, in memory or in the file.
+    /// Returns the last index entry, in memory or in the file, that satisfies `is_at_or_below`.
     fn floor<E: IndexEntry>(
         &self,
         segment: &SegmentView,
@@ -354,7 +359,7 @@ impl TimestampLookup {
         };
         let count = file.len()? / E::SIZE as u64;
         let Some(last) = count.checked_sub(1) else { return Ok(None) };
-        // Nearly always it is the last one: whole segments are passed over.
+        // Check the last entry first, because most segments are skipped entirely.
         let newest = entry(last)?;
         if is_at_or_below(&newest) {
             return Ok(Some(newest));
@@ -367,7 +372,7 @@ impl TimestampLookup {
         if low == 0 { Ok(None) } else { entry(low - 1).map(Some) }
     }
 
-    /// A file of the segment; `None` if it is gone.
+    /// Opens a file of the segment. Returns `None` if it has been deleted.
     fn open(&self, segment: &SegmentView, kind: FileKind) -> Result<Option<Arc<dyn DiskFile>>, StorageError> {
         let path = FileName::live(segment.base_offset, kind).in_dir(&self.dir);
         match self.disk.open(&path, OpenMode::ReadOnly) {

@@ -1,4 +1,5 @@
-//! Producer snapshots: the state of all producers at an offset, so that recovery need not read the log from its start.
+//! Producer snapshots: the state of all producers at an offset, so that recovery need not read the log from
+//! its start.
 //!
 //! ```text
 //! i16 version (1) | u32 CRC-32C of what follows | i32 count | count x 46 bytes:
@@ -6,7 +7,8 @@
 //!   | i32 coordinator epoch | i64 first offset of the open transaction, or -1
 //! ```
 //!
-//! Only the last batch of a producer is kept. Source: Kafka `ProducerSnapshot.json`, `ProducerStateManager.writeSnapshot`.
+//! Only the last batch of a producer is kept. Source: Kafka `ProducerSnapshot.json`,
+//! `ProducerStateManager.writeSnapshot`.
 
 use ottla_protocol::record::checksum::crc32c;
 use ottla_protocol::time::Timestamp;
@@ -15,41 +17,41 @@ use ottla_protocol::types::{Offset, ProducerEpoch, ProducerId};
 use super::{BatchMetadata, ProducerEntry, ProducerStates};
 
 const VERSION: i16 = 1;
-/// Where what the CRC covers begins.
+/// Position of the first byte that the CRC covers.
 const ENTRIES_OFFSET: usize = 2 + 4;
 const ENTRY_SIZE: usize = 8 + 2 + 4 + 8 + 4 + 8 + 4 + 8;
 
-/// The largest snapshot that is read: five million producers.
+/// Maximum size of a snapshot in bytes, enough for five million producers.
 pub(crate) const SNAPSHOT_SIZE_MAX: u64 = 256 << 20;
 
-/// A snapshot that cannot be understood.
+/// A malformed producer snapshot.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SnapshotError {
-    /// Too short for its head.
+    /// The file is shorter than its header.
     #[error("{0} bytes are too few for a producer snapshot")]
     Incomplete(usize),
-    /// A version from the future.
+    /// The version is unsupported.
     #[error("unknown producer snapshot version {0}")]
     Version(i16),
-    /// The bytes are not those over which the CRC was computed.
+    /// The CRC does not match the bytes.
     #[error("producer snapshot crc {stored:#010x} does not match computed {computed:#010x}")]
     Crc {
-        /// In the file.
+        /// CRC in the file.
         stored: u32,
-        /// Over the bytes.
+        /// CRC computed over the bytes.
         computed: u32,
     },
-    /// The count and the bytes contradict each other.
+    /// The entry count does not match the size of the file.
     #[error("{count} producers do not fill {size} bytes")]
     Count {
-        /// The count as it stands in the file.
+        /// The count in the file.
         count: i32,
-        /// Bytes behind it.
+        /// Number of bytes after the count.
         size: usize,
     },
 }
 
-/// One producer of a snapshot, as it stands in the file.
+/// One producer's entry in a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotEntry {
     /// The producer.
@@ -60,7 +62,7 @@ pub struct SnapshotEntry {
     pub last_sequence: i32,
     /// Offset of its last record, -1 if there is none.
     pub last_offset: Offset,
-    /// Last offset less first offset of its last batch.
+    /// Last offset minus first offset of its last batch.
     pub offset_delta: i32,
     /// Timestamp of its last batch.
     pub timestamp: Timestamp,
@@ -70,7 +72,7 @@ pub struct SnapshotEntry {
     pub transaction_first_offset: Option<Offset>,
 }
 
-/// The content of a snapshot file.
+/// Encodes the content of a snapshot file.
 pub(crate) fn encode(states: &ProducerStates) -> Vec<u8> {
     let count = i32::try_from(states.entries().count()).expect("fewer than 2^31 producers");
     let mut bytes = Vec::with_capacity(ENTRIES_OFFSET + 4 + states.entries().count() * ENTRY_SIZE);
@@ -99,7 +101,7 @@ pub(crate) fn encode(states: &ProducerStates) -> Vec<u8> {
     bytes
 }
 
-/// The producers in the content of a snapshot file.
+/// Decodes the content of a snapshot file.
 pub fn decode(bytes: &[u8]) -> Result<Vec<SnapshotEntry>, SnapshotError> {
     let incomplete = SnapshotError::Incomplete(bytes.len());
     let (version, rest) = bytes.split_first_chunk().ok_or(incomplete.clone())?;

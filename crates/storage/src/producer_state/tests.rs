@@ -7,7 +7,7 @@ use super::*;
 
 const ID: ProducerId = ProducerId(7);
 
-/// A log that only knows producers.
+/// A stand-in for a log that has only producer state.
 #[derive(Default)]
 struct Producers {
     states: ProducerStates,
@@ -42,8 +42,13 @@ impl Producers {
         }
     }
 
-    fn admit(&mut self, header: BatchHeader, marker: Option<EndTransactionMarker>, trust: Trust) -> String {
-        match self.states.admit(&header, marker, trust) {
+    fn admit(
+        &mut self,
+        header: BatchHeader,
+        marker: Option<EndTransactionMarker>,
+        validation: SequenceValidation,
+    ) -> String {
+        match self.states.admit(&header, marker, validation) {
             Ok(Ok(change)) => {
                 self.states.commit();
                 self.end = header.next_offset().0;
@@ -57,8 +62,11 @@ impl Producers {
         }
     }
 
-    fn client(&self) -> Trust {
-        Trust::Check { origin: AppendOrigin::Client, transaction_version: self.transaction_version }
+    fn client(&self) -> SequenceValidation {
+        SequenceValidation::Enforce {
+            origin: AppendOrigin::Client,
+            transaction_version: self.transaction_version,
+        }
     }
 
     fn data(&mut self, epoch: i16, sequence: i32, count: i32) -> String {
@@ -72,10 +80,12 @@ impl Producers {
 
     fn marker(&mut self, id: i64, epoch: i16, result: TransactionResult, coordinator_epoch: i32) -> String {
         let attributes = Attributes::default().with_transactional().with_control();
-        let trust =
-            Trust::Check { origin: AppendOrigin::Coordinator, transaction_version: self.transaction_version };
+        let validation = SequenceValidation::Enforce {
+            origin: AppendOrigin::Coordinator,
+            transaction_version: self.transaction_version,
+        };
         let header = self.header(ProducerId(id), epoch, NO_SEQUENCE, 1, attributes);
-        self.admit(header, Some(EndTransactionMarker { result, coordinator_epoch }), trust)
+        self.admit(header, Some(EndTransactionMarker { result, coordinator_epoch }), validation)
     }
 
     fn unstable(&self) -> Option<i64> {
@@ -84,7 +94,7 @@ impl Producers {
 }
 
 #[test]
-fn sequences_must_follow_each_other() {
+fn out_of_order_sequence_is_rejected() {
     let mut log = Producers::default();
     assert_eq!(log.data(0, 0, 3), "@0");
     assert_eq!(log.data(0, 3, 2), "@3");
@@ -94,7 +104,7 @@ fn sequences_must_follow_each_other() {
 }
 
 #[test]
-fn a_sequence_wraps_to_zero() {
+fn sequence_wraps_to_zero() {
     let mut log = Producers { end: 10, ..Producers::default() };
     assert_eq!(log.data(0, i32::MAX - 1, 2), "@10");
     assert_eq!(log.data(0, 0, 1), "@12");
@@ -106,7 +116,7 @@ fn a_sequence_wraps_to_zero() {
 }
 
 #[test]
-fn the_last_five_batches_are_known_again() {
+fn last_five_batches_are_detected_as_duplicates() {
     let mut log = Producers::default();
     for batch in 0..6 {
         log.data(0, batch * 2, 2);
@@ -119,26 +129,30 @@ fn the_last_five_batches_are_known_again() {
 }
 
 #[test]
-fn a_higher_epoch_begins_at_zero_and_fences_the_lower() {
+fn higher_epoch_starts_at_sequence_zero_and_fences_lower_epoch() {
     let mut log = Producers { end: 10, ..Producers::default() };
-    assert_eq!(log.data(3, 5, 1), "@10", "a producer that is not known may go on anywhere");
+    assert_eq!(log.data(3, 5, 1), "@10", "an unknown producer may start at any sequence");
     assert_eq!(log.data(4, 1, 1), "sequence 1 of producer 7 follows 5");
     assert_eq!(log.data(4, 0, 1), "@11");
     assert_eq!(log.data(3, 6, 1), "epoch 3 of producer 7 is below its current 4");
-    assert_eq!(log.data(3, 5, 1), "epoch 3 of producer 7 is below its current 4", "not known again either");
+    assert_eq!(
+        log.data(3, 5, 1),
+        "epoch 3 of producer 7 is below its current 4",
+        "a fenced retry is not a duplicate"
+    );
     assert_eq!(log.data(4, 1, 1), "@12");
 }
 
 #[test]
-fn a_transaction_of_version_2_begins_at_zero() {
+fn version_2_transaction_starts_at_sequence_zero() {
     let mut log = Producers { transaction_version: 2, end: 10, ..Producers::default() };
     assert_eq!(log.in_transaction(1, 0, 5, 1), "sequence 5 of producer 1 follows -1");
     assert_eq!(log.in_transaction(1, 0, 0, 1), "@10");
-    assert_eq!(log.data(0, 5, 1), "@11", "outside of transactions, it may still go on anywhere");
+    assert_eq!(log.data(0, 5, 1), "@11", "outside of transactions, any first sequence is still accepted");
 }
 
 #[test]
-fn an_open_transaction_admits_its_own_batches_only() {
+fn open_transaction_rejects_non_transactional_batch() {
     let mut log = Producers::default();
     assert_eq!(log.in_transaction(7, 0, 0, 2), "@0");
     assert_eq!(log.data(0, 2, 1), "producer 7 has an open transaction since offset 0");
@@ -146,11 +160,11 @@ fn an_open_transaction_admits_its_own_batches_only() {
     assert!(!log.states.has_open_transaction(ID, ProducerEpoch(1)));
     assert_eq!(log.marker(7, 0, TransactionResult::Commit, 0), "@2");
     assert!(!log.states.has_open_transaction(ID, ProducerEpoch(0)));
-    assert_eq!(log.data(0, 2, 1), "@3", "sequences go on behind the marker");
+    assert_eq!(log.data(0, 2, 1), "@3", "sequences continue after the marker");
 }
 
 #[test]
-fn a_marker_of_a_lower_epoch_or_coordinator_is_refused() {
+fn marker_with_stale_producer_or_coordinator_epoch_is_rejected() {
     let mut log = Producers::default();
     log.in_transaction(7, 5, 0, 1);
     let commit = TransactionResult::Commit;
@@ -162,7 +176,7 @@ fn a_marker_of_a_lower_epoch_or_coordinator_is_refused() {
 }
 
 #[test]
-fn a_marker_of_version_2_raises_the_epoch() {
+fn version_2_marker_must_bump_epoch() {
     let mut log = Producers { transaction_version: 2, ..Producers::default() };
     let commit = TransactionResult::Commit;
     log.in_transaction(7, 5, 0, 1);
@@ -174,7 +188,7 @@ fn a_marker_of_version_2_raises_the_epoch() {
 }
 
 #[test]
-fn the_first_transaction_that_is_not_replicated_is_unstable() {
+fn first_unreplicated_transaction_is_unstable() {
     let mut log = Producers::default();
     assert_eq!(log.unstable(), None);
     log.in_transaction(1, 0, 0, 5);
@@ -192,7 +206,7 @@ fn the_first_transaction_that_is_not_replicated_is_unstable() {
 }
 
 #[test]
-fn an_aborted_transaction_is_indexed_with_the_stable_offset_after_it() {
+fn aborted_transaction_is_indexed_with_last_stable_offset() {
     let mut log = Producers::default();
     log.in_transaction(1, 0, 0, 5);
     log.in_transaction(2, 0, 0, 5);
@@ -204,14 +218,14 @@ fn an_aborted_transaction_is_indexed_with_the_stable_offset_after_it() {
 }
 
 #[test]
-fn what_was_not_written_is_forgotten() {
+fn rollback_reverts_unwritten_batches() {
     let mut log = Producers::default();
     log.data(0, 0, 1);
     let before = log.states.producers.clone();
-    let trust = log.client();
+    let validation = log.client();
     for (id, sequence) in [(ID, 1), (ID, 2), (ProducerId(8), 0)] {
         let header = log.header(id, 0, sequence, 1, Attributes::default());
-        assert!(matches!(log.states.admit(&header, None, trust), Ok(Ok(None))));
+        assert!(matches!(log.states.admit(&header, None, validation), Ok(Ok(None))));
     }
     log.states.rollback();
     assert_eq!(log.states.producers, before);
@@ -219,21 +233,21 @@ fn what_was_not_written_is_forgotten() {
 }
 
 #[test]
-fn what_a_log_holds_is_followed_without_a_check() {
+fn replicated_batches_skip_validation() {
     let mut log = Producers::default();
     log.data(5, 0, 1);
     let header = log.header(ID, 3, 99, 1, Attributes::default());
-    assert_eq!(log.admit(header, None, Trust::Follow), "@1");
+    assert_eq!(log.admit(header, None, SequenceValidation::Skip), "@1");
     assert_eq!(log.states.summaries()[0].last_sequence, 99);
     let emptied = log.header(ID, 3, -1, 0, Attributes::default().with_control());
     assert!(
-        matches!(log.states.admit(&emptied, None, Trust::Follow), Ok(Ok(None))),
+        matches!(log.states.admit(&emptied, None, SequenceValidation::Skip), Ok(Ok(None))),
         "a marker compacted away"
     );
 }
 
 #[test]
-fn silent_producers_expire_unless_a_transaction_is_open() {
+fn idle_producers_expire_unless_transaction_is_open() {
     let mut log = Producers::default();
     log.data(0, 0, 1);
     log.in_transaction(1, 0, 0, 1);
@@ -245,7 +259,7 @@ fn silent_producers_expire_unless_a_transaction_is_open() {
 }
 
 #[test]
-fn a_snapshot_keeps_the_last_batch_and_the_open_transaction() {
+fn snapshot_keeps_last_batch_and_open_transaction() {
     let mut log = Producers::default();
     log.data(2, 0, 3);
     log.data(2, 3, 2);
@@ -265,7 +279,7 @@ fn a_snapshot_keeps_the_last_batch_and_the_open_transaction() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused() {
+fn corrupt_snapshot_is_rejected() {
     let mut log = Producers::default();
     log.data(2, 0, 3);
     let bytes = encode(&log.states);

@@ -1,4 +1,4 @@
-//! What an interrupted deletion, compaction or roll has left in a replica's directory.
+//! Cleanup of the files that an interrupted deletion, compaction or roll has left in a replica's directory.
 //!
 //! Source: Kafka `LogLoader.removeTempFilesAndCollectSwapFiles`, `LogLoader.load`.
 
@@ -7,29 +7,34 @@ use std::path::Path;
 
 use ottla_protocol::types::Offset;
 
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
 use crate::io::{Disk, Entry, EntryKind, OpenMode};
 use crate::layout::{FileKind, FileName, FileState};
-use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 
-/// The live files of a replica's directory, by what they are.
+/// The live files of a replica's directory, by kind.
 #[derive(Debug, Default)]
 pub(crate) struct SegmentFiles {
-    /// Segments with the kinds of files that they have.
+    /// The kinds of file that each segment has.
     pub segments: BTreeMap<Offset, BTreeSet<FileKind>>,
     /// End offsets of producer snapshots.
     pub snapshots: BTreeSet<Offset>,
-    /// Files that were removed.
+    /// Number of files that were removed.
     pub removed: usize,
 }
 
-/// Removes what is of no use, finishes a swap that was interrupted, and tells what is there.
-pub(crate) fn settle(disk: &dyn Disk, dir: &Path, entries: &[Entry]) -> Result<SegmentFiles, StorageError> {
+/// Removes obsolete files, completes an interrupted swap, and returns the remaining files.
+pub(crate) fn clean_up_dir(
+    disk: &dyn Disk,
+    dir: &Path,
+    entries: &[Entry],
+) -> Result<SegmentFiles, StorageError> {
     let files = entries.iter().filter(|entry| entry.kind == EntryKind::File);
     let mut names: BTreeSet<FileName> = files.filter_map(|entry| FileName::parse(&entry.name)).collect();
     let before = names.len();
-    // Compaction that was not finished has changed nothing yet. A split writes all its parts as `.cleaned` before it renames
-    // them from the last to the first, so parts at or behind a `.cleaned` one are of a split that was not finished.
+    // Unfinished compaction has changed nothing yet. A split writes all its parts as `.cleaned` and then
+    // renames them from last to first, so `.swap` files at or after a `.cleaned` one belong to an unfinished
+    // split.
     let unfinished =
         names.iter().filter(|name| name.state == FileState::Cleaned).map(|name| name.offset).min();
     let remove = |names: &mut BTreeSet<FileName>, is_useless: &dyn Fn(&FileName) -> bool| {
@@ -46,7 +51,7 @@ pub(crate) fn settle(disk: &dyn Disk, dir: &Path, entries: &[Entry]) -> Result<S
         FileState::Live => false,
     })?;
     if let Some((from, to)) = swapped_range(disk, dir, &names)? {
-        // What the swap replaces: the segments that lie in its range.
+        // Remove the segments that the swap replaces.
         remove(&mut names, &|name| {
             name.state == FileState::Live
                 && FileKind::OF_SEGMENT.contains(&name.kind)
@@ -60,7 +65,7 @@ pub(crate) fn settle(disk: &dyn Disk, dir: &Path, entries: &[Entry]) -> Result<S
         names.remove(&name);
         names.insert(live);
     }
-    // Index files without a segment.
+    // Remove index files without a segment.
     let logs: BTreeSet<Offset> =
         names.iter().filter(|name| name.kind == FileKind::Log).map(|name| name.offset).collect();
     remove(&mut names, &|name| name.kind != FileKind::ProducerSnapshot && !logs.contains(&name.offset))?;
@@ -76,7 +81,7 @@ pub(crate) fn settle(disk: &dyn Disk, dir: &Path, entries: &[Entry]) -> Result<S
     Ok(files)
 }
 
-/// The offsets that the `.swap` segments hold; `None` if there are none.
+/// Returns the offset range of the `.swap` segments, or `None` if there are none.
 fn swapped_range(
     disk: &dyn Disk,
     dir: &Path,
@@ -91,7 +96,7 @@ fn swapped_range(
     Ok(range)
 }
 
-/// Offset after the last batch of a segment file.
+/// Returns the offset after the last batch of a segment file.
 fn end_offset(disk: &dyn Disk, path: &Path, base_offset: Offset) -> Result<Offset, StorageError> {
     let file = disk.open(path, OpenMode::ReadOnly)?;
     let size = u32::try_from(file.len()?).unwrap_or(u32::MAX);
@@ -106,7 +111,8 @@ fn end_offset(disk: &dyn Disk, path: &Path, base_offset: Offset) -> Result<Offse
     Ok(end)
 }
 
-/// Snapshots belong to the beginning of a segment, but for the newest, which a clean close wrote at the log's end.
+/// Removes the snapshots that are not at a segment's base offset, except for the newest, which a clean close
+/// wrote at the log end offset.
 fn remove_stray_snapshots(disk: &dyn Disk, dir: &Path, files: &mut SegmentFiles) -> Result<(), StorageError> {
     let newest = files.snapshots.last().copied();
     let strays: Vec<_> = files

@@ -1,5 +1,5 @@
-//! Every crash point of compaction: a round changes what is in a log only group by group, and what a crash interrupts the next
-//! opening undoes or finishes.
+//! Crashes compaction at every disk operation. A round changes the log one group at a time, and the next open
+//! either rolls back or completes an interrupted swap.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -7,12 +7,12 @@ use std::path::Path;
 use super::*;
 use crate::crash_tests::crashes;
 use crate::io::OpenMode;
-use crate::io::simulated::{SimulatedDisk, Survival};
+use crate::io::simulated::{CrashMode, SimulatedDisk};
 use crate::log::{Log, OpenContext};
 use crate::producer_state::ProducerSummary;
-use crate::recovery::OnDamage;
+use crate::recovery::OnCorruption;
 
-/// What a log says to a reader of committed records, and what it remembers.
+/// The `read_committed` view of a log, with its producer state and end offset.
 #[derive(Clone, Debug, PartialEq)]
 struct Content {
     committed: Vec<Survivor>,
@@ -28,7 +28,7 @@ fn content(log: &mut Fixture) -> Content {
     let mut skipping = BTreeSet::new();
     let mut begins: Vec<_> = aborted.iter().map(|found| (found.first_offset, found.producer_id)).collect();
     begins.sort_unstable();
-    // As a consumer does it: from its first offset on, a producer is skipped up to its marker.
+    // Like a consumer, skip an aborted producer from the transaction's first offset up to its marker.
     for batch in log.batches() {
         let header = *BatchView::first_of(&batch).unwrap().header();
         begins.retain(|(first_offset, producer_id)| {
@@ -47,11 +47,11 @@ fn content(log: &mut Fixture) -> Content {
     Content { committed, producers: log.log().producers(), end: end.0 }
 }
 
-/// The log from before a round, and what may be on the disk from this operation on.
+/// The log before and after a round that starts at disk operation `from`.
 struct Stage {
     from: u64,
     before: Content,
-    /// Every record that the round, finished, leaves.
+    /// The content after the completed round.
     after: Content,
     recovery_point: Offset,
     cleaned_up_to: Option<Offset>,
@@ -62,7 +62,7 @@ fn open(disk: &SimulatedDisk, log: &Fixture, stage: &Stage) -> Fixture {
         recovery_point: stage.recovery_point,
         was_compacted: false,
         had_clean_shutdown: false,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         ..log.open.clone()
     };
     let config = Arc::clone(&log.config);
@@ -84,8 +84,8 @@ fn check_crash(disk: &SimulatedDisk, log: &Fixture, stage: &Stage, name: &str) {
     assert!(after.committed.iter().all(|record| now.committed.contains(record)), "{name}: {now:?}");
     assert!(now.committed.is_sorted_by_key(|(offset, ..)| *offset), "{name}: {now:?}");
     assert_eq!((&now.producers, now.end), (&before.producers, before.end), "{name}");
-    // What was interrupted is done again.
-    if found.dirt(5000).is_some_and(|dirt| dirt.dirty_bytes > 0) {
+    // Repeating the interrupted round gives the same result.
+    if found.cleanable_stats(5000).is_some_and(|cleanable| cleanable.dirty_bytes > 0) {
         found.clean(5000);
         assert_eq!(content(&mut found), *after, "{name}");
     }
@@ -96,7 +96,7 @@ fn check_crash(disk: &SimulatedDisk, log: &Fixture, stage: &Stage, name: &str) {
     assert_eq!(found.survivors().last().map(|last| last.0), Some(next), "{name}");
 }
 
-/// Fills a log, and then compacts and fills it in turn; crashes at every operation of the rounds.
+/// Alternately fills and compacts a log, and crashes at every operation of each round.
 fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rounds: usize) {
     let mut log = Fixture::new(compacted(segment_bytes));
     let (mut points, mut count) = (0, 0);
@@ -113,18 +113,19 @@ fn check(name: &str, segment_bytes: u32, fill: impl Fn(&mut Fixture, usize), rou
         let after = content(&mut log);
         let stage = Stage { from, before, after, recovery_point, cleaned_up_to };
         let forks = log.disk.take_forks();
-        // What the cleaner checkpoint says may be on the disk as soon as the round is over: so must be what it did.
+        // The cleaner checkpoint may be written as soon as the round ends, so the round's result must be
+        // durable by then.
         log.disk.record_forks();
         log.disk.open(Path::new("/next"), OpenMode::Create).unwrap();
-        let disk = log.disk.take_forks().remove(0).crash(0, Survival::Nothing, 0);
+        let disk = log.disk.take_forks().remove(0).crash(0, CrashMode::LoseUnsynced, 0);
         assert_eq!(content(&mut open(&disk, &log, &stage)), stage.after, "{name}, round {round}");
         for fork in forks {
             assert!(fork.operation > stage.from);
             points += 1;
-            for (torn, survival, seed) in crashes(&fork) {
-                let disk = fork.crash(torn, survival, seed);
+            for (torn, crash_mode, seed) in crashes(&fork) {
+                let disk = fork.crash(torn, crash_mode, seed);
                 let name = format!(
-                    "{name}, round {round}, operation {}, {torn} bytes, {survival:?}, seed {seed}",
+                    "{name}, round {round}, operation {}, {torn} bytes, {crash_mode:?}, seed {seed}",
                     fork.operation - stage.from
                 );
                 check_crash(&disk, &log, &stage, &name);
@@ -172,7 +173,7 @@ fn rounds_over_transactions_survive_every_crash() {
     check("transactions, several groups", 250, transactions, 2);
 }
 
-/// Three closed segments of two batches each, none of them synced.
+/// Builds three unsynced closed segments of two batches each.
 fn unsynced() -> Fixture {
     let mut log = Fixture::new(compacted(200));
     for key in ["a", "b", "c"] {
@@ -184,7 +185,7 @@ fn unsynced() -> Fixture {
 }
 
 #[test]
-fn the_lost_end_of_a_segment_is_not_taken_for_the_cleaners_work() {
+fn lost_segment_tail_is_not_mistaken_for_compaction_gap() {
     for (base_offset, was_killed_before) in [(0, false), (2, true), (4, false)] {
         let mut log = unsynced();
         if was_killed_before {
@@ -198,7 +199,7 @@ fn the_lost_end_of_a_segment_is_not_taken_for_the_cleaners_work() {
 }
 
 #[test]
-fn the_cleaners_gaps_are_not_taken_for_losses_before_a_flush() {
+fn unflushed_compaction_gap_is_not_mistaken_for_data_loss() {
     let mut log = unsynced();
     log.clean(0);
     assert_eq!(log.survivors().iter().map(|record| record.0).collect::<Vec<_>>(), [0, 2, 4, 5]);

@@ -1,4 +1,4 @@
-//! Random logs, compacted in random ways, against the simplest thing that could be compaction: a list of records.
+//! Model-based tests: random logs and compaction rounds, compared with a plain list of records.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use proptest::prelude::*;
 
 use super::*;
 
-/// What is in a batch to come: key index and whether there is a value.
+/// The records of a generated batch: the key index, and whether there is a value.
 type Drawn = Vec<(u8, bool)>;
 
 #[derive(Clone, Debug)]
@@ -24,7 +24,7 @@ enum Work {
 }
 
 fn any_records() -> impl Strategy<Value = Drawn> {
-    // Key 0 is none.
+    // Key index 0 stands for a null key.
     prop::collection::vec((0..8_u8, prop::bool::weighted(0.8)), 1..5)
 }
 
@@ -56,9 +56,9 @@ struct Record {
 /// A batch of the model.
 #[derive(Clone, Debug, Default)]
 struct Sent {
-    /// Of an aborted transaction, once that is known.
+    /// The batch belongs to a transaction that has been aborted.
     is_aborted: bool,
-    /// When tombstones may go: set by the first round that keeps one.
+    /// The delete horizon, set by the first round that retains a tombstone.
     horizon: Option<i64>,
 }
 
@@ -157,11 +157,15 @@ impl Model {
         self.batches.push(Sent::default());
     }
 
-    /// A round with room for so many keys, in slices; and what it must come to.
+    /// Runs a round with an offset map for `keys` keys, in slices of `slice` bytes, and updates the model.
     fn clean(&mut self, keys: u64, slice: u64) {
-        let Some(dirt) = self.log.dirt(self.now).filter(|dirt| dirt.dirty_bytes > 0) else { return };
+        let Some(cleanable) =
+            self.log.cleanable_stats(self.now).filter(|cleanable| cleanable.dirty_bytes > 0)
+        else {
+            return;
+        };
         let options = CleanerOptions { dedupe_buffer_size: 48 * keys, load_factor: 0.5, ..OPTIONS };
-        let mut cleaning = self.log.log().plan_cleaning(&dirt, options, Timestamp(self.now)).unwrap();
+        let mut cleaning = self.log.log().plan_cleaning(&cleanable, options, Timestamp(self.now)).unwrap();
         let cleaned = loop {
             match cleaning.run(slice).1.unwrap() {
                 CleaningStep::More(more) => cleaning = more,
@@ -173,21 +177,21 @@ impl Model {
             }
         };
         self.log.log().mark_cleaned(&cleaned);
-        let (from, to) = (dirt.first_dirty.0, cleaned.end_offset.0);
-        assert!(to > from && to <= dirt.first_uncleanable.0);
-        // Segments are judged whole: those that begin below the end of the round.
-        let bases: Vec<i64> = self.sources(&dirt, to);
+        let (from, to) = (cleanable.first_dirty.0, cleaned.end_offset.0);
+        assert!(to > from && to <= cleanable.first_uncleanable.0);
+        // Every segment that starts below the end of the round is filtered entirely.
+        let bases: Vec<i64> = self.sources(&cleanable, to);
         self.expect(from, to, *bases.last().unwrap());
     }
 
-    /// Where the segments that were judged end.
-    fn sources(&mut self, dirt: &Dirt, to: i64) -> Vec<i64> {
+    /// Returns the end offset of the filtered segments.
+    fn sources(&mut self, cleanable: &CleanableStats, to: i64) -> Vec<i64> {
         let bases: Vec<i64> = self.log.log().segment_base_offsets().map(|base| base.0).collect();
         let end = bases.iter().find(|base| **base >= to).copied();
-        vec![end.unwrap_or(dirt.first_uncleanable.0).min(dirt.first_uncleanable.0)]
+        vec![end.unwrap_or(cleanable.first_uncleanable.0).min(cleanable.first_uncleanable.0)]
     }
 
-    fn expect(&mut self, from: i64, to: i64, judged: i64) {
+    fn expect(&mut self, from: i64, to: i64, filtered_end: i64) {
         let mut last = BTreeMap::new();
         let dirty = self.records.iter().filter(|record| record.offset >= from && record.offset < to);
         for record in dirty.filter(|record| !self.batches[record.batch].is_aborted) {
@@ -196,7 +200,7 @@ impl Model {
         let (now, batches) = (self.now, &mut self.batches);
         self.records.retain(|record| {
             let sent = &batches[record.batch];
-            if record.offset >= judged {
+            if record.offset >= filtered_end {
                 return true;
             }
             if sent.is_aborted {
@@ -209,7 +213,9 @@ impl Model {
             let is_last = last.get(key).is_none_or(|last| record.offset >= *last);
             is_last && (record.value.is_some() || sent.horizon.is_none_or(|horizon| now < horizon))
         });
-        for record in self.records.iter().filter(|record| record.offset < judged && record.value.is_none()) {
+        for record in
+            self.records.iter().filter(|record| record.offset < filtered_end && record.value.is_none())
+        {
             batches[record.batch].horizon.get_or_insert(now + 1000);
         }
     }
@@ -218,7 +224,7 @@ impl Model {
         let expected: Vec<Survivor> =
             self.records.iter().map(|r| (r.offset, r.key.clone(), r.value.clone())).collect();
         assert_eq!(self.log.survivors(), expected);
-        // What is skipped by a reader of committed records is of aborted transactions, all of it.
+        // The transaction indexes cover every remaining aborted record.
         let end = self.log.high_watermark();
         let aborted = self.log.log().aborted_transactions(Offset(0), end).unwrap();
         for record in &self.records {
@@ -233,7 +239,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn what_stays_is_what_must(
+    fn compaction_matches_list_model(
         segment_bytes in prop_oneof![Just(300_u32), Just(700), Just(1 << 20)],
         work in prop::collection::vec(any_work(), 1..120),
     ) {

@@ -1,4 +1,4 @@
-//! What becomes of transactions.
+//! Compaction of transactional batches and markers.
 
 use super::*;
 use crate::layout::FileName;
@@ -9,7 +9,7 @@ fn aborted(log: &mut Fixture) -> Vec<(i64, i64)> {
     found.iter().map(|found| (found.producer_id.0, found.first_offset.0)).collect()
 }
 
-/// Something to compact behind everything else.
+/// Appends a final record, rolls, and runs a round.
 fn end_round(log: &mut Fixture, now: i64) {
     log.append(&keyed(&[("end", Some("x"))]));
     log.roll();
@@ -17,7 +17,7 @@ fn end_round(log: &mut Fixture, now: i64) {
 }
 
 #[test]
-fn aborted_records_go_at_once_and_the_marker_later() {
+fn aborted_records_are_removed_before_their_marker() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&keyed(&[("a", Some("0"))]));
     log.append(&in_transaction(1, 0, &[("a", Some("1")), ("b", Some("2"))]));
@@ -27,10 +27,10 @@ fn aborted_records_go_at_once_and_the_marker_later() {
     log.roll();
     log.clean(5000);
     assert_eq!(log.pairs(), ["a=0", "d=5"]);
-    // The producer's last batch is left, emptied; so its marker is needed and indexed.
+    // The producer's last batch remains as an empty batch, so its marker is retained and indexed.
     assert_eq!(log.shapes(), [(0, 0, 1), (3, 3, 0), (4, 4, 1), (5, 5, 1)]);
     assert_eq!(aborted(&mut log), [(1, 1)]);
-    // The producer goes on: what was its last batch is not any more, and goes.
+    // After the producer appends again, its previous last batch is removed.
     log.append(&in_transaction(1, 3, &[("c", Some("6"))]));
     log.mark(&commit(1));
     end_round(&mut log, 6000);
@@ -46,7 +46,7 @@ fn aborted_records_go_at_once_and_the_marker_later() {
 }
 
 #[test]
-fn committed_records_are_compacted_by_key_and_their_marker_stays_with_them() {
+fn commit_marker_is_retained_while_its_records_remain() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&in_transaction(1, 0, &[("a", Some("0")), ("b", Some("1"))]));
     log.mark(&commit(1));
@@ -67,7 +67,7 @@ fn committed_records_are_compacted_by_key_and_their_marker_stays_with_them() {
 }
 
 #[test]
-fn a_transaction_across_segments_and_groups_is_one() {
+fn transaction_is_tracked_across_segments_and_groups() {
     for segment_bytes in [1 << 20, 400] {
         let mut log = Fixture::new(compacted(segment_bytes));
         log.append(&in_transaction(1, 0, &[("a", Some("0")), ("x", Some("1"))]));
@@ -86,12 +86,12 @@ fn a_transaction_across_segments_and_groups_is_one() {
         assert!(report.is_clean(), "{report}");
         assert_eq!(aborted(&mut log), [(1, 0)]);
         log.restart_uncleanly().unwrap();
-        assert_eq!(aborted(&mut log), [(1, 0)], "made anew from what is left");
+        assert_eq!(aborted(&mut log), [(1, 0)], "rebuilt from the retained batches");
     }
 }
 
 #[test]
-fn a_marker_in_the_active_segment_decides() {
+fn abort_marker_in_active_segment_applies() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&in_transaction(1, 0, &[("a", Some("0"))]));
     log.append(&keyed(&[("b", Some("1"))]));
@@ -99,13 +99,13 @@ fn a_marker_in_the_active_segment_decides() {
     log.mark(&abort(1));
     log.append(&in_transaction(1, 1, &[("c", Some("3"))]));
     log.mark(&commit(1));
-    assert_eq!(log.dirt(0).unwrap().first_uncleanable, Offset(2));
+    assert_eq!(log.cleanable_stats(0).unwrap().first_uncleanable, Offset(2));
     log.clean(0);
     assert_eq!(log.pairs(), ["b=1", "c=3"]);
 }
 
 #[test]
-fn a_missing_transaction_index_is_found_and_made_anew() {
+fn missing_transaction_index_is_detected_and_rebuilt() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&in_transaction(1, 0, &[("a", Some("0"))]));
     log.mark(&abort(1));

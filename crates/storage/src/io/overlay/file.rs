@@ -1,4 +1,4 @@
-//! A file of which a beginning is that of another, with changes on top.
+//! An overlay file: a prefix of an underlying file, with in-memory changes on top.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -11,17 +11,17 @@ use ottla_protocol::time::Timestamp;
 use crate::error::StorageError;
 use crate::io::{DiskFile, FileStat};
 
-/// The bytes of a file. Open files share them.
+/// The content of a file, shared by its open handles.
 #[derive(Debug, Default)]
 pub(super) struct Content(Mutex<Bytes>);
 
 #[derive(Debug, Default)]
 struct Bytes {
     below: Option<Arc<dyn DiskFile>>,
-    /// So many bytes of the file below are still its own.
+    /// Length in bytes of the prefix of the underlying file that is still visible.
     shown: u64,
     len: u64,
-    /// What was written, by position. Pieces do not overlap.
+    /// The written extents by position. They do not overlap.
     written: BTreeMap<u64, Vec<u8>>,
     modified: Timestamp,
 }
@@ -54,7 +54,7 @@ impl Content {
 }
 
 impl Bytes {
-    /// Takes what was written there away, and leaves what reaches beyond.
+    /// Discards the written bytes in `range`, splitting the extents that reach beyond it.
     fn forget(&mut self, range: std::ops::Range<u64>) {
         let before = self.written.range(..range.start).next_back().map(|(at, _)| *at);
         let inside = self.written.range(range.clone()).map(|(at, _)| *at);

@@ -6,7 +6,7 @@ use super::*;
 use crate::io::simulated::SimulatedDisk;
 use crate::io::{read_file, replace_file};
 
-/// Something done to files of a few names in two directories.
+/// An operation on a few files in two directories.
 #[derive(Clone, Debug)]
 enum Work {
     Write { file: usize, position: u8, size: u8 },
@@ -54,7 +54,7 @@ fn run(disk: &dyn Disk, work: &Work, seed: u8) -> bool {
     result.is_ok()
 }
 
-/// Everything on the disk.
+/// Collects every file and directory below `dir`.
 fn all(disk: &dyn Disk, dir: &Path, found: &mut Vec<(PathBuf, Option<Vec<u8>>)>) {
     for entry in disk.list(dir).unwrap() {
         let path = dir.join(&entry.name);
@@ -79,7 +79,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 300, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn an_overlay_does_what_the_disk_would_and_leaves_it_alone(
+    fn overlay_matches_disk_without_modifying_it(
         before in prop::collection::vec(any_work(), 0..12),
         after in prop::collection::vec(any_work(), 0..20),
     ) {

@@ -1,76 +1,78 @@
-//! What is left of the disk after a crash.
+//! Computes the state of the simulated disk after a crash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_protocol::random::Random;
 
-use super::faults::Survival;
+use super::faults::CrashMode;
 use super::state::{Change, Directory, InodeId, ROOT, State, put};
 
 impl State {
-    pub(super) fn crash(&mut self, survival: Survival) {
-        self.faults.lift();
-        self.faults.set_struck(false);
+    pub(super) fn crash(&mut self, mode: CrashMode) {
+        self.faults.clear();
+        self.faults.set_failed(false);
         self.boot += 1;
         self.locks.clear();
-        if survival == Survival::Everything {
-            // The machine lives on: what was not synced is still only in its page cache.
+        if mode == CrashMode::ProcessKill {
+            // Only the process died, so unsynced data stays in the page cache.
             return;
         }
         self.losses += 1;
-        let cut_at = match survival {
-            Survival::Everything | Survival::Nothing => 0,
-            Survival::Prefix | Survival::Sectors { .. } => self.draw(self.faults.operations() + 2),
+        let cutoff = match mode {
+            CrashMode::ProcessKill | CrashMode::LoseUnsynced => 0,
+            CrashMode::KeepPrefix | CrashMode::KeepSectors { .. } => self.draw(self.faults.operations() + 2),
         };
-        self.survive_entries(survival, cut_at);
+        self.survive_entries(mode, cutoff);
         let inodes: Vec<_> = self.files.keys().copied().collect();
         for inode in inodes {
-            self.survive_bytes(inode, survival, cut_at);
+            self.survive_bytes(inode, mode, cutoff);
         }
         self.current = self.durable.clone();
         self.collect_garbage();
     }
 
-    fn survive_entries(&mut self, survival: Survival, cut_at: u64) {
+    fn survive_entries(&mut self, mode: CrashMode, cutoff: u64) {
         let changes = std::mem::take(&mut self.entry_changes);
-        let mut cuts: BTreeMap<InodeId, u64> = BTreeMap::new();
+        let mut cutoffs: BTreeMap<InodeId, u64> = BTreeMap::new();
         for change in changes {
             let dir =
                 change.set.as_ref().map(|(dir, ..)| *dir).or(change.unset.as_ref().map(|(dir, _)| *dir));
-            let cut_at = match (survival, dir) {
-                (Survival::Sectors { .. }, Some(dir)) => {
+            let cutoff = match (mode, dir) {
+                (CrashMode::KeepSectors { .. }, Some(dir)) => {
                     let range = self.faults.operations() + 2;
-                    *cuts.entry(dir).or_insert_with(|| draw(&mut self.random, range))
+                    *cutoffs.entry(dir).or_insert_with(|| draw(&mut self.random, range))
                 }
-                _ => cut_at,
+                _ => cutoff,
             };
-            if change.at < cut_at {
+            if change.at < cutoff {
                 change.apply(&mut self.durable);
             }
         }
     }
 
-    fn survive_bytes(&mut self, inode: InodeId, survival: Survival, cut_at: u64) {
+    fn survive_bytes(&mut self, inode: InodeId, mode: CrashMode, cutoff: u64) {
         let mut random = self.random.clone();
         let file = self.file(inode);
         let changes = std::mem::take(&mut file.changes);
         let mut content = std::mem::take(&mut file.durable);
-        match survival {
-            Survival::Everything | Survival::Nothing => {}
-            Survival::Prefix => {
-                for change in changes.iter().take_while(|change| change.at() <= cut_at) {
+        match mode {
+            CrashMode::ProcessKill | CrashMode::LoseUnsynced => {}
+            CrashMode::KeepPrefix => {
+                for change in changes.iter().take_while(|change| change.at() <= cutoff) {
                     let size = if let Change::Write { bytes, .. } = change { bytes.len() } else { 0 };
-                    let is_torn = change.at() == cut_at;
+                    let is_torn = change.at() == cutoff;
                     let kept = if is_torn { draw(&mut random, size as u64 + 1) as usize } else { size };
                     if size > 0 || !is_torn {
                         change.apply(&mut content, kept);
                     }
                 }
             }
-            Survival::Sectors { size } => survive_sectors(&mut random, &changes, &mut content, size as usize),
+            CrashMode::KeepSectors { size } => {
+                survive_sectors(&mut random, &changes, &mut content, size as usize)
+            }
         }
-        if matches!(survival, Survival::Sectors { .. }) && draw(&mut random, 4) == 0 {
-            // The length was on its way, the bytes were not.
+        if matches!(mode, CrashMode::KeepSectors { .. }) && draw(&mut random, 4) == 0 {
+            // The new length was persisted, but the bytes were not.
             let size = content.len().max(file.current.len());
             content.resize(size, 0);
         }
@@ -80,7 +82,7 @@ impl State {
         self.random = random;
     }
 
-    /// Forgets what no directory has: files that were open without a name, and directories cut off from the root.
+    /// Drops unreachable inodes: unlinked files that were still open, and directories detached from the root.
     fn collect_garbage(&mut self) {
         let mut reached = BTreeSet::from([ROOT]);
         let mut pending = vec![ROOT];
@@ -101,8 +103,8 @@ impl State {
     }
 }
 
-/// Keeps of each sector what was written to it up to some point in time: the last state that the disk got of it. A change of length
-/// that is dropped takes what came after it along, as the journal of a file system does.
+/// Retains, for each sector, the writes up to a random point in time. As with a file system journal, a lost
+/// length change also loses all later changes.
 fn survive_sectors(random: &mut Random, changes: &[Change], content: &mut Vec<u8>, sector: usize) {
     let keeps_everything = draw(random, 4) == 0;
     let mut closed = BTreeSet::new();
@@ -132,7 +134,7 @@ fn survive_sectors(random: &mut Random, changes: &[Change], content: &mut Vec<u8
     }
 }
 
-/// A number below `range`, by splitmix64.
+/// Returns a random number below `range`, or 0 if `range` is 0.
 fn draw(random: &mut Random, range: u64) -> u64 {
     random.next_u64() % range.max(1)
 }

@@ -1,65 +1,66 @@
-//! Which operations fail, and how.
+//! Fault injection for the simulated disk.
 
 use std::io;
 
 use crate::io::Operation;
 
-/// How much of what was not synced is on the disk after a crash.
+/// Kind of crash, which determines how much unsynced data survives.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Survival {
-    /// Everything: the process was killed, the machine lived on.
-    Everything,
-    /// Nothing: the page cache is gone.
-    Nothing,
-    /// Everything up to some point in time, the write at that point up to some byte.
-    Prefix,
-    /// Any of it: of each sector, and of each directory, the changes up to some point. Bytes that were lost before ones that were
-    /// not read as zeros. Sizes are in bytes.
-    Sectors {
-        /// Size of a sector.
+pub enum CrashMode {
+    /// Only the process dies. All unsynced data survives in the page cache.
+    ProcessKill,
+    /// A power loss that drops all unsynced data.
+    LoseUnsynced,
+    /// A power loss that retains all changes up to a random point in time, and a prefix of the write at that
+    /// point.
+    KeepPrefix,
+    /// A power loss that retains changes up to a separate random point for each sector and each directory.
+    /// Lost bytes that precede retained ones read as zeros.
+    KeepSectors {
+        /// Size of a sector in bytes.
         size: u32,
     },
 }
 
-/// What goes wrong.
+/// The error that a fault causes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FaultKind {
-    /// An I/O error (`EIO`). Of a failed write, so many bytes reach the page cache; of a failed sync, nothing will ever reach the
-    /// disk, and the next sync succeeds: that is how Linux does it.
+    /// An I/O error (`EIO`). As on Linux, a failed sync permanently drops the unsynced data, and the next
+    /// sync succeeds.
     Io {
-        /// Bytes of a failed write.
+        /// Number of bytes of a failed write that reach the page cache.
         torn: usize,
     },
     /// Too many files are open (`EMFILE`).
     TooManyFiles,
-    /// The disk is full (`ENOSPC`). Of a failed write, so many bytes reach the page cache.
+    /// The disk is full (`ENOSPC`).
     Full {
-        /// Bytes of a failed write.
+        /// Number of bytes of a failed write that reach the page cache.
         torn: usize,
     },
 }
 
-/// A fault to come.
+/// A scheduled fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fault {
-    /// Which operations it can hit; `None` is all.
+    /// The kind of operation that fails. `None` matches all.
     pub operation: Option<Operation>,
-    /// How many of them pass before it.
+    /// Number of matching operations that succeed first.
     pub after: u64,
-    /// How many it hits.
+    /// Number of matching operations that fail.
     pub count: u64,
-    /// What goes wrong.
+    /// The error to return.
     pub kind: FaultKind,
 }
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct Faults {
     operations: u64,
-    power_cut: Option<(u64, usize)>,
+    power_loss: Option<(u64, usize)>,
     pending: Vec<Fault>,
     torn: usize,
-    power_is_cut: bool,
-    has_struck: bool,
+    is_powered_off: bool,
+    has_failed: bool,
 }
 
 impl Faults {
@@ -67,8 +68,8 @@ impl Faults {
         self.operations
     }
 
-    pub(super) fn cut_power_at(&mut self, operation: u64, torn: usize) {
-        self.power_cut = Some((operation, torn));
+    pub(super) fn lose_power_at(&mut self, operation: u64, torn: usize) {
+        self.power_loss = Some((operation, torn));
     }
 
     pub(super) fn inject(&mut self, fault: Fault) {
@@ -79,46 +80,47 @@ impl Faults {
         !self.pending.is_empty()
     }
 
-    /// Whether something has gone wrong since the machine started, apart from the power.
-    pub(super) const fn has_struck(&self) -> bool {
-        self.has_struck
+    /// Returns `true` if an operation has failed since the last restart, other than by a power loss.
+    pub(super) const fn has_failed(&self) -> bool {
+        self.has_failed
     }
 
-    /// Something has gone wrong, or the machine starts anew.
-    pub(super) const fn set_struck(&mut self, has_struck: bool) {
-        self.has_struck = has_struck;
+    /// Records a failure, or clears the flag on a restart.
+    pub(super) const fn set_failed(&mut self, has_failed: bool) {
+        self.has_failed = has_failed;
     }
 
-    pub(super) fn lift(&mut self) -> usize {
+    pub(super) fn clear(&mut self) -> usize {
         let count = self.pending.len();
         self.pending.clear();
-        self.power_cut = None;
-        self.power_is_cut = false;
+        self.power_loss = None;
+        self.is_powered_off = false;
         self.torn = 0;
         count
     }
 
-    /// Bytes of the write that has just failed which reach the page cache.
+    /// Returns and resets the number of bytes of the last failed write that reach the page cache.
     pub(super) fn take_torn(&mut self) -> usize {
         std::mem::take(&mut self.torn)
     }
 
-    /// Whether failures are those of a machine without power, which do not go on to lose what a crash may keep.
-    pub(super) const fn power_is_cut(&self) -> bool {
-        self.power_is_cut
+    /// Returns `true` if operations fail because of a power loss. Such a failed sync does not drop data,
+    /// which the crash may still retain.
+    pub(super) const fn is_powered_off(&self) -> bool {
+        self.is_powered_off
     }
 
     pub(super) fn begin(&mut self, operation: Operation) -> io::Result<()> {
         self.operations += 1;
         self.torn = 0;
-        if let Some((at, torn)) = self.power_cut
+        if let Some((at, torn)) = self.power_loss
             && self.operations >= at
         {
             if self.operations == at {
                 self.torn = torn;
             }
-            self.power_is_cut = true;
-            return Err(io::Error::other("the power is cut"));
+            self.is_powered_off = true;
+            return Err(io::Error::other("simulated power loss"));
         }
         let matches = |fault: &Fault| fault.operation.is_none_or(|wanted| wanted == operation);
         let mut hit = None;
@@ -131,7 +133,7 @@ impl Faults {
             }
         }
         self.pending.retain(|fault| fault.count > 0);
-        self.has_struck |= hit.is_some();
+        self.has_failed |= hit.is_some();
         match hit {
             None => Ok(()),
             Some(FaultKind::Io { torn }) => {

@@ -1,4 +1,4 @@
-//! What is on the simulated disk, and what is only in its page cache.
+//! State of the simulated disk: the durable data and the page cache.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -31,7 +31,7 @@ impl Change {
         }
     }
 
-    /// Applies the first `size` bytes of the change.
+    /// Applies the change. A write applies only its first `limit` bytes.
     pub(super) fn apply(&self, content: &mut Vec<u8>, limit: usize) {
         match self {
             Self::Write { position, bytes, .. } => put(content, *position, &bytes[..limit.min(bytes.len())]),
@@ -49,7 +49,7 @@ pub(super) struct File {
     cached: Cached,
 }
 
-/// Which pages of a file are in the page cache.
+/// The pages of a file that are in the page cache.
 #[derive(Clone, Debug, Default)]
 enum Cached {
     #[default]
@@ -57,13 +57,13 @@ enum Cached {
     Only(BTreeSet<usize>),
 }
 
-/// Bytes of a page.
+/// Size of a page in bytes.
 const PAGE: usize = 4096;
-/// Pages that a read brings along behind those it is for.
+/// Number of pages that a read loads ahead.
 const READ_AHEAD: usize = 32;
 
 impl Cached {
-    /// Bytes between two positions, and so many pages behind them, have come into the page cache.
+    /// Adds the pages of the bytes `from..to`, and `more` following pages, to the page cache.
     fn add(&mut self, from: usize, to: usize, more: usize) {
         if let Self::Only(pages) = self {
             pages.extend(from / PAGE..to.div_ceil(PAGE) + more);
@@ -79,12 +79,12 @@ impl Cached {
 }
 
 impl File {
-    /// The page cache lets go of it.
+    /// Evicts the file from the page cache.
     pub(super) fn evict(&mut self) {
         self.cached = Cached::Only(BTreeSet::new());
     }
 
-    /// Where in the file a read of so many bytes begins and ends.
+    /// Returns the byte range of a read, clamped to the file.
     fn range(&self, position: u64, size: usize) -> Range<usize> {
         let from = usize::try_from(position).unwrap_or(usize::MAX).min(self.current.len());
         from..from + size.min(self.current.len() - from)
@@ -122,9 +122,9 @@ impl EntryChange {
 pub(super) struct State {
     pub(super) faults: Faults,
     pub(super) now: Timestamp,
-    /// Counts the crashes: a handle from before one is of no use.
+    /// Number of crashes. A handle from before a crash is invalid.
     pub(super) boot: u32,
-    /// Counts the crashes that may have lost something.
+    /// Number of crashes that may have lost data.
     pub(super) losses: u32,
     pub(super) locks: BTreeSet<PathBuf>,
     pub(super) files: BTreeMap<InodeId, File>,
@@ -134,7 +134,7 @@ pub(super) struct State {
     next_inode: u64,
     capacity: u64,
     pub(super) random: Random,
-    /// Copies from before every change, if they are kept.
+    /// Copies from before every mutation, if they are being recorded.
     pub(super) forks: Option<Vec<DiskFork>>,
 }
 
@@ -157,7 +157,7 @@ impl State {
         }
     }
 
-    /// Keeps a copy if copies are kept and the operation, which is about to happen, changes something.
+    /// Records a copy of the disk if recording is on and the upcoming operation mutates it.
     pub(super) fn fork(&mut self, operation: Operation, write: Option<(InodeId, &[u8], u64)>) {
         let changes = !matches!(operation, Operation::Read | Operation::Stat | Operation::List);
         if !changes || (operation == Operation::Write) != write.is_some() {
@@ -285,11 +285,11 @@ impl State {
         let position = usize::try_from(position).map_err(|_| io::ErrorKind::InvalidInput)?;
         let end = position.checked_add(bytes.len()).ok_or(io::ErrorKind::InvalidInput)?;
         let grows = end.saturating_sub(self.file(inode).current.len());
-        let room =
+        let free_space =
             if self.capacity == u64::MAX { u64::MAX } else { self.capacity.saturating_sub(self.used()) };
-        if grows as u64 > room {
-            self.faults.set_struck(true);
-            let fits = bytes.len() - (grows - usize::try_from(room).unwrap_or(0));
+        if grows as u64 > free_space {
+            self.faults.set_failed(true);
+            let fits = bytes.len() - (grows - usize::try_from(free_space).unwrap_or(0));
             self.write_torn(inode, &bytes[..fits], position as u64);
             return Err(io::ErrorKind::StorageFull.into());
         }
@@ -297,7 +297,7 @@ impl State {
         Ok(())
     }
 
-    /// Writes without asking for room.
+    /// Writes without checking the capacity.
     pub(super) fn write_torn(&mut self, inode: InodeId, bytes: &[u8], position: u64) {
         if bytes.is_empty() {
             return;
@@ -329,15 +329,15 @@ impl State {
 
     pub(super) fn sync_file(&mut self, inode: InodeId) {
         let file = self.file(inode);
-        // Changes that a failed sync has dropped are not among these: they stay lost.
+        // Changes that a failed sync has dropped are not in this list, and stay lost.
         for change in std::mem::take(&mut file.changes) {
             change.apply(&mut file.durable, usize::MAX);
         }
     }
 
-    /// A sync failed: what had not been synced will never be.
+    /// Permanently drops a file's unsynced changes after a failed sync.
     pub(super) fn forget_file(&mut self, inode: InodeId) {
-        if !self.faults.power_is_cut() {
+        if !self.faults.is_powered_off() {
             self.file(inode).changes.clear();
         }
     }
@@ -351,9 +351,9 @@ impl State {
         Ok(())
     }
 
-    /// A sync of a directory failed: what had not been synced will never be.
+    /// Permanently drops a directory's unsynced changes after a failed sync.
     pub(super) fn forget_dir(&mut self, dir: &Path) {
-        if !self.faults.power_is_cut()
+        if !self.faults.is_powered_off()
             && let Some(inode) = self.find(dir)
         {
             self.entry_changes.retain(|change| !change.touches(inode));

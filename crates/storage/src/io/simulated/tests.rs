@@ -14,7 +14,7 @@ fn contents(disk: &SimulatedDisk, path: &str) -> Option<Vec<u8>> {
     disk.contents(Path::new(path))
 }
 
-/// A disk with `/d/a` durable and holding `old`, to which `new` was appended.
+/// Builds a disk on which `/d/a` holds a synced `old` followed by an unsynced `new`.
 fn with_unsynced_tail(seed: u64) -> SimulatedDisk {
     let disk = SimulatedDisk::new(seed);
     disk.create_dir_all(Path::new("/d")).unwrap();
@@ -26,26 +26,26 @@ fn with_unsynced_tail(seed: u64) -> SimulatedDisk {
 }
 
 #[test]
-fn a_crash_keeps_what_was_synced() {
+fn crash_keeps_synced_data() {
     let disk = with_unsynced_tail(1);
     assert_eq!(disk.synced_files(Path::new("/d")), [("a".to_owned(), b"old".to_vec())].into());
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     assert_eq!(contents(&disk, "/d/a").unwrap(), b"old");
 }
 
 #[test]
-fn a_killed_process_leaves_the_page_cache() {
+fn process_kill_keeps_page_cache() {
     let disk = with_unsynced_tail(1);
-    disk.crash(Survival::Everything);
+    disk.crash(CrashMode::ProcessKill);
     assert_eq!(contents(&disk, "/d/a").unwrap(), b"oldnew");
 }
 
 #[test]
-fn a_torn_write_survives_up_to_any_byte() {
+fn torn_write_can_end_at_any_byte() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..200 {
         let disk = with_unsynced_tail(seed);
-        disk.crash(Survival::Prefix);
+        disk.crash(CrashMode::KeepPrefix);
         seen.insert(contents(&disk, "/d/a").unwrap());
     }
     let expected = [&b"old"[..], b"oldn", b"oldne", b"oldnew"].map(<[u8]>::to_vec);
@@ -57,7 +57,7 @@ fn lost_sectors_read_as_zeros() {
     let mut seen = std::collections::BTreeSet::new();
     for seed in 0..400 {
         let disk = with_unsynced_tail(seed);
-        disk.crash(Survival::Sectors { size: 4 });
+        disk.crash(CrashMode::KeepSectors { size: 4 });
         seen.insert(contents(&disk, "/d/a").unwrap());
     }
     // The write lies at 3..6: one byte in the first sector, two in the second.
@@ -67,29 +67,29 @@ fn lost_sectors_read_as_zeros() {
 }
 
 #[test]
-fn a_synced_file_without_a_synced_entry_is_gone() {
+fn synced_file_without_synced_entry_is_lost() {
     let disk = SimulatedDisk::new(1);
     disk.create_dir_all(Path::new("/d")).unwrap();
     put(&disk, "/d/a", b"x").sync_data().unwrap();
     disk.sync_dir(Path::new("/d")).unwrap();
-    disk.crash(Survival::Nothing);
-    assert_eq!(contents(&disk, "/d/a"), None, "nobody synced the root");
+    disk.crash(CrashMode::LoseUnsynced);
+    assert_eq!(contents(&disk, "/d/a"), None, "the root directory was not synced");
 }
 
 #[test]
-fn a_rename_is_there_or_not() {
+fn rename_is_durable_only_after_directory_sync() {
     let disk = with_unsynced_tail(1);
     disk.rename(Path::new("/d/a"), Path::new("/d/b")).unwrap();
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     assert_eq!((contents(&disk, "/d/a").is_some(), contents(&disk, "/d/b").is_some()), (true, false));
     disk.rename(Path::new("/d/a"), Path::new("/d/b")).unwrap();
     disk.sync_dir(Path::new("/d")).unwrap();
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     assert_eq!((contents(&disk, "/d/a").is_some(), contents(&disk, "/d/b").is_some()), (false, true));
 }
 
 #[test]
-fn what_a_failed_sync_dropped_is_never_synced() {
+fn data_dropped_by_failed_sync_stays_lost() {
     let disk = with_unsynced_tail(1);
     let file = disk.open(Path::new("/d/a"), OpenMode::Existing).unwrap();
     disk.inject(Fault {
@@ -100,12 +100,12 @@ fn what_a_failed_sync_dropped_is_never_synced() {
     });
     assert!(file.sync_data().is_err());
     file.sync_data().unwrap();
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     assert_eq!(contents(&disk, "/d/a").unwrap(), b"old");
 }
 
 #[test]
-fn faults_hit_the_operation_they_name() {
+fn fault_hits_selected_operation() {
     let disk = with_unsynced_tail(1);
     let file = disk.open(Path::new("/d/a"), OpenMode::Existing).unwrap();
     disk.inject(Fault {
@@ -124,7 +124,7 @@ fn faults_hit_the_operation_they_name() {
 }
 
 #[test]
-fn a_full_disk_takes_what_fits() {
+fn full_disk_writes_partial_data() {
     let disk = with_unsynced_tail(1);
     disk.set_capacity(8);
     let file = disk.open(Path::new("/d/a"), OpenMode::Existing).unwrap();
@@ -137,12 +137,12 @@ fn a_full_disk_takes_what_fits() {
 }
 
 #[test]
-fn handles_and_locks_end_with_the_machine() {
+fn crash_invalidates_handles_and_locks() {
     let disk = with_unsynced_tail(1);
     let file = disk.open(Path::new("/d/a"), OpenMode::Existing).unwrap();
     let lock = disk.lock(Path::new("/d/.lock")).unwrap().unwrap();
     assert!(disk.lock(Path::new("/d/.lock")).unwrap().is_none());
-    disk.crash(Survival::Everything);
+    disk.crash(CrashMode::ProcessKill);
     assert!(file.len().is_err());
     let again = disk.lock(Path::new("/d/.lock")).unwrap();
     assert!(again.is_some());
@@ -151,19 +151,19 @@ fn handles_and_locks_end_with_the_machine() {
 }
 
 #[test]
-fn the_power_goes_at_the_operation_that_was_asked_for() {
+fn power_is_lost_at_selected_operation() {
     let disk = with_unsynced_tail(1);
     let file = disk.open(Path::new("/d/a"), OpenMode::Existing).unwrap();
-    disk.cut_power_at(disk.operations() + 2, 1);
+    disk.lose_power_at(disk.operations() + 2, 1);
     file.write_at(&[IoSlice::new(b"12")], 6).unwrap();
     assert!(file.write_at(&[IoSlice::new(b"34")], 8).is_err());
     assert!(file.write_at(&[IoSlice::new(b"34")], 8).is_err());
-    disk.crash(Survival::Everything);
+    disk.crash(CrashMode::ProcessKill);
     assert_eq!(contents(&disk, "/d/a").unwrap(), b"oldnew123");
 }
 
 #[test]
-fn an_evicted_file_is_cold_until_it_was_read() {
+fn evicted_file_is_cold_until_read() {
     let disk = with_unsynced_tail(1);
     let file = disk.open(Path::new("/d/a"), OpenMode::ReadOnly).unwrap();
     let mut buffer = [0; 3];

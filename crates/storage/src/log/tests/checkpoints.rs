@@ -1,4 +1,5 @@
-//! Files without a checksum: checkpoints with a wrong digit, and what is derived and gone under a running broker.
+//! Files without a checksum: checkpoints with a wrong digit, and derived files that disappear while the
+//! broker runs.
 
 use std::path::Path;
 
@@ -13,18 +14,19 @@ use crate::testing::*;
 
 const CHECKPOINT: &str = "/data/checkpoint";
 
-/// Writes `offset` as this log's into a checkpoint, and answers what is read when any one digit of its line is any other.
+/// Checkpoints `offset` for this log, and returns the offset that is read back for every single-digit
+/// corruption of the file.
 fn with_a_wrong_digit(log: &Fixture, offset: Offset) -> Vec<Offset> {
     let path = Path::new(CHECKPOINT);
     let partition = TopicPartition::new("orders", 0);
-    let neighbour = TopicPartition::new("orders", 1);
-    write_offsets(&log.disk, path, [(&partition, offset), (&neighbour, Offset(1000))]).unwrap();
+    let neighbor = TopicPartition::new("orders", 1);
+    write_offsets(&log.disk, path, [(&partition, offset), (&neighbor, Offset(1000))]).unwrap();
     let good = log.disk.contents(path).unwrap();
     let mut found = Vec::new();
     for at in (0..good.len()).filter(|at| good[*at].is_ascii_digit()) {
         for digit in (b'0'..=b'9').filter(|digit| *digit != good[at]) {
             log.disk.corrupt(path, |bytes| bytes[at] = digit);
-            // A file that is not understood counts as empty.
+            // A malformed file counts as empty.
             let offsets = read_offsets(&log.disk, path).unwrap_or_default();
             found.push(offsets.get(&partition).copied().unwrap_or(Offset::ZERO));
             log.disk.corrupt(path, |bytes| bytes[at] = good[at]);
@@ -34,7 +36,7 @@ fn with_a_wrong_digit(log: &Fixture, offset: Offset) -> Vec<Offset> {
     found
 }
 
-/// Twenty batches of two records in segments of four batches; the first 13 offsets are deleted, all of which is on the disk.
+/// Builds a flushed log of twenty two-record batches, four per segment, whose first 13 offsets are deleted.
 fn deleted_from() -> Fixture {
     let size = batch(0, &["a", "b"]).len() as u32;
     let mut log = Fixture::new(small_segments(4 * size));
@@ -44,14 +46,14 @@ fn deleted_from() -> Fixture {
     }
     log.flush();
     log.log().advance_log_start_offset(Offset(13));
-    assert_eq!(log.log().log_start_checkpoint(), Offset::ZERO, "nothing on the disk says so");
+    assert_eq!(log.log().log_start_checkpoint(), Offset::ZERO, "the new offset is not durable yet");
     log.flush();
     assert_eq!(log.log().log_start_checkpoint(), Offset(13));
     log
 }
 
 #[test]
-fn no_wrong_digit_of_a_log_start_offset_hides_or_deletes_a_record() {
+fn corrupt_log_start_checkpoint_never_hides_or_deletes_records() {
     let expected = deleted_from().records_from(13);
     for retained in [false, true] {
         let count = with_a_wrong_digit(&deleted_from(), Offset(13)).len();
@@ -73,7 +75,7 @@ fn no_wrong_digit_of_a_log_start_offset_hides_or_deletes_a_record() {
                 let report = log.reopen().unwrap();
                 let start = log.log().log_start_offset();
                 assert!(start <= Offset(13), "{wrong} is read: the log begins at {start}");
-                assert_eq!(report.doubted_log_start, (wrong > Offset(13)).then_some(wrong));
+                assert_eq!(report.unverified_log_start, (wrong > Offset(13)).then_some(wrong));
                 let _ = log.log().delete_old_segments(Offset(40), Timestamp(0)).unwrap();
                 assert_eq!(log.records_from(13), expected, "{wrong} is read");
             }
@@ -82,7 +84,7 @@ fn no_wrong_digit_of_a_log_start_offset_hides_or_deletes_a_record() {
 }
 
 #[test]
-fn a_log_whose_records_are_all_deleted_goes_on_where_it_ended_whatever_the_checkpoint_says() {
+fn fully_deleted_log_keeps_end_offset_despite_corrupt_checkpoint() {
     let mut log = deleted_from();
     log.log().advance_log_start_offset(Offset(40));
     log.flush();
@@ -96,7 +98,7 @@ fn a_log_whose_records_are_all_deleted_goes_on_where_it_ended_whatever_the_check
             log.open.log_start_offset = wrong;
             log.reopen().unwrap();
             assert_eq!(log.log().log_end_offset(), Offset(40), "{wrong} is read");
-            // As it was, for the next one.
+            // Restore the state for the next iteration.
             log.log().advance_log_start_offset(Offset(40));
             log.flush();
         }
@@ -104,7 +106,7 @@ fn a_log_whose_records_are_all_deleted_goes_on_where_it_ended_whatever_the_check
 }
 
 #[test]
-fn no_wrong_digit_of_a_recovery_point_loses_what_is_on_the_disk() {
+fn corrupt_recovery_point_never_loses_synced_records() {
     let expected = deleted_from().records_from(13);
     for wrong in with_a_wrong_digit(&deleted_from(), Offset(40)) {
         let mut log = deleted_from();
@@ -119,7 +121,7 @@ fn no_wrong_digit_of_a_recovery_point_loses_what_is_on_the_disk() {
 }
 
 #[test]
-fn a_wrong_digit_of_a_cleaner_checkpoint_makes_everything_dirty() {
+fn corrupt_cleaner_checkpoint_makes_whole_log_dirty() {
     let mut log = deleted_from();
     log.log().restore_cleaned_up_to(Offset(24));
     assert_eq!(log.log().cleaner_checkpoint(), Some(Offset(24)));
@@ -131,12 +133,12 @@ fn a_wrong_digit_of_a_cleaner_checkpoint_makes_everything_dirty() {
         assert_eq!(log.log().cleaned_up_to(), Some(expected));
         if expected > Offset(24) { taken += 1 } else { dirty += 1 }
     }
-    // That of another segment's beginning looks like any other.
-    assert!(taken <= 1 && dirty > 50, "{taken} of {dirty} are taken for true");
+    // A wrong offset that equals another segment's base offset cannot be detected.
+    assert!(taken <= 1 && dirty > 50, "{taken} of {dirty} wrong offsets were accepted");
 }
 
 #[test]
-fn a_transaction_index_that_disappears_under_a_running_broker_is_made_anew() {
+fn transaction_index_deleted_while_open_is_rebuilt() {
     let mut log = Fixture::new(small_segments(400));
     for round in 0..4 {
         log.append(&transactional(1, 0, 2 * round, 2));

@@ -1,12 +1,12 @@
-//! A group takes its place, or does not.
+//! Swapping a cleaned segment into the log, and rejecting a stale one.
 
 use super::*;
 use crate::log::SwapError;
 
-/// A round up to its first group that is ready.
+/// Runs a round until its first group is ready.
 fn ready(log: &mut Fixture) -> Box<Cleaning> {
-    let dirt = log.dirt(0).unwrap();
-    let cleaning = log.log().plan_cleaning(&dirt, OPTIONS, Timestamp(0)).unwrap();
+    let cleanable = log.cleanable_stats(0).unwrap();
+    let cleaning = log.log().plan_cleaning(&cleanable, OPTIONS, Timestamp(0)).unwrap();
     match cleaning.run(u64::MAX).1.unwrap() {
         CleaningStep::Ready(cleaning) => cleaning,
         step => panic!("{step:?}"),
@@ -18,11 +18,11 @@ fn two_segments() -> Fixture {
 }
 
 #[test]
-fn slices_go_on_where_the_last_one_ended() {
+fn each_slice_resumes_after_previous_slice() {
     let mut log = two_segments();
     let mut cleaning = {
-        let dirt = log.dirt(0).unwrap();
-        log.log().plan_cleaning(&dirt, OPTIONS, Timestamp(0)).unwrap()
+        let cleanable = log.cleanable_stats(0).unwrap();
+        log.log().plan_cleaning(&cleanable, OPTIONS, Timestamp(0)).unwrap()
     };
     let (mut slices, mut bytes) = (0, 0);
     loop {
@@ -41,12 +41,12 @@ fn slices_go_on_where_the_last_one_ended() {
             }
         }
     }
-    assert!(slices > 12, "{slices}: one a batch and pass");
+    assert!(slices > 12, "{slices}: expected one per batch and pass");
     assert_eq!(log.pairs(), ["a=2", "b=3", "c=5"]);
 }
 
 #[test]
-fn readers_keep_what_they_read_and_old_files_go_later() {
+fn open_region_stays_readable_after_swap_and_unlink() {
     let mut log = two_segments();
     let before = log.batches();
     let request = crate::log::ReadRequest {
@@ -68,7 +68,7 @@ fn readers_keep_what_they_read_and_old_files_go_later() {
 }
 
 #[test]
-fn a_search_by_timestamp_holds_the_swap_up() {
+fn timestamp_lookup_delays_swap() {
     let mut log = two_segments();
     let mut cleaning = ready(&mut log);
     let lookup = log.log().offset_for_timestamp(Timestamp(0)).unwrap();
@@ -81,20 +81,20 @@ fn a_search_by_timestamp_holds_the_swap_up() {
 }
 
 #[test]
-fn what_has_happened_meanwhile_wins() {
+fn swap_is_stale_after_truncation_or_retention() {
     type Change = fn(&mut Fixture);
     let changes: [(&str, Change); 4] = [
         ("truncated", |log| {
             let _ = log.log().truncate_to(Offset(4), Timestamp(0)).unwrap();
         }),
-        ("truncated and written anew", |log| {
+        ("truncated and rewritten", |log| {
             let _ = log.log().truncate_to(Offset(3), Timestamp(0)).unwrap();
             for value in ["3", "4", "5"] {
                 log.append(&keyed(&[("z", Some(value))]));
             }
             log.roll();
         }),
-        ("begun anew", |log| {
+        ("fully truncated", |log| {
             let _ = log.log().truncate_fully_and_start_at(Offset(9), None, Timestamp(0)).unwrap();
         }),
         ("retained", |log| {
@@ -115,7 +115,7 @@ fn what_has_happened_meanwhile_wins() {
 }
 
 #[test]
-fn a_log_that_goes_on_is_no_hindrance() {
+fn appends_during_round_do_not_prevent_swap() {
     let mut log = two_segments();
     let mut cleaning = ready(&mut log);
     log.append(&keyed(&[("a", Some("6"))]));
@@ -128,7 +128,7 @@ fn a_log_that_goes_on_is_no_hindrance() {
 }
 
 #[test]
-fn files_of_an_earlier_round_are_removed_first() {
+fn files_of_earlier_round_are_removed_first() {
     let mut log = two_segments();
     let stale = cleaned(Offset(1), FileKind::Log).in_dir(log.log().dir());
     log.disk.open(&stale, crate::io::OpenMode::Create).unwrap();
@@ -139,7 +139,7 @@ fn files_of_an_earlier_round_are_removed_first() {
 }
 
 #[test]
-fn the_time_of_the_last_change_stays() {
+fn modification_time_is_preserved() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.disk.set_time(Timestamp(1234));
     log.append(&keyed(&[("a", Some("0")), ("a", Some("1"))]));

@@ -1,8 +1,8 @@
-//! Torn tail or damage? What tells is whether valid batches lie behind the bad one.
+//! Distinguishes a torn tail from corruption, by searching for valid batches after an invalid one.
 //!
-//! A crash may lose any of what was not synced, so valid batches may lie behind a hole: where the file system never got around to
-//! writing a block, it reads as zeros. Such a hole above the recovery point is no damage: nobody was told that what it held is
-//! safe. Source: "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018) on telling the two apart.
+//! A crash may lose any unsynced block, which then reads as zeros, so valid batches can follow a hole. A hole
+//! above the recovery point is not corruption, because its data was never reported as durable. Source:
+//! "Protocol-Aware Recovery for Consensus-Based Storage" (FAST 2018), on distinguishing the two.
 
 use std::sync::Arc;
 
@@ -14,48 +14,50 @@ use ottla_protocol::record::header::{
 use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::Offset;
 
+use crate::batch_scanner::CHUNK_SIZE;
 use crate::error::StorageError;
 use crate::io::DiskFile;
 use crate::segment::is_in_range;
-use crate::walk::CHUNK_SIZE;
 
-/// The unit in which a disk loses or keeps what was written, in bytes.
+/// Size in bytes of the unit that a disk writes atomically.
 const SECTOR: u64 = 512;
 
-/// So many bytes of zeros at least are a hole that a batch begins with: what its base offset takes, which is zero in the log's first
-/// batch only.
+/// Minimum number of zeros that count as a hole at the start of a batch. This is the size of the base offset,
+/// which is zero only in a log's first batch.
 const HOLE_MIN: usize = 8;
 
-/// So many are one at the end of a file: a record without headers ends with a single zero.
+/// Minimum number of zeros that count as a hole at the end of a file. A record without headers ends with a
+/// single zero.
 const HOLE_AT_END_MIN: usize = 2;
 
-/// The first valid batch behind a bad one.
+/// The first valid batch after an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Behind {
+pub(crate) struct NextValidBatch {
     pub position: u32,
     pub base_offset: Offset,
 }
 
-/// A search for valid batches in what is left of a segment.
+/// A search for valid batches in the rest of a segment.
 pub(crate) struct Search<'a> {
     pub file: &'a Arc<dyn DiskFile>,
     pub segment: Offset,
-    /// Size of the file.
+    /// Size of the file in bytes.
     pub size: u32,
-    /// Where the bad batch begins.
+    /// Position of the invalid batch.
     pub from: u32,
-    /// The offset that it should hold.
+    /// The offset that the invalid batch should start with.
     pub expected: Offset,
-    /// The bad batch claims to reach beyond the end of the file. Then all that follows may be its records, and a batch found in
-    /// there counts only if more follow it.
+    /// The invalid batch's length extends past the end of the file. All remaining bytes may then be its
+    /// records, so a batch found there counts only if it ends the file or another valid batch follows.
     pub reaches_beyond: bool,
 }
 
 impl Search<'_> {
-    /// The first valid batch behind the bad one. O(bytes left) as a rule.
-    pub(crate) fn run(&self) -> Result<Option<Behind>, StorageError> {
+    /// Returns the first valid batch after the invalid one. Usually O(remaining bytes).
+    pub(crate) fn run(&self) -> Result<Option<NextValidBatch>, StorageError> {
         let left = self.size - self.from;
-        // Forged batches inside of records could make every byte worth a CRC over all the rest.
+        // Batch headers forged inside records could otherwise force a CRC over the rest of the file at every
+        // byte.
         let mut crc_budget = 4 * u64::from(left) + (1 << 20);
         let mut chunk = vec![0; CHUNK_SIZE];
         let mut at = self.from + 1;
@@ -69,8 +71,8 @@ impl Search<'_> {
                 if !self.is_candidate(&chunk[start..held], at + start as u32) {
                     continue;
                 }
-                if let Some(behind) = self.check(at + start as u32, &mut crc_budget)? {
-                    return Ok(Some(behind));
+                if let Some(next_valid) = self.check(at + start as u32, &mut crc_budget)? {
+                    return Ok(Some(next_valid));
                 }
             }
             at += starts as u32;
@@ -78,7 +80,7 @@ impl Search<'_> {
         Ok(None)
     }
 
-    /// A cheap look at what would be a header.
+    /// Returns `true` if `bytes` could start with a batch header. This check is cheap.
     fn is_candidate(&self, bytes: &[u8], position: u32) -> bool {
         if bytes[MAGIC_OFFSET] != MAGIC_V2 as u8 || bytes[ATTRIBUTES_OFFSET] != 0 {
             return false;
@@ -92,18 +94,18 @@ impl Search<'_> {
         base_offset >= self.expected && is_in_range(self.segment, base_offset)
     }
 
-    fn check(&self, position: u32, crc_budget: &mut u64) -> Result<Option<Behind>, StorageError> {
+    fn check(&self, position: u32, crc_budget: &mut u64) -> Result<Option<NextValidBatch>, StorageError> {
         let Some((base_offset, end)) = self.valid_batch(position, crc_budget)? else { return Ok(None) };
-        let behind = Behind { position, base_offset };
+        let next_valid = NextValidBatch { position, base_offset };
         if !self.reaches_beyond || end == self.size {
-            return Ok(Some(behind));
+            return Ok(Some(next_valid));
         }
         let next = self.valid_batch(end, crc_budget)?;
-        Ok(next.is_some_and(|(next, _)| next > base_offset).then_some(behind))
+        Ok(next.is_some_and(|(next, _)| next > base_offset).then_some(next_valid))
     }
 
-    /// Base offset and end of the batch at `position`, if it is valid. Beyond the budget every candidate is taken for valid: it
-    /// is better to refuse than to cut what may be good.
+    /// Returns the base offset and end position of the batch at `position` if it is valid. Once the budget is
+    /// spent, every candidate counts as valid, because failing to open is safer than truncating good data.
     fn valid_batch(
         &self,
         position: u32,
@@ -129,9 +131,9 @@ impl Search<'_> {
     }
 }
 
-/// Whether the bytes `from..to` of a file have a hole: a sector, or what of it lies behind `from`, that reads as zeros. A hole may
-/// reach a little beyond `to`: a batch that begins with zeros looks whole if the hole took no more than its base offset, which no CRC
-/// covers.
+/// Returns `true` if the bytes `from..to` contain a hole: a sector, or its part after `from`, that reads as
+/// zeros. The hole may extend slightly past `to`, because a batch still looks valid if only its base offset,
+/// which the CRC does not cover, was zeroed.
 pub(crate) fn is_lost_write(file: &Arc<dyn DiskFile>, from: u32, to: u32) -> Result<bool, StorageError> {
     let (mut start, to) = (u64::from(from), u64::from(to));
     let mut sector = [0; SECTOR as usize];

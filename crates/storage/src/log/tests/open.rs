@@ -4,15 +4,15 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
 
 use crate::io::{Disk, OpenMode};
 use crate::leader_epochs::EpochEntry;
-use crate::recovery::{OnDamage, OpenError, RecoveryReport};
+use crate::recovery::{OnCorruption, OpenError, RecoveryReport};
 use crate::testing::*;
 
-/// Three segments of three batches of two records each; epoch 1 begins at offset 8.
+/// Builds three segments of three two-record batches. Epoch 1 starts at offset 8.
 fn three_segments() -> Fixture {
     three_segments_of(20)
 }
 
-/// The same, with values of this size.
+/// Like [`three_segments`], with values of this size.
 fn three_segments_of(value_size: usize) -> Fixture {
     let value = "v".repeat(value_size);
     let size = batch(0, &[&value, "b"]).len() as u32;
@@ -29,7 +29,7 @@ const LOG_0: &str = "00000000000000000000.log";
 const LOG_12: &str = "00000000000000000012.log";
 
 #[test]
-fn a_new_log_is_cheap() {
+fn new_log_has_two_files_and_small_footprint() {
     let disk = crate::io::simulated::SimulatedDisk::new(1);
     let mut log = Fixture::on(disk, small_segments(1000));
     assert_eq!(log.names(), [LOG_0, "partition.metadata"]);
@@ -41,7 +41,7 @@ fn a_new_log_is_cheap() {
 }
 
 #[test]
-fn a_clean_restart_scans_nothing() {
+fn clean_restart_scans_nothing() {
     let mut log = three_segments();
     let before = log.records_from(0);
     let report = log.restart_cleanly();
@@ -58,7 +58,7 @@ fn a_clean_restart_scans_nothing() {
 }
 
 #[test]
-fn an_unclean_restart_scans_from_the_recovery_point() {
+fn unclean_restart_scans_from_recovery_point() {
     let mut log = three_segments();
     assert_eq!(log.restart_uncleanly().unwrap().segments_scanned, 3);
     log.flush();
@@ -68,10 +68,10 @@ fn an_unclean_restart_scans_from_the_recovery_point() {
     assert_eq!(log.records_from(0).len(), 18);
 }
 
-/// A follower that was cut fetches what it lacks from a leader that has it of an older epoch. Readers of epochs would else cut what is
-/// committed.
+/// A truncated follower may refetch the same offsets with an older epoch. A stale epoch entry would later
+/// cause committed records to be truncated.
 #[test]
-fn an_epoch_that_was_cut_off_does_not_come_back_with_its_checkpoint() {
+fn truncated_epoch_is_not_restored_from_checkpoint() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&batch(10, &["a"]));
     log.epoch = 1;
@@ -85,7 +85,7 @@ fn an_epoch_that_was_cut_off_does_not_come_back_with_its_checkpoint() {
 }
 
 #[test]
-fn the_directory_of_another_topic_is_refused() {
+fn directory_with_other_topic_id_is_rejected() {
     let mut log = three_segments();
     let other = TopicId(Uuid::from_u128(99));
     log.open.topic_id = Some(other);
@@ -99,7 +99,7 @@ fn the_directory_of_another_topic_is_refused() {
 }
 
 #[test]
-fn a_lost_topic_id_is_written_again() {
+fn lost_topic_id_is_rewritten() {
     let mut log = three_segments();
     let path = log.path("partition.metadata");
     log.disk.corrupt(&path, Vec::clear);
@@ -109,33 +109,33 @@ fn a_lost_topic_id_is_written_again() {
 }
 
 #[test]
-fn a_torn_tail_is_cut_at_every_byte() {
+fn torn_tail_of_any_length_is_truncated() {
     let whole = three_segments();
     let path = whole.path(LOG_12);
     let size = whole.disk.contents(&path).unwrap().len();
     let batch_size = size / 3;
     let mut checked = 0;
     for clean in [false, true] {
-        for cut in 0..batch_size {
+        for torn in 0..batch_size {
             let mut log = three_segments();
             if clean {
                 log.log.take().unwrap().close().unwrap().run().unwrap();
                 log.open.had_clean_shutdown = true;
             }
-            log.disk.corrupt(&path, |bytes| bytes.truncate(2 * batch_size + cut));
+            log.disk.corrupt(&path, |bytes| bytes.truncate(2 * batch_size + torn));
             let report = log.reopen().unwrap();
-            assert_eq!(log.log().log_end_offset(), Offset(16), "cut after {cut} bytes");
-            assert_eq!(report.torn_tail.map(|tail| tail.size), (cut > 0).then_some(cut as u64));
+            assert_eq!(log.log().log_end_offset(), Offset(16), "torn after {torn} bytes");
+            assert_eq!(report.torn_tail.map(|tail| tail.size), (torn > 0).then_some(torn as u64));
             assert_eq!(log.append(&batch(0, &["next"])), 16);
             assert_eq!(log.records_from(0).len(), 17);
             checked += 1;
         }
     }
-    println!("{checked} torn tails were cut");
+    println!("{checked} torn tails were truncated");
 }
 
 #[test]
-fn zeros_or_random_bytes_behind_the_tail_are_cut() {
+fn trailing_zeros_or_random_bytes_are_truncated() {
     let mut random = Random::new(7);
     for round in 0..20 {
         for clean in [false, true] {
@@ -156,19 +156,21 @@ fn zeros_or_random_bytes_behind_the_tail_are_cut() {
 }
 
 #[test]
-fn damage_with_valid_batches_behind_it_is_not_cut() {
+fn corruption_before_valid_batches_fails_open() {
     for position in [700, 2000] {
         let mut log = three_segments_of(600);
         let records = log.records_from(0);
         let before = log.disk.contents(&log.path(LOG_0)).unwrap();
         log.disk.corrupt(&log.path(LOG_0), |bytes| bytes[position] ^= 4);
-        let damaged = log.disk.contents(&log.path(LOG_0)).unwrap();
-        let Err(OpenError::Damaged(damage)) = log.restart_uncleanly() else { panic!("it is damaged") };
+        let corrupt = log.disk.contents(&log.path(LOG_0)).unwrap();
+        let Err(OpenError::Corrupt(corruption)) = log.restart_uncleanly() else {
+            panic!("expected corruption")
+        };
         let size = before.len() as u64 / 3;
-        assert_eq!(damage.position, if position == 700 { size } else { 2 * size });
-        assert_eq!(damage.offset, Offset(if position == 700 { 2 } else { 4 }));
-        assert_eq!(damage.resumes_at, Offset(if position == 700 { 4 } else { 6 }));
-        assert_eq!(log.disk.contents(&log.path(LOG_0)).unwrap(), damaged, "nothing was touched");
+        assert_eq!(corruption.position, if position == 700 { size } else { 2 * size });
+        assert_eq!(corruption.offset, Offset(if position == 700 { 2 } else { 4 }));
+        assert_eq!(corruption.resumes_at, Offset(if position == 700 { 4 } else { 6 }));
+        assert_eq!(log.disk.contents(&log.path(LOG_0)).unwrap(), corrupt, "nothing was touched");
         log.disk.corrupt(&log.path(LOG_0), |bytes| *bytes = before);
         log.reopen().unwrap();
         assert_eq!(log.records_from(0), records);
@@ -176,38 +178,38 @@ fn damage_with_valid_batches_behind_it_is_not_cut() {
 }
 
 #[test]
-fn damage_is_cut_if_another_replica_has_what_lies_behind() {
+fn corruption_is_truncated_under_truncate_policy() {
     let mut log = three_segments_of(600);
     log.disk.corrupt(&log.path(LOG_0), |bytes| bytes[700] ^= 4);
-    log.open.on_damage = OnDamage::Cut;
+    log.open.on_corruption = OnCorruption::Truncate;
     let report = log.restart_uncleanly().unwrap();
-    assert_eq!(report.damage.map(|damage| damage.offset), Some(Offset(2)));
+    assert_eq!(report.corruption.map(|corruption| corruption.offset), Some(Offset(2)));
     assert_eq!(log.records_from(0).len(), 2);
     assert_eq!(log.append(&batch(0, &["next"])), 2);
     log.restart_uncleanly().unwrap();
     assert_eq!(log.records_from(0).len(), 3);
 }
 
-/// Found by the simulation. The checkpoint still has the recovery point from before the cut.
+/// Found by the simulator. The checkpoint still holds the recovery point from before the truncation.
 #[test]
-fn damage_that_was_cut_does_not_come_back_with_a_power_cut() {
+fn truncated_corruption_does_not_return_after_power_loss() {
     let mut log = three_segments_of(600);
     log.restart_cleanly();
     log.disk.corrupt(&log.path(LOG_12), |bytes| bytes[700] ^= 4);
-    (log.open.on_damage, log.open.had_clean_shutdown, log.open.recovery_point) =
-        (OnDamage::Cut, false, Offset(16));
-    assert_eq!(log.reopen().unwrap().damage.map(|damage| damage.offset), Some(Offset(14)));
-    assert!(log.names().contains(&crate::layout::mark_of_truncation(Offset(14))));
-    log.disk.crash(crate::io::simulated::Survival::Nothing);
-    assert_eq!(log.reopen().unwrap().damage, None);
+    (log.open.on_corruption, log.open.had_clean_shutdown, log.open.recovery_point) =
+        (OnCorruption::Truncate, false, Offset(16));
+    assert_eq!(log.reopen().unwrap().corruption.map(|corruption| corruption.offset), Some(Offset(14)));
+    assert!(log.names().contains(&crate::layout::truncation_marker_name(Offset(14))));
+    log.disk.crash(crate::io::simulated::CrashMode::LoseUnsynced);
+    assert_eq!(log.reopen().unwrap().corruption, None);
     assert_eq!(log.log().log_end_offset(), Offset(14));
 }
 
 #[test]
-fn every_flipped_bit_of_the_last_batch_is_found_or_harmless() {
+fn flipped_bit_in_last_batch_is_detected_or_harmless() {
     let size = three_segments().disk.contents(&three_segments().path(LOG_12)).unwrap().len() as u64;
     let first = size / 3 * 2;
-    let (mut cut, mut outside) = (0, 0);
+    let (mut torn, mut outside) = (0, 0);
     let mut log = three_segments();
     let path = log.path(LOG_12);
     let good = log.disk.contents(&path).unwrap();
@@ -218,9 +220,9 @@ fn every_flipped_bit_of_the_last_batch_is_found_or_harmless() {
         let report = log.restart_uncleanly().unwrap();
         if report.torn_tail.is_some() {
             assert_eq!(log.records_from(0), records[..16], "bit {bit}");
-            cut += 1;
+            torn += 1;
         } else {
-            // The CRC leaves out the base offset, here going up, and the leader epoch.
+            // The CRC covers neither the base offset, which increased here, nor the leader epoch.
             let byte = bit / 8 - first;
             assert!(byte < 8 || (12..16).contains(&byte), "byte {byte} of the batch");
             outside += 1;
@@ -228,24 +230,24 @@ fn every_flipped_bit_of_the_last_batch_is_found_or_harmless() {
         log.log = None;
         log.reopen().unwrap();
     }
-    println!("{cut} flips cut the batch, {outside} are outside of the crc");
+    println!("{torn} flips truncated the batch, {outside} are outside of the crc");
     assert!(outside < 12 * 8);
 }
 
 #[test]
-fn every_flipped_bit_in_the_middle_is_damage_or_outside_of_the_crc() {
+fn flipped_bit_in_middle_batch_is_corruption_or_outside_crc() {
     let mut log = three_segments();
     let path = log.path(LOG_0);
     let good = log.disk.contents(&path).unwrap();
     let size = good.len() as u64 / 3;
-    let (mut damaged, mut outside) = (0, 0);
+    let (mut corrupt, mut outside) = (0, 0);
     for bit in size * 8..2 * size * 8 {
         log.disk.corrupt(&path, |bytes| bytes.clone_from(&good));
         log.disk.flip_bit(&path, bit);
         match log.restart_uncleanly() {
-            Err(OpenError::Damaged(damage)) => {
-                assert!([2, 4].contains(&damage.offset.0), "bit {bit}: {damage:?}");
-                damaged += 1;
+            Err(OpenError::Corrupt(corruption)) => {
+                assert!([2, 4].contains(&corruption.offset.0), "bit {bit}: {corruption:?}");
+                corrupt += 1;
             }
             Ok(_) => {
                 let byte = bit / 8 - size;
@@ -257,12 +259,12 @@ fn every_flipped_bit_in_the_middle_is_damage_or_outside_of_the_crc() {
         log.disk.corrupt(&path, |bytes| bytes.clone_from(&good));
         log.reopen().unwrap();
     }
-    println!("{damaged} flips are damage, {outside} are in the epoch");
-    assert_eq!(damaged + outside, size * 8);
+    println!("{corrupt} flips are corruption, {outside} are in the epoch");
+    assert_eq!(corrupt + outside, size * 8);
 }
 
 #[test]
-fn a_hole_above_the_recovery_point_is_no_damage() {
+fn hole_above_recovery_point_is_torn_tail() {
     // Batches are larger than a sector.
     let mut log = three_segments_of(600);
     let size = log.disk.contents(&log.path(LOG_12)).unwrap().len() / 3;
@@ -274,11 +276,11 @@ fn a_hole_above_the_recovery_point_is_no_damage() {
     let mut log = three_segments_of(600);
     log.open.recovery_point = Offset(15);
     log.disk.corrupt(&log.path(LOG_12), |bytes| bytes[size..2 * size].fill(0));
-    assert!(matches!(log.reopen(), Err(OpenError::Damaged(_))), "it had been synced");
+    assert!(matches!(log.reopen(), Err(OpenError::Corrupt(_))), "it had been synced");
 }
 
 #[test]
-fn a_segment_whose_predecessor_lost_its_end_goes() {
+fn segment_after_lost_tail_is_deleted() {
     let mut log = three_segments();
     let size = log.disk.contents(&log.path(LOG_12)).unwrap().len() / 3;
     log.disk.corrupt(&log.path("00000000000000000006.log"), |bytes| bytes.truncate(size));
@@ -292,7 +294,7 @@ fn a_segment_whose_predecessor_lost_its_end_goes() {
 }
 
 #[test]
-fn a_gap_in_a_log_that_was_compacted_is_no_loss_whatever_its_policy_is_today() {
+fn gap_in_previously_compacted_log_is_accepted() {
     let mut log = three_segments();
     let size = log.disk.contents(&log.path(LOG_12)).unwrap().len() / 3;
     log.disk.corrupt(&log.path("00000000000000000006.log"), |bytes| bytes.truncate(size));
@@ -300,12 +302,12 @@ fn a_gap_in_a_log_that_was_compacted_is_no_loss_whatever_its_policy_is_today() {
     log.open.was_compacted = true;
     let end = three_segments().log().log_end_offset();
     let report = log.reopen().unwrap();
-    assert_eq!((report.torn_tail, report.damage), (None, None));
+    assert_eq!((report.torn_tail, report.corruption), (None, None));
     assert_eq!(log.log().log_end_offset(), end);
 }
 
 #[test]
-fn derived_files_that_are_gone_empty_or_random_are_made_anew() {
+fn missing_empty_or_random_derived_files_are_rebuilt() {
     let derived = |name: &str| !name.ends_with(".log");
     let mut count = 0;
     for clean in [true, false] {
@@ -328,7 +330,7 @@ fn derived_files_that_are_gone_empty_or_random_are_made_anew() {
                     continue;
                 }
                 if change == "remove" && name.ends_with(".txnindex") {
-                    // No file says that there are no aborted transactions.
+                    // A missing file is indistinguishable from a segment without aborted transactions.
                     continue;
                 }
                 match change {
@@ -347,11 +349,12 @@ fn derived_files_that_are_gone_empty_or_random_are_made_anew() {
             }
         }
     }
-    println!("{count} derived files were made anew");
+    println!("{count} derived files were rebuilt");
     assert!(count > 60, "{count}");
 }
 
-/// A log with several segments, epochs, producers and an aborted transaction, the first segments of which are synced.
+/// Builds a log with several segments, epochs, producers and aborted transactions. Its first segments are
+/// synced.
 fn with_everything() -> Fixture {
     use ottla_protocol::record::control::TransactionResult;
     let mut log = Fixture::new(small_segments(700));
@@ -371,7 +374,7 @@ fn with_everything() -> Fixture {
     log
 }
 
-/// All that can be asked of a log.
+/// Formats the results of every kind of query on a log.
 fn everything(log: &mut Fixture) -> String {
     let end = log.log().log_end_offset();
     log.log().on_high_watermark(end);
@@ -398,7 +401,7 @@ fn copy(log: &Fixture, from: &str, to: &str) {
 }
 
 #[test]
-fn leftovers_of_deletion_and_compaction_are_settled() {
+fn leftovers_of_deletion_and_compaction_are_removed() {
     let mut log = three_segments();
     let records = log.records_from(0);
     log.restart_cleanly();
@@ -412,10 +415,10 @@ fn leftovers_of_deletion_and_compaction_are_settled() {
 }
 
 #[test]
-fn an_interrupted_swap_is_finished() {
+fn interrupted_swap_is_completed() {
     let mut log = three_segments();
     log.restart_cleanly();
-    // Compaction has made one segment of the first two: here it has kept the first batch and the last.
+    // Compaction has merged the first two segments, and retained only the first and the last batch.
     let first = log.disk.contents(&log.path(LOG_0)).unwrap();
     let second = log.disk.contents(&log.path("00000000000000000006.log")).unwrap();
     let size = first.len() / 3;
@@ -431,7 +434,7 @@ fn an_interrupted_swap_is_finished() {
 }
 
 #[test]
-fn a_swap_of_an_unfinished_split_is_dropped() {
+fn swap_file_of_unfinished_split_is_removed() {
     let mut log = three_segments();
     let records = log.records_from(0);
     log.restart_cleanly();
@@ -442,7 +445,7 @@ fn a_swap_of_an_unfinished_split_is_dropped() {
 }
 
 #[test]
-fn a_log_that_ends_below_its_start_begins_anew_there() {
+fn log_ending_below_start_offset_restarts_there() {
     let mut log = three_segments();
     log.open.log_start_offset = Offset(30);
     log.open.recovery_point = Offset(30);
@@ -453,7 +456,7 @@ fn a_log_that_ends_below_its_start_begins_anew_there() {
 }
 
 #[test]
-fn a_log_start_inside_of_a_segment_is_kept() {
+fn log_start_inside_segment_survives_restart() {
     let mut log = three_segments();
     log.log().advance_log_start_offset(Offset(7));
     log.restart_uncleanly().unwrap();
@@ -462,7 +465,7 @@ fn a_log_start_inside_of_a_segment_is_kept() {
 }
 
 #[test]
-fn a_transaction_that_is_aborted_after_a_restart_leaves_those_before_it_in_the_index() {
+fn abort_after_restart_keeps_earlier_index_entries() {
     let mut log = Fixture::new(small_segments(1 << 20));
     let aborted = |log: &mut Fixture| -> Vec<i64> {
         let end = log.log().log_end_offset();
@@ -486,7 +489,7 @@ fn a_transaction_that_is_aborted_after_a_restart_leaves_those_before_it_in_the_i
 }
 
 #[test]
-fn indexes_that_somebody_has_removed_are_made_anew_with_that_of_transactions() {
+fn removed_indexes_are_rebuilt_including_transaction_index() {
     let mut log = Fixture::new(small_segments(400));
     let mut expected = Vec::new();
     for round in 0..4 {
@@ -514,9 +517,10 @@ fn indexes_that_somebody_has_removed_are_made_anew_with_that_of_transactions() {
     assert_eq!(log.names().iter().filter(|name| name.ends_with(".txnindex")).count(), 4);
 }
 
-/// A producer that lost its connection sends all that it had in flight again, and is told where it stands (reliability.md, fault 19).
+/// A producer that lost its connection resends all in-flight batches, and must receive their original offsets
+/// (reliability.md, fault 19).
 #[test]
-fn a_producers_last_five_batches_are_known_after_every_kind_of_restart() {
+fn last_five_batches_are_deduplicated_after_any_restart() {
     let size = idempotent(7, 0, 0, 2).len() as u32;
     // All five in one segment, or in three.
     for segment_bytes in [100 * size, 2 * size] {

@@ -1,20 +1,20 @@
-//! Where the last batches of the active segment lie, so that readers near the log's end need no index.
+//! Positions of the last batches of the active segment, so that reads near the log end need no index.
 
 use std::collections::VecDeque;
 
 use ottla_protocol::types::Offset;
 
-/// So many batches are remembered.
+/// Maximum number of cached batch positions.
 const BATCHES_MAX: usize = 64;
 
-/// Where a batch begins.
+/// Base offset and position of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RecentBatch {
     pub base_offset: Offset,
     pub position: u32,
 }
 
-/// The last batches of the active segment, in order, without a gap up to its end.
+/// The last batches of the active segment, in order and contiguous up to its end.
 #[derive(Debug, Default)]
 pub(super) struct RecentBatches {
     batches: VecDeque<RecentBatch>,
@@ -35,16 +35,16 @@ impl RecentBatches {
         self.batches.clear();
     }
 
-    /// The last batch that begins at or before `offset`, and where the one behind it begins, if there is one; `None` if that batch
-    /// is not remembered.
+    /// Returns the last batch that starts at or before `offset`, and its successor if any. Returns `None` if
+    /// that batch is not cached.
     pub(super) fn holder_of(&self, offset: Offset) -> Option<(RecentBatch, Option<RecentBatch>)> {
-        let behind = self.batches.partition_point(|batch| batch.base_offset <= offset);
-        let holder = self.batches[behind.checked_sub(1)?];
-        Some((holder, self.batches.get(behind).copied()))
+        let next = self.batches.partition_point(|batch| batch.base_offset <= offset);
+        let holder = self.batches[next.checked_sub(1)?];
+        Some((holder, self.batches.get(next).copied()))
     }
 
-    /// The first batch that begins at `position` or behind; `None` if no such batch is remembered, or earlier ones than those
-    /// remembered may be it.
+    /// Returns the first batch at or after `position`. Returns `None` if there is none, or if it could be
+    /// older than the cached batches.
     pub(super) fn first_from(&self, position: u32) -> Option<RecentBatch> {
         if self.batches.front()?.position > position {
             return None;
@@ -59,7 +59,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_last_batches_are_found() {
+    fn only_last_batches_are_cached() {
         let mut recent = RecentBatches::default();
         let batch = |at: u32| RecentBatch { base_offset: Offset(i64::from(at) * 10), position: at * 100 };
         assert_eq!(recent.holder_of(Offset(0)), None);

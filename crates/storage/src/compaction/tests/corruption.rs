@@ -1,4 +1,4 @@
-//! Damage is found and named, and nothing is lost by it.
+//! Compaction reports corruption and disk faults without losing data.
 
 use ottla_protocol::record::header::Attributes;
 use ottla_protocol::record::varint::{write_varint, write_varlong};
@@ -10,7 +10,7 @@ use crate::io::simulated::{Fault, FaultKind};
 use crate::layout::FileName;
 
 #[test]
-fn a_flipped_bit_anywhere_changes_nothing_but_is_told() {
+fn flipped_bit_is_reported_and_changes_nothing() {
     let make = || {
         let mut log = log_of(compacted(1 << 20), &[&["a", "b", "a"], &["b", "c", "c"]]);
         log.flush();
@@ -25,14 +25,14 @@ fn a_flipped_bit_anywhere_changes_nothing_but_is_told() {
         for bit in 0..bits {
             log.disk.flip_bit(&path, bit);
             match log.clean_with(0, OPTIONS) {
-                Err(CleanError::Damaged { path: named, position, .. }) => {
+                Err(CleanError::Corrupt { path: named, position, .. }) => {
                     assert_eq!(named, path);
-                    // The CRC does not cover the base offset: the batch behind tells that it is wrong.
+                    // The CRC does not cover the base offset, so only the next batch reveals a wrong one.
                     assert!(position <= bit / 8 + batch_size, "bit {bit}: at {position}");
-                    assert_eq!(log.names(), names, "nothing is left behind");
+                    assert_eq!(log.names(), names, "no file is left over");
                     log.disk.flip_bit(&path, bit);
                 }
-                // Nor does it cover the leader epoch. What is plausible passes.
+                // The CRC does not cover the leader epoch either. Plausible values pass.
                 Ok(_) => {
                     let at = bit / 8 % batch_size;
                     assert!(at < 8 || (12..16).contains(&at), "bit {bit} is not noticed");
@@ -49,9 +49,9 @@ fn a_flipped_bit_anywhere_changes_nothing_but_is_told() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// A batch whose CRC is right says anything: a hostile producer, another program's bug.
+    /// A batch with a valid CRC can contain anything, due to a hostile producer or a bug in another program.
     #[test]
-    fn no_batch_makes_a_round_panic(
+    fn arbitrary_batch_never_causes_panic(
         attributes in prop_oneof![Just(0_i16), 0..0x80_i16, any::<i16>()],
         last_offset_delta in prop_oneof![0..4_i32, any::<i32>()],
         timestamps in any::<(i64, i64)>(),
@@ -92,7 +92,7 @@ proptest! {
 }
 
 #[test]
-fn a_cut_segment_is_told() {
+fn truncated_segment_is_reported() {
     let mut log = log_of(compacted(1 << 20), &[&["a", "b", "a"], &["b"]]);
     log.flush();
     let path = FileName::live(Offset(0), FileKind::Log).in_dir(log.log().dir());
@@ -103,7 +103,7 @@ fn a_cut_segment_is_told() {
 }
 
 #[test]
-fn a_fault_of_the_disk_at_any_operation_of_a_round_loses_nothing() {
+fn disk_fault_at_any_operation_loses_nothing() {
     let make = || log_of(compacted(1 << 20), &[&["a", "b", "a"], &["b", "c", "c"]]);
     let mut counting = make();
     counting.flush();
@@ -120,7 +120,7 @@ fn a_fault_of_the_disk_at_any_operation_of_a_round_loses_nothing() {
             let outcome = round(&mut log, high_watermark);
             failed += usize::from(outcome.is_err());
             passed += usize::from(outcome.is_ok());
-            log.disk.lift_faults();
+            log.disk.clear_faults();
             log.open.recovery_point = log.log().recovery_point();
             log.open.had_clean_shutdown = false;
             log.reopen().unwrap();
@@ -135,8 +135,8 @@ fn a_fault_of_the_disk_at_any_operation_of_a_round_loses_nothing() {
 }
 
 fn round(log: &mut Fixture, high_watermark: Offset) -> Result<(), Box<dyn std::error::Error>> {
-    let dirt = log.log().dirt(high_watermark, Timestamp(0))?.unwrap();
-    let mut cleaning = log.log().plan_cleaning(&dirt, OPTIONS, Timestamp(0))?;
+    let cleanable = log.log().cleanable_stats(high_watermark, Timestamp(0))?.unwrap();
+    let mut cleaning = log.log().plan_cleaning(&cleanable, OPTIONS, Timestamp(0))?;
     loop {
         match cleaning.run(u64::MAX).1? {
             CleaningStep::More(_) => unreachable!(),
@@ -153,7 +153,7 @@ fn round(log: &mut Fixture, high_watermark: Offset) -> Result<(), Box<dyn std::e
 }
 
 #[test]
-fn a_full_disk_leaves_no_half_written_segment() {
+fn full_disk_leaves_no_partial_segment() {
     let mut log = log_of(compacted(1 << 20), &[&["a", "b", "a"], &["b", "c", "c"]]);
     log.flush();
     log.disk.inject(Fault {

@@ -3,12 +3,12 @@ use std::path::Path;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::io::Disk;
-use crate::io::simulated::{SimulatedDisk, Survival};
+use crate::io::simulated::{CrashMode, SimulatedDisk};
 use crate::log::FlushTicket;
 use crate::testing::*;
 
 #[test]
-fn what_was_flushed_survives_the_loss_of_power() {
+fn flushed_records_survive_power_loss() {
     let mut log = Fixture::new(small_segments(300));
     log.epoch = 4;
     for index in 0..10 {
@@ -18,9 +18,9 @@ fn what_was_flushed_survives_the_loss_of_power() {
     log.flush();
     assert_eq!(log.log().recovery_point(), Offset(10));
     log.append(&idempotent(1, 0, 10, 1));
-    log.disk.crash(Survival::Nothing);
+    log.disk.crash(CrashMode::LoseUnsynced);
     let report = log.restart_uncleanly().unwrap();
-    assert_eq!((report.segments_scanned, report.torn_tail, report.damage), (1, None, None));
+    assert_eq!((report.segments_scanned, report.torn_tail, report.corruption), (1, None, None));
     assert_eq!(log.records_from(0).len(), 10);
     assert_eq!(log.log().latest_epoch(), Some(LeaderEpoch(4)));
     assert_eq!(log.log().topic_id(), Some(TOPIC_ID));
@@ -28,7 +28,7 @@ fn what_was_flushed_survives_the_loss_of_power() {
 }
 
 #[test]
-fn a_sync_of_the_active_segment_is_one_call() {
+fn flush_of_active_segment_is_one_operation() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&batch(0, &["a"]));
     log.flush();
@@ -40,25 +40,25 @@ fn a_sync_of_the_active_segment_is_one_call() {
 }
 
 #[test]
-fn a_ticket_that_was_dropped_proves_nothing() {
+fn dropped_ticket_does_not_count_as_flush() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&batch(0, &["a"]));
     drop(log.log().flush_ticket().unwrap());
     log.flush();
-    log.disk.crash(Survival::Nothing);
+    log.disk.crash(CrashMode::LoseUnsynced);
     log.restart_uncleanly().unwrap();
     assert_eq!(log.records_from(0), [(0, "a".into())]);
 }
 
 #[test]
-fn a_log_that_nobody_wrote_to_is_closed_without_a_touch_of_the_disk() {
+fn unmodified_log_closes_without_disk_operations() {
     let mut log = Fixture::new(small_segments(300));
     log.epoch = 4;
     for index in 0..10 {
         log.append(&idempotent(1, 0, index, 1));
     }
     log.restart_cleanly();
-    // Whoever leads again begins an epoch, and writes nothing in it.
+    // The replica becomes leader again, but writes nothing in the new epoch.
     log.log().assign_leader_epoch(LeaderEpoch(5));
     assert_eq!(log.records_from(0).len(), 10);
     let before = log.disk.operations();
@@ -67,7 +67,7 @@ fn a_log_that_nobody_wrote_to_is_closed_without_a_touch_of_the_disk() {
 }
 
 #[test]
-fn an_epoch_is_in_the_checkpoint_as_soon_as_it_has_records() {
+fn epoch_is_checkpointed_once_it_has_records() {
     let mut log = Fixture::new(small_segments(10_000));
     let checkpoint = |log: &Fixture| {
         let bytes = log.disk.contents(&Path::new(DIR).join("leader-epoch-checkpoint"));
@@ -86,7 +86,7 @@ fn an_epoch_is_in_the_checkpoint_as_soon_as_it_has_records() {
 }
 
 #[test]
-fn a_sync_that_began_before_a_roll_does_not_vouch_for_the_indexes_of_the_segment() {
+fn flush_started_before_roll_does_not_cover_indexes() {
     let mut log = Fixture::new(small_segments(300));
     log.append(&batch(0, &["a"]));
     let mut end = 1;
@@ -107,20 +107,20 @@ fn a_sync_that_began_before_a_roll_does_not_vouch_for_the_indexes_of_the_segment
     };
     let written = indexes(&log);
     assert!(written.iter().all(|index| index.as_ref().is_some_and(|bytes| !bytes.is_empty())));
-    log.disk.crash(Survival::Nothing);
+    log.disk.crash(CrashMode::LoseUnsynced);
     assert_eq!(indexes(&log), written, "the indexes are as durable as the segment that they belong to");
     log.restart_uncleanly().unwrap();
     assert_eq!(log.records_from(0).len(), end);
 }
 
 #[test]
-fn a_clean_close_survives_the_loss_of_power() {
+fn clean_close_survives_power_loss() {
     let mut log = Fixture::new(small_segments(300));
     for index in 0..10 {
         log.append(&idempotent(1, 0, index, 1));
     }
     log.log.take().unwrap().close().unwrap().run().unwrap();
-    log.disk.crash(Survival::Nothing);
+    log.disk.crash(CrashMode::LoseUnsynced);
     log.open.had_clean_shutdown = true;
     let report = log.reopen().unwrap();
     assert!(report.is_clean(), "{report}");
@@ -154,7 +154,7 @@ fn many_logs_are_closed_with_few_syncs() {
     FlushTicket::run_all(&disk, Path::new("/data"), tickets).unwrap();
     let operations = disk.operations() - before;
     assert!(operations <= 302, "a temporary file and a rename of each, and two syncs, not {operations}");
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     for index in 0..100 {
         let open = crate::log::OpenContext { had_clean_shutdown: true, ..open.clone() };
         let (log, report) = crate::log::Log::open(disk.shared(), &dir(index), config.clone(), &open).unwrap();

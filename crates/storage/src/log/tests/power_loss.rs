@@ -1,4 +1,5 @@
-//! What random workloads with power cuts have found (`cargo xtask crashes`), each as small as it goes, with the seed that showed it.
+//! Minimal regression tests for bugs found by random workloads with power losses (`cargo xtask crashes`).
+//! Each names the seed that exposed it.
 
 use std::io::IoSlice;
 use std::path::Path;
@@ -6,22 +7,23 @@ use std::path::Path;
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-use crate::io::simulated::{Fault, FaultKind, Survival};
+use crate::io::simulated::{CrashMode, Fault, FaultKind};
 use crate::io::{Disk, OpenMode, Operation};
 use crate::leader_epochs::EpochEntry;
 use crate::testing::*;
 
 const LOG_0: &str = "00000000000000000000.log";
 
-/// A batch of one record, of so many bytes.
+/// Builds a one-record batch of exactly `size` bytes.
 fn batch_of(size: usize) -> Vec<u8> {
     let mut batches = (1..600).map(|length| batch(0, &[&"v".repeat(length)]));
     batches.find(|batch| batch.len() == size).unwrap()
 }
 
-/// Seed 25: no CRC covers the base offset, so a batch that lost just that looked whole, and the hole before it like damage.
+/// Seed 25: the CRC does not cover the base offset, so a batch that lost only that field looked valid, and
+/// the hole before it looked like corruption.
 #[test]
-fn a_hole_may_end_anywhere_in_the_next_batch() {
+fn hole_ending_inside_next_batch_is_torn_tail() {
     for size in 490..=530 {
         let mut log = Fixture::new(small_segments(10_000));
         for bytes in [batch_of(size), batch(0, &["b"]), batch(0, &["c"])] {
@@ -34,14 +36,14 @@ fn a_hole_may_end_anywhere_in_the_next_batch() {
     }
 }
 
-/// Seed 1457: the last bytes of a closed segment were alone in their sector, and lost.
+/// Seed 1457: the last bytes of a closed segment were alone in their sector, which was lost.
 #[test]
-fn a_hole_at_the_end_of_a_segment_may_be_small() {
+fn small_hole_at_segment_end_is_torn_tail() {
     for lost in 1..20 {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&batch_of(512 + lost));
         log.log().roll(at(0).wall).unwrap();
-        log.append(&batch(0, &["behind"]));
+        log.append(&batch(0, &["second"]));
         log.disk.corrupt(&log.path(LOG_0), |bytes| bytes[512..].fill(0));
         let report = log.reopen().unwrap_or_else(|error| panic!("{lost} bytes: {error}"));
         // A record without headers ends with a zero.
@@ -50,9 +52,10 @@ fn a_hole_at_the_end_of_a_segment_may_be_small() {
     }
 }
 
-/// Seed 34: the old end of a segment came back, in front of a segment that had been begun where it was cut.
+/// Seed 34: a crash restored the truncated tail of a segment, in front of a segment that was rolled after the
+/// truncation.
 #[test]
-fn what_was_cut_off_does_not_come_back_in_front_of_a_later_segment() {
+fn truncated_tail_does_not_return_before_later_segment() {
     let mut log = Fixture::new(small_segments(10_000));
     for _ in 0..4 {
         log.append(&batch(0, &["old", "old"]));
@@ -64,17 +67,17 @@ fn what_was_cut_off_does_not_come_back_in_front_of_a_later_segment() {
     log.log().roll(at(0).wall).unwrap();
     log.append(&batch(0, &["lost"]));
     log.open.recovery_point = log.log().recovery_point_checkpoint();
-    // Of the directory everything is on the disk, of the files what was synced.
+    // All directory entries are durable, but only the synced bytes of the files.
     log.disk.sync_dir(Path::new(DIR)).unwrap();
-    log.disk.crash(Survival::Nothing);
+    log.disk.crash(CrashMode::LoseUnsynced);
     log.reopen().unwrap();
     let values: Vec<_> = log.records_from(0).into_iter().map(|(_, value)| value).collect();
     assert_eq!(values, ["old", "old", "new", "new"]);
 }
 
-/// Seed 2022347 of three nodes.
+/// Simulator seed 2022347 with three nodes.
 #[test]
-fn nor_does_it_if_the_broker_was_killed_after_the_cut() {
+fn truncated_tail_does_not_return_after_kill_and_roll() {
     let mut log = Fixture::new(small_segments(10_000));
     for _ in 0..4 {
         log.append(&batch(0, &["old", "old"]));
@@ -82,16 +85,16 @@ fn nor_does_it_if_the_broker_was_killed_after_the_cut() {
     log.flush();
     let path = log.path("00000000000000000000.log");
     drop(log.log().truncate_to(Offset(2), at(0).wall).unwrap());
-    let cut = log.disk.contents(&path);
+    let truncated = log.disk.contents(&path);
     (log.open.had_clean_shutdown, log.open.recovery_point) = (false, Offset(8));
     log.reopen().unwrap();
     log.log().roll(at(0).wall).unwrap();
-    log.disk.crash(Survival::Nothing);
-    assert_eq!(log.disk.contents(&path), cut);
+    log.disk.crash(CrashMode::LoseUnsynced);
+    assert_eq!(log.disk.contents(&path), truncated);
 }
 
 #[test]
-fn a_cut_that_cannot_be_synced_ends_the_log() {
+fn failed_sync_of_truncation_fails_log() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&batch(0, &["a"]));
     log.append(&batch(0, &["b"]));
@@ -103,9 +106,9 @@ fn a_cut_that_cannot_be_synced_ends_the_log() {
     }
 }
 
-/// Seed 50: a deletion was on the disk in the leader epochs, but not in the checkpoint.
+/// Seed 50: a deletion was durable in the leader epochs, but not in the log start offset checkpoint.
 #[test]
-fn an_epoch_begins_with_the_batch_that_was_deleted_in_part() {
+fn epoch_starts_at_partly_deleted_batch() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&batch(0, &["a", "b"]));
     log.append(&batch(0, &["c"]));
@@ -116,9 +119,9 @@ fn an_epoch_begins_with_the_batch_that_was_deleted_in_part() {
     assert_eq!(log.log().leader_epochs(), [EpochEntry { epoch: LeaderEpoch(0), start_offset: Offset(0) }]);
 }
 
-/// Seed 83: a marker was written and cut off again, but not its entry in the transaction index.
+/// Seed 83: an abort marker was lost, but its transaction index entry survived.
 #[test]
-fn a_transaction_index_says_nothing_of_what_was_not_in_the_log_when_it_was_closed() {
+fn transaction_index_entry_beyond_log_end_is_discarded() {
     let begun = || {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&transactional(1, 0, 0, 2));
@@ -138,9 +141,10 @@ fn a_transaction_index_says_nothing_of_what_was_not_in_the_log_when_it_was_close
     assert_eq!(log.log().aborted_transactions(Offset(0), Offset(3)).unwrap(), []);
 }
 
-/// Seed 135: a start complained of a log start offset that was borne out by nothing, when retention's segment had come back.
+/// Seed 135: a crash restored a segment that retention had deleted, and recovery reported an unverified log
+/// start offset.
 #[test]
-fn the_log_start_checkpoint_waits_for_the_disk() {
+fn log_start_checkpoint_advances_only_after_flush() {
     let mut log = Fixture::new(small_segments(10_000));
     for _ in 0..2 {
         log.append(&batch(0, &["a", "b"]));
@@ -152,14 +156,14 @@ fn the_log_start_checkpoint_waits_for_the_disk() {
     assert_eq!(retained.dropped.len(), 1);
     log.open.log_start_offset = log.log().log_start_checkpoint();
     log.open.recovery_point = log.log().recovery_point_checkpoint();
-    log.disk.crash(Survival::Nothing);
-    assert_eq!(log.reopen().unwrap().doubted_log_start, None);
+    log.disk.crash(CrashMode::LoseUnsynced);
+    assert_eq!(log.reopen().unwrap().unverified_log_start, None);
     assert_eq!(log.records_from(0).len(), 4);
 }
 
-/// Seed 327: all batches of a segment were flushed, then it was closed; of its indexes, that of transactions was lost.
+/// Seed 327: all batches of a segment were flushed before it was rolled, but its transaction index was lost.
 #[test]
-fn the_recovery_point_passes_a_segment_when_its_transaction_index_is_on_the_disk() {
+fn recovery_point_passes_segment_only_after_transaction_index_is_synced() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&transactional(1, 0, 0, 2));
     log.mark(&marker(1, 0, TransactionResult::Abort));
@@ -176,9 +180,10 @@ fn the_recovery_point_passes_a_segment_when_its_transaction_index_is_on_the_disk
     assert_eq!(log.log().recovery_point_checkpoint(), Offset(4));
 }
 
-/// Seed 35432 of three leisurely nodes: the checkpoint was written before the segment was closed, whose transaction index found no room.
+/// Simulator seed 35432 with three nodes and think time: the checkpoint was written before the roll, and
+/// writing the segment's transaction index then failed on a full disk.
 #[test]
-fn the_recovery_point_does_not_stand_where_the_next_segment_may_begin() {
+fn recovery_point_checkpoint_stays_below_possible_roll_offset() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&transactional(1, 0, 0, 2));
     log.mark(&marker(1, 0, TransactionResult::Abort));
@@ -191,24 +196,26 @@ fn the_recovery_point_does_not_stand_where_the_next_segment_may_begin() {
     assert_eq!(log.log().aborted_transactions(Offset(0), Offset(3)).unwrap().len(), 1);
 }
 
-/// Seed 101071: the power was cut during a clean close, when the snapshot was there that says so, and the transaction index was not.
+/// Seed 101071: power was lost during a clean close, after the final snapshot was durable but before the
+/// transaction index was.
 #[test]
-fn the_transaction_index_is_on_the_disk_before_a_log_looks_closed() {
+fn close_syncs_transaction_index_before_snapshot() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&transactional(1, 0, 0, 2));
     log.mark(&marker(1, 0, TransactionResult::Abort));
     log.flush();
     let ticket = log.log.take().unwrap().close().unwrap();
-    log.disk.crash(Survival::Nothing);
+    log.disk.crash(CrashMode::LoseUnsynced);
     drop(ticket);
     let index = log.disk.contents(&log.path("00000000000000000000.txnindex"));
     assert_eq!(index.map(|bytes| bytes.len()), Some(34));
 }
 
-/// Seed 26791 of three leisurely nodes: a log was closed; after a crash it was scanned, because less was known to be committed, and the
-/// next crash came before its transaction index was written again. Then it looked as it had been closed, but for its aborted transaction.
+/// Simulator seed 26791 with three nodes and think time: a cleanly closed log was scanned after a crash,
+/// because its known committed offset was lower. A second crash came before the transaction index was
+/// rewritten, so the log looked cleanly closed but lacked its aborted transaction.
 #[test]
-fn a_log_that_was_scanned_does_not_look_closed_without_its_transaction_index() {
+fn scanned_log_without_transaction_index_is_scanned_again() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&transactional(1, 0, 0, 2));
     log.mark(&marker(1, 0, TransactionResult::Abort));
@@ -221,9 +228,10 @@ fn a_log_that_was_scanned_does_not_look_closed_without_its_transaction_index() {
     }
 }
 
-/// The process was killed before it had synced the directories, and the next one took them for synced.
+/// A process was killed before it had synced the directories, and the next process assumed that they were
+/// synced.
 #[test]
-fn what_a_killed_process_has_created_is_on_the_disk_with_the_next_flush() {
+fn next_flush_syncs_files_created_by_killed_process() {
     for has_rolled in [false, true] {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&batch(0, &["a"]));
@@ -236,7 +244,7 @@ fn what_a_killed_process_has_created_is_on_the_disk_with_the_next_flush() {
         log.append(&batch(0, &["c"]));
         log.flush();
         let end = log.log().log_end_offset();
-        log.disk.crash(Survival::Nothing);
+        log.disk.crash(CrashMode::LoseUnsynced);
         log.reopen().unwrap();
         assert_eq!(log.log().log_end_offset(), end, "has rolled: {has_rolled}");
     }

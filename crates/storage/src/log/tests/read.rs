@@ -9,7 +9,7 @@ fn request(offset: i64, upper_bound: i64, max_bytes: u32) -> ReadRequest {
     ReadRequest { offset: Offset(offset), upper_bound: Offset(upper_bound), max_bytes, min_one_batch: true }
 }
 
-/// Twenty batches of three records each, in segments of four batches.
+/// Builds twenty three-record batches, four per segment.
 fn twenty_batches() -> Fixture {
     let values = |index: i64| ["x", "y", "z"].map(|value| format!("{value}{index}"));
     let size = batch(0, &["x10", "y10", "z10"]).len() as u32;
@@ -25,7 +25,7 @@ fn base_offsets(bytes: &[u8]) -> Vec<i64> {
 }
 
 #[test]
-fn every_offset_is_found_in_its_batch() {
+fn every_offset_resolves_to_its_batch() {
     let mut log = twenty_batches();
     for round in 0..2 {
         for offset in 0..60 {
@@ -37,7 +37,7 @@ fn every_offset_is_found_in_its_batch() {
 }
 
 #[test]
-fn a_read_ends_at_its_bounds() {
+fn read_respects_offset_and_size_bounds() {
     let mut log = twenty_batches();
     let size = log.read_up_to(0, 60, 1).len() as u32;
     let mut offsets = |offset, bound, max| base_offsets(&log.read_up_to(offset, bound, max));
@@ -45,7 +45,7 @@ fn a_read_ends_at_its_bounds() {
     assert_eq!(offsets(0, 6, 1000), [0, 3], "at the upper bound");
     assert_eq!(offsets(0, 7, 1000), [0, 3], "before the batch that the upper bound is in");
     assert_eq!(offsets(4, 60, 2 * size), [3, 6]);
-    assert_eq!(offsets(4, 60, 2 * size + 70), [3, 6], "the last one is cut");
+    assert_eq!(offsets(4, 60, 2 * size + 70), [3, 6], "the last batch is partial");
     assert_eq!(offsets(57, 58, 1000), [0_i64; 0]);
     assert_eq!(log.read_up_to(4, 60, 2 * size + 70).len() as u32, 2 * size + 70);
     assert!(log.read_up_to(60, 60, 1000).is_empty());
@@ -53,19 +53,22 @@ fn a_read_ends_at_its_bounds() {
 }
 
 #[test]
-fn a_small_read_is_cut_unless_one_batch_is_asked_for() {
+fn small_read_is_partial_unless_min_one_batch() {
     let mut log = twenty_batches();
     let region =
         log.log().read(&ReadRequest { min_one_batch: false, ..request(0, 60, 10) }).unwrap().unwrap();
-    assert_eq!((region.size, region.first_batch_is_cut), (10, true));
+    assert_eq!((region.size, region.first_batch_is_partial), (10, true));
     let none = log.log().read(&ReadRequest { min_one_batch: false, ..request(0, 60, 0) }).unwrap();
     assert!(none.is_none());
     let region = log.log().read(&request(0, 60, 10)).unwrap().unwrap();
-    assert_eq!((region.size > 60, region.first_batch_is_cut, region.end_offset), (true, false, Offset(12)));
+    assert_eq!(
+        (region.size > 60, region.first_batch_is_partial, region.end_offset),
+        (true, false, Offset(12))
+    );
 }
 
 #[test]
-fn offsets_outside_of_the_log_are_refused() {
+fn out_of_range_offsets_are_rejected() {
     let mut log = twenty_batches();
     assert!(log.log().advance_log_start_offset(Offset(5)));
     for offset in [-1, 0, 4, 61, i64::MAX] {
@@ -76,7 +79,7 @@ fn offsets_outside_of_the_log_are_refused() {
 }
 
 #[test]
-fn the_log_end_is_read_without_a_look_at_the_disk() {
+fn read_at_log_end_needs_no_disk_operation() {
     let mut log = twenty_batches();
     log.read_up_to(58, 60, 1000);
     let before = log.disk.operations();
@@ -87,7 +90,7 @@ fn the_log_end_is_read_without_a_look_at_the_disk() {
 }
 
 #[test]
-fn a_reader_that_goes_on_reads_one_header_a_time() {
+fn sequential_read_needs_one_disk_operation() {
     let mut log = twenty_batches();
     log.restart_cleanly();
     log.read_up_to(0, 60, 1);
@@ -97,7 +100,7 @@ fn a_reader_that_goes_on_reads_one_header_a_time() {
 }
 
 #[test]
-fn a_cold_read_says_what_to_fetch() {
+fn uncached_read_returns_job_and_then_succeeds() {
     let mut log = twenty_batches();
     log.restart_cleanly();
     log.disk.evict();
@@ -108,7 +111,7 @@ fn a_cold_read_says_what_to_fetch() {
                 CachedRead::Cold(cold) => {
                     cold.run().unwrap();
                     waits += 1;
-                    assert!(waits < 5, "no end of it at {offset}");
+                    assert!(waits < 5, "read stays cold at {offset}");
                 }
                 CachedRead::Region(region) => {
                     assert_eq!(region.base_offset, Offset(offset / 3 * 3));
@@ -124,11 +127,11 @@ fn a_cold_read_says_what_to_fetch() {
 }
 
 #[test]
-fn a_region_whose_records_are_cold_is_not_given_to_who_must_not_wait() {
+fn read_cached_never_returns_uncached_region() {
     let mut log = twenty_batches();
     log.restart_cleanly();
     let whole = log.log().read(&request(0, 60, 1_000_000)).unwrap().unwrap();
-    // The index and the places of the batches are known by now.
+    // The index and the batch positions are cached by now.
     log.disk.evict();
     let CachedRead::Cold(cold) = log.log().read_cached(&request(0, 60, 1_000_000)).unwrap() else {
         panic!("the records are not in the page cache");
@@ -141,7 +144,7 @@ fn a_region_whose_records_are_cold_is_not_given_to_who_must_not_wait() {
 }
 
 #[test]
-fn what_was_just_written_is_not_asked_for_in_the_page_cache() {
+fn freshly_written_data_skips_page_cache_probe() {
     let mut log = twenty_batches();
     let before = log.disk.operations();
     let read = log.log().read_cached(&request(57, 60, 1_000_000)).unwrap();
@@ -150,7 +153,7 @@ fn what_was_just_written_is_not_asked_for_in_the_page_cache() {
 }
 
 #[test]
-fn readers_keep_what_they_found_when_the_segment_is_deleted() {
+fn region_stays_readable_after_segment_deletion() {
     let mut log = twenty_batches();
     let region = log.log().read(&request(0, 60, 1000)).unwrap().unwrap();
     log.log().advance_log_start_offset(Offset(12));
@@ -171,7 +174,7 @@ fn search(log: &mut Fixture, timestamp: i64) -> Option<TimestampedOffset> {
 }
 
 #[test]
-fn the_first_record_of_a_time_is_found() {
+fn timestamp_lookup_finds_first_matching_record() {
     let mut log = twenty_batches();
     for round in 0..3 {
         assert_eq!(search(&mut log, 0), found(1000, 0));
@@ -191,7 +194,7 @@ fn the_first_record_of_a_time_is_found() {
 }
 
 #[test]
-fn a_record_is_found_inside_of_its_batch() {
+fn timestamp_lookup_finds_record_inside_batch() {
     for compression in Compression::ALL {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&compressed(compression, 50, &["a"]));
@@ -232,14 +235,14 @@ fn max_timestamp_ignores_deleted_records() {
 }
 
 #[test]
-fn an_empty_log_has_no_record_of_any_time() {
+fn timestamp_lookup_in_empty_log_finds_nothing() {
     let mut log = Fixture::new(small_segments(10_000));
     assert_eq!(search(&mut log, 0), None);
     assert_eq!(log.log().offset_of_max_timestamp().unwrap().run().unwrap(), None);
 }
 
 #[test]
-fn timestamps_that_go_back_are_searched_from_the_beginning_on() {
+fn timestamp_lookup_handles_out_of_order_timestamps() {
     let mut log = Fixture::new(small_segments(400));
     for timestamp in [500, 100, 700, 200, 600, 650] {
         log.append(&batch(timestamp, &["some value of a few bytes"]));
@@ -250,10 +253,10 @@ fn timestamps_that_go_back_are_searched_from_the_beginning_on() {
     assert_eq!(search(&mut log, 701), None);
 }
 
-/// Found by the comparison with the model: a segment that was rolled while its indexes were let go of had no time index entry
+/// Found by the model test: a segment that was rolled after its indexes were released had no time index entry
 /// for its largest timestamp.
 #[test]
-fn the_largest_timestamp_is_indexed_whatever_was_released() {
+fn largest_timestamp_is_indexed_after_release() {
     let mut config = small_segments(400);
     config.index_interval_bytes = 4096;
     let mut log = Fixture::new(config);
@@ -273,7 +276,7 @@ fn the_largest_timestamp_is_indexed_whatever_was_released() {
 }
 
 #[test]
-fn a_search_reads_no_segment_twice_that_is_out_of_question() {
+fn repeated_lookup_skips_irrelevant_segments() {
     let mut log = twenty_batches();
     drop(log.restart_cleanly());
     assert!(log.log().segment_count() > 3);
@@ -286,18 +289,18 @@ fn a_search_reads_no_segment_twice_that_is_out_of_question() {
     let second = cost(&mut log, 2900, 57);
     assert!(second * 3 < first, "{second} operations after {first}");
 
-    // A time at the beginning asks one segment, however many follow.
-    let with_few_behind = cost(&mut log, 1000, 0);
+    // A lookup of an early timestamp reads one segment, however many follow.
+    let with_few_segments = cost(&mut log, 1000, 0);
     let segments = log.log().segment_count();
     for index in 30..50 {
         log.append(&batch(index * 100, &["x", "y", "z"]));
     }
     assert!(log.log().segment_count() > segments + 3);
-    assert_eq!(cost(&mut log, 1000, 0), with_few_behind);
+    assert_eq!(cost(&mut log, 1000, 0), with_few_segments);
 }
 
 #[test]
-fn timestamps_are_read_ahead_of_the_first_search() {
+fn prefetched_timestamps_speed_up_first_lookup() {
     let mut log = Fixture::new(small_segments(batch(0, &["x"]).len() as u32));
     for index in 1..=100 {
         log.append(&batch(index * 100, &["x"]));
@@ -318,7 +321,7 @@ fn timestamps_are_read_ahead_of_the_first_search() {
 }
 
 #[test]
-fn a_reader_in_a_gap_of_compaction_gets_the_batch_behind_it() {
+fn read_in_compaction_gap_returns_next_batch() {
     let mut log = Fixture::new(small_segments(1 << 20));
     let at_offset = |base: i64, value: &str| {
         build(BatchOptions { base_offset: Offset(base), ..BatchOptions::default() }, 0, &[value])
@@ -326,13 +329,13 @@ fn a_reader_in_a_gap_of_compaction_gets_the_batch_behind_it() {
     for (base, value) in [(0, "a"), (1, "b"), (10, "c"), (11, "d")] {
         log.append_as_follower(&at_offset(base, value)).unwrap();
     }
-    let behind = log.read_up_to(10, 12, u32::MAX);
-    assert_eq!(log.read_up_to(5, 12, u32::MAX), behind);
+    let next_batches = log.read_up_to(10, 12, u32::MAX);
+    assert_eq!(log.read_up_to(5, 12, u32::MAX), next_batches);
     assert_eq!(log.records_from(2), [(10, "c".into()), (11, "d".into())]);
 }
 
 #[test]
-fn search_finds_a_record_in_a_batch_that_decompresses_to_many_megabytes() {
+fn timestamp_lookup_finds_record_in_large_compressed_batch() {
     let mut log = Fixture::new(small_segments(1 << 20));
     log.append(&compressed(ottla_protocol::record::Compression::Zstd, 5, &[&"v".repeat(9 << 20)]));
     assert_eq!(search(&mut log, 5).map(|found| found.offset), Some(Offset(0)));

@@ -6,14 +6,14 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::io::Disk;
 use crate::layout::LEADER_EPOCH_CHECKPOINT;
-use crate::log::{Log, LogExamination, Thoroughness};
+use crate::log::{Log, LogInspection, ScanDepth};
 use crate::recovery::OpenError;
-use crate::repair::{cut_out, set_aside};
+use crate::repair::{remove_corrupt_ranges, set_aside};
 use crate::testing::*;
 
 const LOG_0: &str = "00000000000000000000.log";
 
-/// A log of several segments with an aborted transaction in the first, closed cleanly.
+/// Builds a cleanly closed log of several segments, with an aborted transaction in the first.
 fn closed() -> Fixture {
     let mut log = Fixture::new(small_segments(700));
     for round in 0..4 {
@@ -30,41 +30,40 @@ fn closed() -> Fixture {
     log
 }
 
-fn examine(log: &Fixture) -> LogExamination {
+fn inspect(log: &Fixture) -> LogInspection {
     let files = || -> Vec<_> {
         log.names().into_iter().map(|name| (log.disk.contents(&log.path(&name)), name)).collect()
     };
     let before = files();
-    let found =
-        Log::examine(&log.disk.shared(), Path::new(DIR), &log.config, &log.open, Thoroughness::Thorough);
-    assert!(files() == before, "looking changes nothing");
+    let found = Log::inspect(&log.disk.shared(), Path::new(DIR), &log.config, &log.open, ScanDepth::Thorough);
+    assert!(files() == before, "inspection must not modify files");
     found.unwrap()
 }
 
 #[test]
-fn a_healthy_log_has_no_findings() {
-    let found = examine(&closed());
-    assert!(found.opening.unwrap().is_clean());
-    assert_eq!((found.damage, found.stale), (Vec::new(), Vec::new()));
+fn healthy_log_has_no_findings() {
+    let found = inspect(&closed());
+    assert!(found.open_result.unwrap().is_clean());
+    assert_eq!((found.corruption, found.stale), (Vec::new(), Vec::new()));
     assert_eq!(found.offsets, Some((Offset(0), Offset(24))));
     assert!(found.segment_count > 1 && found.size > 700);
 }
 
 #[test]
-fn an_unclean_stop_with_a_torn_tail_is_told_and_is_no_damage() {
+fn torn_tail_is_reported_but_is_not_corruption() {
     let mut log = closed();
     log.open.had_clean_shutdown = false;
     log.open.recovery_point = Offset(0);
     let last = log.names().into_iter().rfind(|name| name.ends_with(".log")).unwrap();
     log.disk.corrupt(&log.path(&last), |bytes| bytes.truncate(bytes.len() - 5));
-    let found = examine(&log);
-    assert!(found.opening.unwrap().torn_tail.is_some());
-    assert_eq!(found.damage, Vec::new());
+    let found = inspect(&log);
+    assert!(found.open_result.unwrap().torn_tail.is_some());
+    assert_eq!(found.corruption, Vec::new());
 }
 
-/// Every bit of the batches that the CRC covers, and of their offsets and lengths.
+/// Flips every bit of the first segment, including those of the offsets and lengths.
 #[test]
-fn every_flipped_bit_in_a_closed_segment_is_found_and_cut_out() {
+fn every_flipped_bit_in_closed_segment_is_found_and_removed() {
     let log = closed();
     let path = log.path(LOG_0);
     let good = log.disk.contents(&path).unwrap();
@@ -79,14 +78,14 @@ fn every_flipped_bit_in_a_closed_segment_is_found_and_cut_out() {
     let mut count = 0;
     for bit in 0..good.len() as u64 * 8 {
         log.disk.flip_bit(&path, bit);
-        let found = examine(&log);
-        assert!(!found.damage.is_empty() || !found.stale.is_empty(), "bit {bit} is not found");
-        // A bit of what each batch says of its length and beyond is mended; one of its epoch is named.
-        if !found.damage.is_empty() && bit % 7 == 0 {
-            let kept = cut_out(&*log.disk.shared(), &path, &found.damage).unwrap();
+        let found = inspect(&log);
+        assert!(!found.corruption.is_empty() || !found.stale.is_empty(), "bit {bit} is not found");
+        // Repair a sample of the corruptions. A flipped epoch may be reported as a stale file instead.
+        if !found.corruption.is_empty() && bit % 7 == 0 {
+            let kept = remove_corrupt_ranges(&*log.disk.shared(), &path, &found.corruption).unwrap();
             assert!(log.disk.exists(&kept).unwrap());
-            let after = examine(&log);
-            assert_eq!(after.damage, Vec::new(), "bit {bit}");
+            let after = inspect(&log);
+            assert_eq!(after.corruption, Vec::new(), "bit {bit}");
             let left = records(&mut log);
             assert!(left.iter().all(|record| all.contains(record)), "bit {bit}");
             assert!(left.len() + 2 >= all.len(), "bit {bit}: {} of {}", left.len(), all.len());
@@ -99,7 +98,7 @@ fn every_flipped_bit_in_a_closed_segment_is_found_and_cut_out() {
 }
 
 #[test]
-fn two_damaged_places_are_both_named() {
+fn two_corrupt_ranges_are_both_reported() {
     let log = closed();
     let path = log.path(LOG_0);
     log.disk.corrupt(&path, |bytes| {
@@ -107,30 +106,30 @@ fn two_damaged_places_are_both_named() {
         let last = bytes.len() - 1;
         bytes[last] ^= 1;
     });
-    let found = examine(&log);
-    assert_eq!(found.damage.len(), 2, "{:?}", found.damage);
-    assert_eq!((found.damage[0].from, found.damage[0].offset), (0, Offset(0)));
-    assert!(found.damage[1].resumes_at.is_some());
+    let found = inspect(&log);
+    assert_eq!(found.corruption.len(), 2, "{:?}", found.corruption);
+    assert_eq!((found.corruption[0].from, found.corruption[0].offset), (0, Offset(0)));
+    assert!(found.corruption[1].resumes_at.is_some());
 }
 
 #[test]
-fn a_transaction_index_that_is_gone_is_missed_though_nothing_else_is() {
+fn missing_transaction_index_is_reported() {
     let mut log = closed();
     log.disk.remove_file(&log.path("00000000000000000000.txnindex")).unwrap();
-    let found = examine(&log);
+    let found = inspect(&log);
     assert_eq!(found.stale.len(), 1, "{:?}", found.stale);
     assert!(found.stale[0].path.ends_with("00000000000000000000.txnindex"));
-    // Without its neighbours all of them are made anew.
+    // If another index is missing too, the transaction index is rebuilt.
     set_aside(&*log.disk.shared(), &log.path("00000000000000000000.timeindex")).unwrap();
     log.reopen().unwrap();
     assert_eq!(log.log().aborted_transactions(Offset(0), Offset(24)).unwrap().len(), 1);
 }
 
 #[test]
-fn epochs_that_are_not_those_of_the_batches_are_named() {
+fn epoch_checkpoint_that_disagrees_with_batches_is_reported() {
     let mut log = closed();
     log.disk.corrupt(&log.path(LEADER_EPOCH_CHECKPOINT), |bytes| *bytes = b"0\n2\n0 0\n3 12\n".to_vec());
-    let found = examine(&log);
+    let found = inspect(&log);
     assert!(found.stale[0].path.ends_with(LEADER_EPOCH_CHECKPOINT), "{:?}", found.stale);
     set_aside(&*log.disk.shared(), &found.stale[0].path).unwrap();
     log.reopen().unwrap();
@@ -138,14 +137,14 @@ fn epochs_that_are_not_those_of_the_batches_are_named() {
 }
 
 #[test]
-fn a_log_that_a_start_refuses_says_why() {
+fn log_that_fails_to_open_is_reported_and_repairable() {
     let mut log = closed();
     log.open.had_clean_shutdown = false;
     log.open.recovery_point = Offset(0);
     log.disk.corrupt(&log.path(LOG_0), |bytes| bytes[70] ^= 1);
-    let found = examine(&log);
-    assert!(matches!(found.opening, Err(OpenError::Damaged(_))));
-    cut_out(&*log.disk.shared(), &log.path(LOG_0), &found.damage).unwrap();
+    let found = inspect(&log);
+    assert!(matches!(found.open_result, Err(OpenError::Corrupt(_))));
+    remove_corrupt_ranges(&*log.disk.shared(), &log.path(LOG_0), &found.corruption).unwrap();
     let config = Arc::clone(&log.config);
     let (opened, report) = Log::open(log.disk.shared(), Path::new(DIR), config, &log.open).unwrap();
     assert!(report.torn_tail.is_none(), "{report}");

@@ -9,7 +9,7 @@ use crate::log::AbortedTransaction;
 use crate::testing::*;
 
 #[test]
-fn a_leader_gives_offsets_and_its_epoch() {
+fn leader_assigns_offsets_and_epoch() {
     let mut log = Fixture::new(small_segments(1000));
     log.epoch = 3;
     assert_eq!(log.append(&batch(0, &["a", "b"])), 0);
@@ -24,7 +24,7 @@ fn a_leader_gives_offsets_and_its_epoch() {
 }
 
 #[test]
-fn many_batches_go_down_with_one_write() {
+fn many_batches_use_one_write() {
     let mut log = Fixture::new(small_segments(100_000));
     log.append(&batch(0, &["first"]));
     let bytes: Vec<_> = (0..50).map(|index| batch(0, &[&format!("value {index}")])).collect();
@@ -46,7 +46,7 @@ fn many_batches_go_down_with_one_write() {
 }
 
 #[test]
-fn a_refused_batch_does_not_keep_the_others_out() {
+fn rejected_batch_does_not_affect_other_batches() {
     let mut log = Fixture::new(small_segments(100_000));
     let bytes =
         [idempotent(1, 0, 0, 2), idempotent(1, 0, 7, 1), idempotent(1, 0, 2, 1), idempotent(1, 0, 0, 2)];
@@ -72,7 +72,7 @@ fn a_refused_batch_does_not_keep_the_others_out() {
 }
 
 #[test]
-fn a_segment_rolls_before_it_grows_too_large() {
+fn segment_rolls_before_exceeding_segment_bytes() {
     let size = batch(0, &["a"]).len() as u32;
     let mut log = Fixture::new(small_segments(3 * size));
     for _ in 0..7 {
@@ -88,7 +88,7 @@ fn a_segment_rolls_before_it_grows_too_large() {
 }
 
 #[test]
-fn a_group_of_batches_may_span_segments() {
+fn one_append_can_span_segments() {
     let size = batch(0, &["a"]).len() as u32;
     let mut log = Fixture::new(small_segments(3 * size));
     let bytes = batch(0, &["a"]);
@@ -106,7 +106,7 @@ fn a_group_of_batches_may_span_segments() {
 }
 
 #[test]
-fn a_segment_rolls_when_its_records_span_too_much_time() {
+fn segment_rolls_when_records_exceed_segment_ms() {
     let mut config = small_segments(10_000);
     config.segment_ms = 100;
     let mut log = Fixture::new(config);
@@ -120,20 +120,20 @@ fn a_segment_rolls_when_its_records_span_too_much_time() {
 }
 
 #[test]
-fn a_segment_rolls_when_an_index_is_full() {
+fn segment_rolls_when_index_is_full() {
     let mut config = small_segments(1 << 20);
     config.segment_index_bytes = 8 * 10;
     let mut log = Fixture::new(config);
     for timestamp in 0..40 {
         log.append(&batch(timestamp, &["a"]));
     }
-    // 5 places in the time index are left of 6, and each batch but the first takes one.
+    // The time index has 6 slots, of which 5 are usable, and each batch but the first takes one.
     assert_eq!(log.log().segment_base_offsets().map(|base| base.0).take(3).collect::<Vec<_>>(), [0, 6, 12]);
     assert_eq!(log.records_from(0).len(), 40);
 }
 
 #[test]
-fn a_batch_that_no_segment_holds_is_refused() {
+fn batch_larger_than_segment_is_rejected() {
     let mut log = Fixture::new(small_segments(100));
     let error = log.append_from(AppendOrigin::Client, &batch(0, &["x"; 40])).unwrap_err();
     assert!(matches!(error, AppendError::LargerThanSegment { segment_bytes: 100, .. }), "{error}");
@@ -141,7 +141,7 @@ fn a_batch_that_no_segment_holds_is_refused() {
 }
 
 #[test]
-fn a_duplicate_is_answered_with_its_offsets_after_a_restart_too() {
+fn duplicate_returns_original_offsets_after_restart() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&idempotent(1, 0, 0, 2));
     log.append(&idempotent(1, 0, 2, 3));
@@ -158,7 +158,7 @@ fn a_duplicate_is_answered_with_its_offsets_after_a_restart_too() {
 }
 
 #[test]
-fn transactions_hold_the_last_stable_offset_back() {
+fn open_transactions_hold_back_last_stable_offset() {
     let mut log = Fixture::new(small_segments(300));
     log.append(&transactional(1, 0, 0, 2));
     log.append(&batch(0, &["plain"]));
@@ -190,7 +190,7 @@ fn transactions_hold_the_last_stable_offset_back() {
 }
 
 #[test]
-fn a_follower_appends_whole_batches_as_they_are() {
+fn follower_appends_complete_batches_verbatim() {
     let mut leader = Fixture::new(small_segments(10_000));
     leader.epoch = 2;
     for value in ["a", "b", "c"] {
@@ -200,7 +200,7 @@ fn a_follower_appends_whole_batches_as_they_are() {
     let mut follower = Fixture::new(small_segments(10_000));
     follower.epoch = 2;
     let whole = bytes.len() - 10;
-    assert_eq!(follower.append_as_follower(&bytes[..whole]).unwrap(), 4, "the cut one is left out");
+    assert_eq!(follower.append_as_follower(&bytes[..whole]).unwrap(), 4, "the partial batch is ignored");
     assert_eq!(follower.append_as_follower(&bytes[whole / 2 + 5..][..0]).unwrap(), 4);
     let last = bytes.len() / 3 * 2;
     assert_eq!(follower.append_as_follower(&bytes[last..]).unwrap(), 6);
@@ -210,7 +210,7 @@ fn a_follower_appends_whole_batches_as_they_are() {
 }
 
 #[test]
-fn a_follower_refuses_what_is_damaged_or_out_of_order() {
+fn follower_rejects_corrupt_or_out_of_order_batches() {
     let mut leader = Fixture::new(small_segments(10_000));
     leader.append(&batch(0, &["a"]));
     leader.append(&batch(0, &["b"]));
@@ -236,7 +236,7 @@ fn a_follower_refuses_what_is_damaged_or_out_of_order() {
 }
 
 #[test]
-fn a_follower_does_not_take_batches_of_a_later_leader() {
+fn follower_stops_at_higher_leader_epoch() {
     let mut leader = Fixture::new(small_segments(10_000));
     leader.append(&batch(0, &["a"]));
     leader.epoch = 1;
@@ -247,7 +247,7 @@ fn a_follower_does_not_take_batches_of_a_later_leader() {
 }
 
 #[test]
-fn an_empty_follower_may_begin_in_the_middle_of_a_batch() {
+fn empty_follower_can_start_inside_batch() {
     let mut leader = Fixture::new(small_segments(10_000));
     leader.append(&batch(0, &["a", "b", "c", "d"]));
     let bytes = leader.read_up_to(2, 4, 10_000);
@@ -266,7 +266,7 @@ fn an_empty_follower_may_begin_in_the_middle_of_a_batch() {
 }
 
 #[test]
-fn nothing_of_a_failed_write_is_visible() {
+fn failed_write_is_rolled_back() {
     for kind in [FaultKind::Io { torn: 5 }, FaultKind::Full { torn: 70 }, FaultKind::Full { torn: 0 }] {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&idempotent(1, 0, 0, 1));
@@ -283,7 +283,7 @@ fn nothing_of_a_failed_write_is_visible() {
 }
 
 #[test]
-fn a_log_that_cannot_take_a_write_back_takes_no_other() {
+fn failed_rollback_blocks_later_appends() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&batch(0, &["a"]));
     let fault =
@@ -299,7 +299,7 @@ fn a_log_that_cannot_take_a_write_back_takes_no_other() {
 }
 
 #[test]
-fn a_failed_roll_leaves_the_log_ready_for_another_try() {
+fn append_succeeds_after_failed_roll() {
     let size = batch(0, &["a"]).len() as u32;
     let mut log = Fixture::new(small_segments(size));
     log.append(&batch(0, &["a"]));

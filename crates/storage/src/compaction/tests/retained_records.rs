@@ -1,4 +1,4 @@
-//! Which records stay.
+//! The records and batches that compaction retains.
 
 use ottla_protocol::record::{BatchOptions, BatchView, Compression, RecordHeader};
 use ottla_protocol::types::LeaderEpoch;
@@ -6,12 +6,12 @@ use ottla_protocol::types::LeaderEpoch;
 use super::*;
 
 #[test]
-fn the_last_record_of_each_key_stays() {
+fn latest_record_of_each_key_is_retained() {
     let mut log = log_of(compacted(1 << 20), &[&["a", "b", "a"], &["b", "c"], &["c"]]);
     log.append(&keyed(&[("a", Some("active"))]));
     let cleaned = log.clean(0);
     assert_eq!((cleaned.first_dirty, cleaned.end_offset), (Offset(0), Offset(6)));
-    assert_eq!(log.pairs(), ["a=2", "b=3", "c=5", "a=active"], "the active segment counts for nothing");
+    assert_eq!(log.pairs(), ["a=2", "b=3", "c=5", "a=active"], "the active segment is not mapped");
     assert_eq!(log.log().segment_count(), 2, "three segments have become one");
     assert_eq!(log.log().cleaned_up_to(), Some(Offset(6)));
     let stats = cleaned.stats;
@@ -19,7 +19,7 @@ fn the_last_record_of_each_key_stays() {
 }
 
 #[test]
-fn a_batch_keeps_its_offsets_and_gets_gaps() {
+fn filtered_batch_keeps_offset_range_and_epoch() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.epoch = 4;
     log.append(&keyed(&[("a", Some("0")), ("b", Some("1")), ("a", Some("2")), ("c", Some("3"))]));
@@ -34,7 +34,7 @@ fn a_batch_keeps_its_offsets_and_gets_gaps() {
 }
 
 #[test]
-fn what_stays_is_found_by_offset_and_time_and_survives_restarts() {
+fn retained_records_are_found_by_offset_and_time_after_restarts() {
     let mut log = Fixture::new(compacted(1 << 20));
     for at in 0..40_i64 {
         let (key, value) = (format!("k{}", at % 7), at.to_string());
@@ -64,7 +64,7 @@ fn what_stays_is_found_by_offset_and_time_and_survives_restarts() {
 }
 
 #[test]
-fn a_tombstone_goes_when_its_delete_horizon_has_come() {
+fn tombstone_is_removed_at_delete_horizon() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&keyed(&[("a", Some("0")), ("b", Some("1"))]));
     log.append(&keyed(&[("a", None)]));
@@ -77,7 +77,7 @@ fn a_tombstone_goes_when_its_delete_horizon_has_come() {
         log.batches().iter().map(horizon).collect()
     };
     assert_eq!(horizons(&mut log), [None, Some(Timestamp(6000)), None]);
-    // It is set once, and counts from then on.
+    // The delete horizon is set once, and later rounds do not move it.
     for (now, pairs) in [(5999, vec!["b=1", "a=-", "c=3", "d=4"]), (6000, vec!["b=1", "c=3", "d=5"])] {
         let value = log.log().log_end_offset().to_string();
         log.append(&keyed(&[("d", Some(&value))]));
@@ -88,7 +88,7 @@ fn a_tombstone_goes_when_its_delete_horizon_has_come() {
 }
 
 #[test]
-fn timestamps_stay_what_they_were_under_a_delete_horizon() {
+fn delete_horizon_preserves_record_timestamps() {
     let mut log = Fixture::new(compacted(1 << 20));
     let options = BatchOptions { compression: Compression::Zstd, ..BatchOptions::default() };
     log.append(&keyed_with(options, 777, &[("a", None), ("b", Some("1")), ("b", Some("2"))]));
@@ -105,7 +105,7 @@ fn timestamps_stay_what_they_were_under_a_delete_horizon() {
 }
 
 #[test]
-fn codec_headers_and_append_time_stay() {
+fn codec_headers_and_append_time_are_preserved() {
     for compression in Compression::ALL {
         let mut log = Fixture::new(compacted(1 << 20));
         let options =
@@ -131,7 +131,7 @@ fn codec_headers_and_append_time_stay() {
 }
 
 #[test]
-fn records_without_a_key_go() {
+fn records_without_key_are_removed() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&keyed(&[("", Some("0")), ("a", Some("1")), ("", None)]));
     log.append(&keyed(&[("b", Some("3"))]));
@@ -141,7 +141,7 @@ fn records_without_a_key_go() {
 }
 
 #[test]
-fn the_last_batch_of_a_round_and_of_a_producer_keep_their_headers() {
+fn last_batches_of_round_and_producer_keep_headers() {
     let mut log = Fixture::new(compacted(1 << 20));
     log.append(&of_producer(1, 0, &[("a", Some("0"))]));
     log.append(&of_producer(1, 1, &[("a", Some("1")), ("b", Some("2"))]));
@@ -154,12 +154,12 @@ fn the_last_batch_of_a_round_and_of_a_producer_keep_their_headers() {
     assert_eq!(log.shapes(), [(1, 2, 0), (3, 3, 1), (4, 4, 1), (5, 5, 0)]);
     log.restart_uncleanly().unwrap();
     assert_eq!(log.log().producers(), before, "sequences are known from what is left");
-    // The next round lets the end of this one go, but not the producer's.
+    // The next round removes this round's empty last batch, but keeps the producer's.
     log.append(&keyed(&[("c", Some("6"))]));
     log.roll();
     log.clean(0);
     assert_eq!(log.shapes(), [(1, 2, 0), (3, 3, 1), (4, 4, 1), (6, 6, 1)]);
-    // A producer that has been forgotten is not remembered for the log's sake.
+    // The empty batch is removed once its producer has expired.
     log.log().expire_producers(Timestamp(i64::MAX));
     log.append(&keyed(&[("d", Some("7"))]));
     log.roll();
@@ -168,7 +168,7 @@ fn the_last_batch_of_a_round_and_of_a_producer_keep_their_headers() {
 }
 
 #[test]
-fn batches_without_change_stay_byte_for_byte() {
+fn unchanged_batches_are_copied_verbatim() {
     let mut log = log_of(compacted(1 << 20), &[&["a", "b", "c"], &["d"]]);
     let before = log.batches();
     log.clean(0);
@@ -176,9 +176,9 @@ fn batches_without_change_stay_byte_for_byte() {
 }
 
 #[test]
-fn a_full_map_ends_the_round_early_and_the_next_one_goes_on() {
+fn full_map_ends_round_early_and_next_round_continues() {
     let mut log = log_of(compacted(1 << 20), &[&["a", "b", "a"], &["c", "d", "a"], &["b", "e"]]);
-    // Room for three keys.
+    // The map holds three keys.
     let small = CleanerOptions { dedupe_buffer_size: 6 * 24, load_factor: 0.5, ..OPTIONS };
     let cleaned = log.clean_with(0, small).unwrap();
     assert_eq!(cleaned.end_offset, Offset(4), "d is one key too many");
@@ -189,7 +189,7 @@ fn a_full_map_ends_the_round_early_and_the_next_one_goes_on() {
 }
 
 #[test]
-fn a_large_batch_is_read_whole() {
+fn batch_larger_than_buffer_is_compacted() {
     let mut log = Fixture::new(compacted(1 << 20));
     let value = "v".repeat(5000);
     log.append(&keyed(&[("a", Some(&value)), ("b", Some("1"))]));
@@ -200,7 +200,7 @@ fn a_large_batch_is_read_whole() {
 }
 
 #[test]
-fn groups_are_no_larger_than_a_segment() {
+fn groups_do_not_exceed_segment_size() {
     let keys: Vec<String> = (0..40).map(|key| format!("key {key}")).collect();
     let mut log = Fixture::new(compacted(700));
     for key in &keys {
@@ -210,7 +210,7 @@ fn groups_are_no_larger_than_a_segment() {
     let count = log.log().segment_count();
     log.clean(0);
     assert_eq!(log.log().segment_count(), count, "full ones stay full");
-    // The keys of the later half anew: the segments of their old records are empty, and merge with their neighbours.
+    // Overwrite the second half of the keys. Their old segments become empty and merge with their neighbors.
     for key in &keys[20..] {
         log.append(&keyed(&[(key, Some("again"))]));
     }
@@ -224,10 +224,10 @@ fn groups_are_no_larger_than_a_segment() {
 }
 
 #[test]
-fn a_batch_that_nobody_can_write_anew_stays_as_it_is() {
+fn batch_that_cannot_be_rebuilt_is_retained_unchanged() {
     let mut bytes = keyed(&[("a", Some("0")), ("b", Some("1"))]);
     let mut header = *BatchView::first_of(&bytes).unwrap().header();
-    // Of a transaction, but of no producer.
+    // A transactional batch without a producer id.
     header.attributes = header.attributes.with_transactional();
     let records = bytes.split_off(61);
     header.seal(&records);

@@ -1,4 +1,5 @@
-//! The aborted transactions of a log, from the transaction indexes of its segments, for a walk on another thread.
+//! The aborted transactions of a log, read from its transaction indexes for a compaction pass on another
+//! thread.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -10,15 +11,15 @@ use crate::index::transaction::{self, AbortedTransactionEntry};
 use crate::io::{Disk, read_file};
 use crate::layout::{FileKind, FileName};
 
-/// Most that a transaction index may have: 7 million entries.
+/// Maximum size of a transaction index in bytes, enough for 7 million entries.
 const FILE_SIZE_MAX: u64 = 256 << 20;
 
-/// What is known of a segment's transaction index.
+/// The entries of a segment's transaction index, loaded lazily.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum IndexedAborts {
-    /// Its entries; none if it has no index.
+    /// The loaded entries. Empty if the segment has no index.
     Known(Vec<AbortedTransactionEntry>),
-    /// It is in its file.
+    /// The entries must be read from the file.
     InFile,
 }
 
@@ -31,7 +32,7 @@ impl AbortedTransactions {
         Self(indexes)
     }
 
-    /// Those that a walk over the offsets `from..to` must know of: they end at `from` or behind, and begin before `to`.
+    /// Returns the aborted transactions that overlap the offsets `from..to`.
     ///
     /// Source: Kafka `LocalLog.collectAbortedTransactions`.
     pub(super) fn between(
@@ -48,7 +49,7 @@ impl AbortedTransactions {
                 if entry.last_offset >= from && entry.first_offset < to {
                     found.push(*entry);
                 }
-                // Later entries are of transactions that begin behind this one's last stable offset.
+                // Later entries are of transactions that start at or after this entry's last stable offset.
                 if entry.last_stable_offset >= to {
                     return Ok(found);
                 }
@@ -68,10 +69,10 @@ fn entries<'a>(
         let path = FileName::live(base_offset, FileKind::TransactionIndex).in_dir(dir);
         let bytes = read_file(disk, &path, FILE_SIZE_MAX)?.unwrap_or_default();
         let entries = transaction::entries(&bytes, base_offset);
-        // There is a file only if there was an entry.
+        // The file exists only if it had an entry, so an empty one is corrupt.
         let entries = entries.ok().filter(|entries| !entries.is_empty());
         *index = IndexedAborts::Known(entries.ok_or(CleanError::TransactionIndex { base_offset })?);
     }
-    let IndexedAborts::Known(entries) = index else { unreachable!("known from here on") };
+    let IndexedAborts::Known(entries) = index else { unreachable!("loaded above") };
     Ok(entries)
 }

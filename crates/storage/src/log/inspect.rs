@@ -1,7 +1,7 @@
-//! A log examined without changing it: what opening it would do, every damaged place in it, and whether the files that are
-//! derived from its batches say what the batches say.
+//! Read-only inspection of a log: the recovery that opening it would do, its corrupt ranges, and derived
+//! files that disagree with its batches.
 //!
-//! Opening is tried on an [`OverlayDisk`], so that what is told is what would happen.
+//! The log is opened on an [`OverlayDisk`], so the report comes from the real recovery code.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,7 +11,8 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::Log;
 use super::open::{Extent, OpenContext};
-use super::recover::{BadBatch, Previous, Range, blame, check_batch};
+use super::recover::{BadBatch, BatchBounds, Previous, blame, check_batch};
+use crate::batch_scanner::{Access, BatchFault, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 use crate::config::LogConfig;
 use crate::error::StorageError;
 use crate::index::transaction::AbortedTransactionEntry;
@@ -19,127 +20,126 @@ use crate::io::overlay::OverlayDisk;
 use crate::io::{Disk, DiskFile, OpenMode};
 use crate::layout::{FileKind, FileName, FileState, LEADER_EPOCH_CHECKPOINT};
 use crate::recovery::{OpenError, RecoveryReport, Search};
-use crate::walk::{Access, BatchFault, CHUNK_SIZE, HeaderReader, SCAN_SIZE};
 
-/// How much of a log is looked at.
+/// Amount of a log that an inspection reads.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Thoroughness {
-    /// What a start reads.
+pub enum ScanDepth {
+    /// Only the data that a broker reads at startup.
     Quick,
     /// Every batch.
     #[default]
     Thorough,
 }
 
-/// Bytes of a segment that are no valid batches.
+/// A byte range of a segment that holds no valid batch.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct DamagedRange {
+pub struct CorruptRange {
     /// The segment's file.
     pub path: PathBuf,
-    /// Where the damage begins, in bytes.
+    /// Byte position at which the corruption starts.
     pub from: u64,
-    /// Where the next valid batch begins, or the file ends.
+    /// Byte position of the next valid batch, or the end of the file.
     pub to: u64,
     /// First offset that is lost.
     pub offset: Offset,
-    /// Offset with which the log goes on; `None` if the damage reaches to the log's end.
+    /// Offset of the next valid batch, or `None` if the corruption extends to the end of the log.
     pub resumes_at: Option<Offset>,
-    /// Leader epoch of the batch before.
+    /// Leader epoch of the preceding batch.
     pub epoch: LeaderEpoch,
-    /// Nothing but the leader epoch of the batch is wrong: its records are as they were.
+    /// Only the batch's leader epoch is wrong. Its records are intact.
     pub is_epoch_only: bool,
-    /// What is wrong with the first bad batch.
+    /// Description of the first invalid batch.
     pub reason: String,
 }
 
-/// A derived file that does not say what the batches say.
+/// A derived file that disagrees with the batches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StaleFile {
     /// The file.
     pub path: PathBuf,
-    /// What is wrong with it.
+    /// Description of the disagreement.
     pub reason: String,
 }
 
-/// What was found in a log.
+/// Result of inspecting a log.
 #[derive(Debug)]
-pub struct LogExamination {
+pub struct LogInspection {
     /// Size of all batches in bytes.
     pub size: u64,
-    /// Count of segments.
+    /// Number of segments.
     pub segment_count: usize,
-    /// First offset that may be read, and offset of the next append; `None` if the log cannot be opened.
+    /// The log start offset and log end offset, or `None` if the log cannot be opened.
     pub offsets: Option<(Offset, Offset)>,
-    /// What opening it finds and does.
-    pub opening: Result<RecoveryReport, OpenError>,
-    /// Damaged places, in order.
-    pub damage: Vec<DamagedRange>,
-    /// Files that can be made anew from the batches, and should be.
+    /// The result that opening the log would have.
+    pub open_result: Result<RecoveryReport, OpenError>,
+    /// The corrupt ranges, in log order.
+    pub corruption: Vec<CorruptRange>,
+    /// Derived files that should be rebuilt from the batches.
     pub stale: Vec<StaleFile>,
 }
 
 impl Log {
-    /// Examines the log in `dir`, which is opened as `context` says. Changes nothing. Waits for the disk.
+    /// Inspects the log in `dir`, opening it with `context`. Changes nothing. Blocks on disk I/O.
     ///
     /// Errors: the disk fails.
-    pub fn examine(
+    pub fn inspect(
         disk: &Arc<dyn Disk>,
         dir: &Path,
         config: &Arc<LogConfig>,
         context: &OpenContext,
-        thoroughness: Thoroughness,
-    ) -> Result<LogExamination, StorageError> {
+        depth: ScanDepth,
+    ) -> Result<LogInspection, StorageError> {
         let files = segment_files(&**disk, dir)?;
         let size = files.iter().map(|file| file.size).sum();
-        let try_opening = |extent| {
+        let try_open = |extent| {
             let disk = OverlayDisk::new(Arc::clone(disk)).shared();
             if extent == Extent::Whole {
-                // What the batches alone say.
+                // Force the leader epochs to be rebuilt from the batches.
                 disk.remove_file(&dir.join(LEADER_EPOCH_CHECKPOINT))?;
             }
             Self::open_reading(disk, dir, Arc::clone(config), context, extent)
         };
-        let as_a_start = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };
-        let mut found = LogExamination {
+        let startup_extent = if context.had_clean_shutdown { Extent::End } else { Extent::Unsynced };
+        let mut found = LogInspection {
             size,
             segment_count: files.len(),
             offsets: None,
-            opening: Ok(RecoveryReport::default()),
-            damage: Vec::new(),
+            open_result: Ok(RecoveryReport::default()),
+            corruption: Vec::new(),
             stale: Vec::new(),
         };
-        let mut opened = match try_opening(as_a_start) {
+        let mut opened = match try_open(startup_extent) {
             Ok((log, report)) => {
                 found.offsets = Some((log.log_start_offset, log.log_end_offset));
-                found.opening = Ok(report);
+                found.open_result = Ok(report);
                 Some(log)
             }
             Err(error) => {
-                found.opening = Err(error);
+                found.open_result = Err(error);
                 None
             }
         };
-        let mut is_damaged = matches!(found.opening, Err(OpenError::Damaged(_)));
-        if thoroughness == Thoroughness::Thorough {
-            match try_opening(Extent::Whole) {
+        let mut is_corrupt = matches!(found.open_result, Err(OpenError::Corrupt(_)));
+        if depth == ScanDepth::Thorough {
+            match try_open(Extent::Whole) {
                 Ok((mut whole, report)) => {
-                    is_damaged |= report.torn_tail.is_some_and(|tail| tail.below_recovery_point);
+                    is_corrupt |= report.torn_tail.is_some_and(|tail| tail.below_recovery_point);
                     if let Some(log) = &mut opened
-                        && !is_damaged
+                        && !is_corrupt
                     {
                         found.stale = log.stale_files(&mut whole)?;
                     }
                 }
-                Err(_) => is_damaged = true,
+                Err(_) => is_corrupt = true,
             }
         }
-        if is_damaged {
-            found.damage = survey(&**disk, &files, context.recovery_point)?;
+        if is_corrupt {
+            found.corruption = find_corrupt_ranges(&**disk, &files, context.recovery_point)?;
         }
         Ok(found)
     }
 
-    /// Which of this log's derived files lack something that all of the batches say.
+    /// Returns the derived files of this log that lack entries found in `whole`, a fully scanned copy.
     fn stale_files(&mut self, whole: &mut Self) -> Result<Vec<StaleFile>, StorageError> {
         let mut stale = Vec::new();
         let is_known = |entry: &crate::leader_epochs::EpochEntry| {
@@ -168,8 +168,9 @@ impl Log {
             let missing = expected.iter().filter(is_missing).count();
             if missing > 0 {
                 let path = FileName::live(base_offset, FileKind::TransactionIndex).in_dir(&self.dir);
-                let reason =
-                    format!("it lacks {missing} aborted transactions: readers would take them for committed");
+                let reason = format!(
+                    "{missing} aborted transactions are missing; consumers would treat them as committed"
+                );
                 stale.push(StaleFile { path, reason });
             }
         }
@@ -177,7 +178,7 @@ impl Log {
     }
 }
 
-/// A segment's file of batches.
+/// The log file of a segment.
 struct SegmentFile {
     base_offset: Offset,
     path: PathBuf,
@@ -200,40 +201,40 @@ fn segment_files(disk: &dyn Disk, dir: &Path) -> Result<Vec<SegmentFile>, Storag
     Ok(files)
 }
 
-/// Every damaged place of a log. What lies behind the last valid batch of all and is not known to have been synced is a torn
-/// tail, and none.
-fn survey(
+/// Finds every corrupt range of a log. Invalid bytes after the last valid batch that are not known to be
+/// synced are a torn tail, not corruption.
+fn find_corrupt_ranges(
     disk: &dyn Disk,
     files: &[SegmentFile],
     recovery_point: Offset,
-) -> Result<Vec<DamagedRange>, StorageError> {
-    let (mut damage, mut epoch) = (Vec::new(), None);
+) -> Result<Vec<CorruptRange>, StorageError> {
+    let (mut corruption, mut epoch) = (Vec::new(), None);
     for (index, segment) in files.iter().enumerate() {
         let next = files.get(index + 1).map(|next| next.base_offset);
         let file = disk.open(&segment.path, OpenMode::ReadOnly)?;
-        damage.extend(survey_segment(&file, segment, next, &mut epoch)?);
+        corruption.extend(find_corrupt_ranges_in_segment(&file, segment, next, &mut epoch)?);
     }
-    let is_tail = |range: &DamagedRange| range.resumes_at.is_none() && range.offset >= recovery_point;
-    damage.retain(|range| !is_tail(range));
-    Ok(damage)
+    let is_tail = |range: &CorruptRange| range.resumes_at.is_none() && range.offset >= recovery_point;
+    corruption.retain(|range| !is_tail(range));
+    Ok(corruption)
 }
 
-fn survey_segment(
+fn find_corrupt_ranges_in_segment(
     file: &Arc<dyn DiskFile>,
     segment: &SegmentFile,
     next: Option<Offset>,
     epoch: &mut Option<LeaderEpoch>,
-) -> Result<Vec<DamagedRange>, StorageError> {
+) -> Result<Vec<CorruptRange>, StorageError> {
     let size = u32::try_from(segment.size).unwrap_or(u32::MAX);
     let (mut headers, mut bytes) = (vec![0; SCAN_SIZE], vec![0; CHUNK_SIZE]);
     let mut reader = HeaderReader::new(file, size, Access::Wait, &mut headers);
     let end = next.unwrap_or(Offset(i64::MAX));
     let (mut position, mut expected) = (0, segment.base_offset);
     let mut previous: Option<Previous> = None;
-    let mut damage = Vec::new();
+    let mut corruption = Vec::new();
     while position < size {
         let (base_offset, epoch_before) = (segment.base_offset, *epoch);
-        let range = Range { base_offset, expected, end, epoch: epoch_before, checks_crc: true };
+        let range = BatchBounds { base_offset, expected, end, epoch: epoch_before, checks_crc: true };
         let fault = match check_batch(&mut reader, position, &range, &mut bytes)? {
             Ok(header) => {
                 let now = Previous::new(position, expected, *epoch, header);
@@ -259,25 +260,25 @@ fn survey_segment(
             BatchFault::EpochAhead { next_epoch, .. } => LeaderEpoch(next_epoch),
             _ => LeaderEpoch::UNKNOWN,
         };
-        let behind = match bad.fault {
+        let next_valid = match bad.fault {
             BatchFault::Misplaced { next, position } | BatchFault::EpochAhead { next, position, .. } => {
                 Some((position, Offset(next)))
             }
-            _ => search.run()?.map(|behind| (behind.position, behind.base_offset)),
+            _ => search.run()?.map(|next_valid| (next_valid.position, next_valid.base_offset)),
         };
-        damage.push(DamagedRange {
+        corruption.push(CorruptRange {
             path: segment.path.clone(),
             from: bad.position.into(),
-            to: behind.map_or(size, |(position, _)| position).into(),
+            to: next_valid.map_or(size, |(position, _)| position).into(),
             offset: bad.expected,
-            resumes_at: behind.map(|(_, offset)| offset).or(next),
+            resumes_at: next_valid.map(|(_, offset)| offset).or(next),
             epoch: bad.epoch_before.unwrap_or(next_epoch),
             is_epoch_only: matches!(bad.fault, BatchFault::EpochAhead { .. }),
             reason: bad.fault.to_string(),
         });
         *epoch = bad.epoch_before;
-        let Some((behind, offset)) = behind else { break };
-        (position, expected) = (behind, offset);
+        let Some((next_position, offset)) = next_valid else { break };
+        (position, expected) = (next_position, offset);
     }
-    Ok(damage)
+    Ok(corruption)
 }

@@ -1,24 +1,26 @@
-//! Tells the gaps that compaction leaves between segments from those of a power cut.
+//! The roll marker, which distinguishes offset gaps left by compaction from gaps caused by a power loss.
 //!
-//! A closed segment is synced some time after the next one has begun. A power cut may take its last batches and leave the next one, and
-//! in a compacted log that looks like the cleaner's work: the replica would go on with a hole, and lead with it one day. So for as long
-//! as a closed segment is not synced, an empty file says from which segment on there are no gaps. Nobody waits for it: directory entries
-//! reach the disk in the order in which they change.
+//! A closed segment is synced some time after the roll. A power loss may drop its last batches but keep the
+//! next segment. In a compacted log that looks like a compaction gap, so the replica would continue with
+//! missing records and might later become leader. While any closed segment is unsynced, an empty file
+//! therefore names the segment from which on there are no gaps. The marker needs no sync, because directory
+//! entries reach the disk in the order in which they change.
 
 use ottla_protocol::types::Offset;
 
 use super::Log;
 use crate::error::StorageError;
 use crate::io::OpenMode;
-use crate::layout::mark_of_gapless;
+use crate::layout::roll_marker_name;
 
 impl Log {
-    /// Whether the segment at `base_offset` is known to have ended where the next one begins.
+    /// Returns `true` if the segment at `base_offset` is known to have ended at the next segment's base
+    /// offset.
     pub(super) fn is_marked_gapless(&self, base_offset: Offset) -> bool {
         self.gapless_from.is_some_and(|from| from <= base_offset)
     }
 
-    /// A segment is about to begin at `next_base`.
+    /// Updates the marker before a roll to `next_base`.
     pub(super) fn mark_roll(&mut self, next_base: Offset) -> Result<(), StorageError> {
         if next_base != self.hole_from.unwrap_or(self.log_end_offset) {
             return self.set_gapless_from(None);
@@ -31,22 +33,22 @@ impl Log {
         Ok(())
     }
 
-    /// Segments below `end` are about to be replaced by what the cleaner has made of them.
+    /// Updates the marker before compaction replaces the segments below `end`.
     pub(super) fn mark_swap(&mut self, end: Offset) -> Result<(), StorageError> {
         let from = self.gapless_from.map(|from| from.max(end));
         self.set_gapless_from(from.filter(|from| *from < self.active().base_offset))
     }
 
-    /// Removes the mark once all closed segments are synced.
+    /// Removes the marker once all closed segments are synced.
     pub(super) fn maybe_unmark_gapless(&mut self) {
         if self.recovery_point() >= self.active().base_offset {
-            // If it stays it is still true, and goes with the next flush.
+            // If the removal fails, the marker is still correct, and the next flush retries.
             let _ = self.set_gapless_from(None);
         }
     }
 
     fn set_gapless_from(&mut self, from: Option<Offset>) -> Result<(), StorageError> {
-        let path = |offset| self.dir.join(mark_of_gapless(offset));
+        let path = |offset| self.dir.join(roll_marker_name(offset));
         match (self.gapless_from, from) {
             (None, Some(new)) => _ = self.disk.open(&path(new), OpenMode::Create)?,
             (Some(old), Some(new)) if old != new => self.disk.rename(&path(old), &path(new))?,

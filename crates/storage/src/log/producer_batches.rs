@@ -1,7 +1,8 @@
-//! The last batches of each producer, beyond the one that a snapshot has.
+//! Restores each producer's last batches, of which a snapshot holds only one.
 //!
-//! A producer that lost its connection sends up to five batches again. Kafka's snapshots have only the last batch of each, so a log
-//! that was opened from one took the others for new ones out of order. They stand in the log: right before the snapshot's offset.
+//! A producer that loses its connection resends up to five batches. Kafka's snapshot format has only the last
+//! batch of each producer, so a log loaded from it would reject the other retries as out of order. Their
+//! headers are in the log, just before the snapshot's offset.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,38 +11,40 @@ use ottla_protocol::record::legacy::AnyHeader;
 use ottla_protocol::types::{Offset, ProducerId};
 
 use super::Log;
+use crate::batch_scanner::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 use crate::error::StorageError;
 use crate::producer_state::ProducerEntry;
-use crate::walk::{Access, CHUNK_SIZE, HeaderReader, ReadFault};
 
-/// How far back batches are looked for, in bytes of the log: what a client has in flight is younger.
-const RECALL_SIZE: u32 = 512 << 10;
+/// Number of bytes before the snapshot's offset that are scanned. A client's in-flight batches are more
+/// recent than that.
+const LOOKBACK_SIZE: u32 = 512 << 10;
 
 impl Log {
-    /// Completes the producers, which are those of a snapshot at `end`. Waits for the disk.
-    pub(super) fn recall_batches(&mut self, end: Offset) -> Result<(), StorageError> {
+    /// Adds the earlier batches to the producer state that was loaded from a snapshot at `end`. Blocks on
+    /// disk I/O.
+    pub(super) fn restore_producer_batches(&mut self, end: Offset) -> Result<(), StorageError> {
         let begins_here = end <= self.segments[0].base_offset;
         if begins_here || !self.producers.has_batches() {
             return Ok(());
         }
         let mut index = self.segment_of(end.plus(-1));
-        let mut stretches = vec![self.stretch_before(index, RECALL_SIZE)?];
-        let mut left = RECALL_SIZE.saturating_sub(self.segments[index].size);
+        let mut starts = vec![self.scan_start(index, LOOKBACK_SIZE)?];
+        let mut left = LOOKBACK_SIZE.saturating_sub(self.segments[index].size);
         while left > 0 && index > 0 {
             index -= 1;
-            stretches.push(self.stretch_before(index, left)?);
+            starts.push(self.scan_start(index, left)?);
             left = left.saturating_sub(self.segments[index].size);
         }
-        let mut recalled: BTreeMap<ProducerId, ProducerEntry> = BTreeMap::new();
+        let mut scanned: BTreeMap<ProducerId, ProducerEntry> = BTreeMap::new();
         let mut buffer = vec![0; CHUNK_SIZE];
-        for (index, mut position) in stretches.into_iter().rev() {
+        for (index, mut position) in starts.into_iter().rev() {
             let (disk, dir) = (Arc::clone(&self.disk), Arc::clone(&self.dir));
             let segment = &mut self.segments[index];
             let size = segment.size;
             if size == 0 {
                 continue;
             }
-            segment.forget_from(position);
+            segment.invalidate_from(position);
             let file = segment.file(&*disk, &dir)?;
             let mut reader = HeaderReader::new(&file, size, Access::Wait, &mut buffer);
             while position < size {
@@ -51,16 +54,16 @@ impl Log {
                 }
                 position += header.size_bytes() as u32;
                 if let AnyHeader::Current(header) = header {
-                    ProducerEntry::recall(&mut recalled, &header);
+                    ProducerEntry::push_scanned(&mut scanned, &header);
                 }
             }
         }
-        self.producers.complete_batches(&recalled);
+        self.producers.complete_batches(&scanned);
         Ok(())
     }
 
-    /// A segment, and where a batch begins in it that lies about so many bytes before its end.
-    fn stretch_before(&mut self, index: usize, bytes: u32) -> Result<(usize, u32), StorageError> {
+    /// Returns `index` and the position of a batch about `bytes` before the end of that segment.
+    fn scan_start(&mut self, index: usize, bytes: u32) -> Result<(usize, u32), StorageError> {
         let size = self.segments[index].size;
         if size <= bytes {
             return Ok((index, 0));

@@ -1,8 +1,9 @@
-//! Producer snapshots that a crash has left behind the last one that can be believed: they may be torn, or of a history that was
-//! truncated.
+//! Producer snapshots found after a crash at offsets above the last trusted snapshot. They may be partly
+//! written, or describe records that were since truncated, so they are never loaded.
 //!
-//! Nobody reads them. They go with the next flush, before the recovery point passes them: removing them at once would make opening
-//! thousands of logs after a crash wait for the disk. (Logs with aborted transactions are few, and must.)
+//! The next flush deletes them, before the recovery point passes their offsets. Deleting them while opening
+//! the log would add disk waits for each of thousands of logs. The few logs with aborted transactions do
+//! delete them at once.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -14,18 +15,18 @@ use crate::error::StorageError;
 use crate::io::Disk;
 use crate::layout::{FileKind, FileName};
 
-/// The end offsets of such snapshots. Clones are the same set.
+/// The end offsets of the untrusted snapshots. Clones share the set.
 #[derive(Clone, Debug, Default)]
-pub(super) struct DoubtfulSnapshots(Option<Arc<Mutex<BTreeSet<Offset>>>>);
+pub(super) struct UntrustedSnapshots(Option<Arc<Mutex<BTreeSet<Offset>>>>);
 
-impl DoubtfulSnapshots {
+impl UntrustedSnapshots {
     pub(super) fn add(&mut self, mut offsets: BTreeSet<Offset>) {
         if !offsets.is_empty() {
             lock(self.0.get_or_insert_default()).append(&mut offsets);
         }
     }
 
-    /// A good one is about to take its place.
+    /// Removes `offset` from the set, because a valid snapshot is about to overwrite the file.
     pub(super) fn forget(&self, offset: Offset) {
         if let Some(offsets) = &self.0 {
             lock(offsets).remove(&offset);
@@ -36,7 +37,7 @@ impl DoubtfulSnapshots {
         self.0.as_ref().is_none_or(|offsets| lock(offsets).is_empty())
     }
 
-    /// Removes the files. Waits for the disk.
+    /// Deletes the files. Blocks on disk I/O.
     pub(super) fn remove(&self, disk: &dyn Disk, dir: &Path) -> Result<(), StorageError> {
         let Some(offsets) = &self.0 else { return Ok(()) };
         let mut offsets = lock(offsets);

@@ -6,7 +6,7 @@ use crate::io::Disk;
 use crate::log::{CachedRead, ReadError, ReadRequest};
 use crate::testing::*;
 
-/// Two segments of plain batches with two records each, closed and opened again.
+/// Builds and reopens a log with two segments of two-record batches.
 fn closed() -> Fixture {
     let size = batch(0, &["some value", "b"]).len() as u32;
     let mut log = Fixture::new(small_segments(4 * size));
@@ -17,7 +17,7 @@ fn closed() -> Fixture {
     log
 }
 
-/// What a reader gets who asks at `offset`: bytes, nothing or an error, after everything that had to be waited for.
+/// Fetches at `offset`, running cold reads as needed. Returns the bytes, which may be empty, or the error.
 fn fetch(log: &mut Fixture, offset: i64, max_bytes: u32) -> Result<Vec<u8>, ReadError> {
     let request = ReadRequest {
         offset: Offset(offset),
@@ -31,7 +31,7 @@ fn fetch(log: &mut Fixture, offset: i64, max_bytes: u32) -> Result<Vec<u8>, Read
             CachedRead::Empty => return Ok(Vec::new()),
             CachedRead::Cold(cold) => match cold.run() {
                 Ok(()) => None,
-                // Whoever is told of damage tries once more and takes what is left.
+                // After a corruption error, retry with a blocking read, which returns the valid prefix.
                 Err(_) => log.log().read(&request)?,
             },
         };
@@ -41,12 +41,12 @@ fn fetch(log: &mut Fixture, offset: i64, max_bytes: u32) -> Result<Vec<u8>, Read
             return Ok(bytes);
         }
     }
-    panic!("the reader waits for ever")
+    panic!("read stays cold")
 }
 
-/// One bit after the other: whoever reads gets the batches as they were written, or an error, and never anything else.
+/// Flips each bit in turn. A reader must get either the original batches or an error.
 #[test]
-fn no_flipped_bit_is_ever_served() {
+fn flipped_bit_is_never_served() {
     let mut log = closed();
     let mut count = 0;
     for name in ["00000000000000000000.log", "00000000000000000008.log"] {
@@ -55,7 +55,7 @@ fn no_flipped_bit_is_ever_served() {
         let first = if name.contains('8') { 8 } else { 0 };
         let whole = fetch(&mut log, first, u32::MAX).unwrap();
         assert_eq!(whole, good);
-        // Of the last batch's epoch only the next one can tell that it went up, and there is none in the segment.
+        // Only a following batch can reveal that an epoch is too high, and the segment's last batch has none.
         let last_epoch = (good.len() / 4 * 3 + 12) as u64;
         let is_unknown =
             |bit: u64| (last_epoch..last_epoch + 4).contains(&(bit / 8)) && bit != last_epoch * 8 + 7;
@@ -73,7 +73,7 @@ fn no_flipped_bit_is_ever_served() {
                         );
                     }
                     Err(ReadError::Storage(error)) => {
-                        assert!(error.is_damage(), "{error}");
+                        assert!(error.is_corruption(), "{error}");
                         assert_eq!(error.path, path, "the file is named");
                         errors += 1;
                     }
@@ -91,7 +91,7 @@ fn no_flipped_bit_is_ever_served() {
 }
 
 #[test]
-fn what_was_written_by_this_process_is_not_read_again() {
+fn freshly_written_data_is_not_verified() {
     let mut log = closed();
     let offset = log.append(&batch(9, &["new", "values"]));
     let before = log.disk.operations();
@@ -105,9 +105,10 @@ fn what_was_written_by_this_process_is_not_read_again() {
     assert!(log.disk.operations() - before < 3);
 }
 
-/// The system lets go of single pages though there is memory: that must not cost a segment.
+/// The kernel evicts single pages even with free memory. That must not cause a whole segment to be verified
+/// again.
 #[test]
-fn only_what_is_near_a_gap_is_read_again() {
+fn only_data_near_evicted_page_is_verified_again() {
     let mut log = Fixture::new(small_segments(64 << 20));
     let value = "x".repeat(100_000);
     for index in 0..40 {
@@ -138,9 +139,9 @@ fn only_what_is_near_a_gap_is_read_again() {
     assert!((1..=3).contains(&first) && second <= 1 && third == 0, "one page: {first} {second} {third}");
 }
 
-/// However many pages are gone, what a reader waits for is there when it asks again.
+/// However many pages are evicted, a read succeeds after its cold reads have run.
 #[test]
-fn a_reader_gets_past_any_number_of_gaps() {
+fn read_succeeds_despite_many_evicted_pages() {
     let mut log = Fixture::new(small_segments(128 << 20));
     let value = "x".repeat(400_000);
     let (batches, apart) = (160, 8);
@@ -160,7 +161,7 @@ fn a_reader_gets_past_any_number_of_gaps() {
 }
 
 #[test]
-fn a_reader_that_goes_on_finds_the_next_batches_checked() {
+fn sequential_reader_finds_next_batches_verified() {
     let mut log = closed();
     fetch(&mut log, 0, 1).unwrap();
     let request = |offset| ReadRequest {
@@ -178,10 +179,10 @@ fn a_reader_that_goes_on_finds_the_next_batches_checked() {
     assert!(log.disk.exists(Path::new(DIR)).unwrap());
 }
 
-/// Found by the comparison with the model: a stretch that was checked before a truncation reached into what was written since, and a
-/// reader got half a batch.
+/// Found by the model test: a range verified before a truncation overlapped data written after it, and a
+/// reader received a partial batch.
 #[test]
-fn a_truncation_forgets_what_was_checked() {
+fn truncation_clears_verified_ranges() {
     let mut log = Fixture::new(small_segments(10_000));
     for _ in 0..3 {
         log.append(&batch(0, &["old"]));
@@ -196,19 +197,20 @@ fn a_truncation_forgets_what_was_checked() {
     assert_eq!(fetch(&mut log, 0, u32::MAX).unwrap(), whole);
 }
 
-/// Found by the simulation: opening the indexes of a segment reads a header, and the reader found the page in the cache.
+/// Found by the simulator: opening a segment's indexes reads a header, and a later reader trusted that cached
+/// page.
 #[test]
-fn what_a_lookup_has_brought_from_the_disk_is_checked() {
+fn data_loaded_by_lookup_is_verified() {
     let mut log = closed();
     fetch(&mut log, 0, u32::MAX).unwrap();
     log.log().release_files();
     log.disk.flip_bit(&log.path("00000000000000000000.log"), 8 * 70);
     log.disk.evict();
-    assert!(matches!(fetch(&mut log, 0, u32::MAX), Err(ReadError::Storage(error)) if error.is_damage()));
+    assert!(matches!(fetch(&mut log, 0, u32::MAX), Err(ReadError::Storage(error)) if error.is_corruption()));
 }
 
 #[test]
-fn nobody_skips_the_end_of_a_batch_whose_last_offset_is_damaged() {
+fn corrupt_last_offset_does_not_skip_records() {
     /// The lowest byte of the last offset delta.
     const DELTA: u64 = 26;
     let size = batch(0, &["some value", "b"]).len() as u64;
@@ -217,13 +219,14 @@ fn nobody_skips_the_end_of_a_batch_whose_last_offset_is_damaged() {
         log.disk.flip_bit(&log.path("00000000000000000000.log"), 8 * (index * size + DELTA));
         log.disk.evict();
         let fetched = fetch(&mut log, 2 * index as i64 + 1, u32::MAX);
-        assert!(matches!(fetched, Err(ReadError::Storage(error)) if error.is_damage()), "batch {index}");
+        assert!(matches!(fetched, Err(ReadError::Storage(error)) if error.is_corruption()), "batch {index}");
     }
 }
 
-/// Seed 85 of three nodes: the follower took what it had cut off for a gap of compaction, and did not fetch it again.
+/// Simulator seed 85 with three nodes: the follower mistook the truncated offsets for a compaction gap, and
+/// did not refetch them.
 #[test]
-fn a_truncation_at_a_damaged_base_offset_leaves_no_hole() {
+fn truncation_at_corrupt_base_offset_leaves_no_gap() {
     let size = batch(0, &["some value", "b"]).len() as u64;
     for (index, byte, bit) in [(0, 5, 4), (1, 5, 4), (2, 5, 4), (0, 7, 2), (1, 7, 2)] {
         let mut log = closed();

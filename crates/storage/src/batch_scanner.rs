@@ -1,4 +1,4 @@
-//! Walking a segment from batch to batch by reading headers, and checking whole batches.
+//! Sequential scanning of a segment's batch headers, and verification of whole batches.
 
 use std::sync::Arc;
 
@@ -12,24 +12,24 @@ use crate::error::StorageError;
 use crate::io::{DiskFile, read_exact_at};
 use crate::log::ColdRead;
 
-/// What a walk that reads all of a file reads at once, in bytes.
+/// Read size in bytes for a scan of a whole file.
 pub(crate) const SCAN_SIZE: usize = 256 << 10;
-/// What a walk that reads most of a file reads at once, in bytes.
+/// Read size in bytes for a scan of most of a file.
 pub(crate) const CHUNK_SIZE: usize = 64 << 10;
-/// What is read of a batch that is too large for its neighbour to be in the same chunk.
+/// Read size in bytes for one header, used when batches are too large for two to share a chunk.
 const HEADER_READ_SIZE: usize = 64;
 
-/// Whether a read may wait for the disk.
+/// Blocking mode of a read: wait for the disk, or use only the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Access {
     Wait,
     Cached,
 }
 
-/// Why there is nothing to go on with.
+/// Failure of a read.
 #[derive(Debug)]
 pub(crate) enum ReadFault {
-    /// The bytes are not in the page cache, and the read may not wait.
+    /// The bytes are not in the page cache, and the read may not block.
     Cold(ColdRead),
     /// The disk failed.
     Storage(StorageError),
@@ -42,7 +42,7 @@ impl From<StorageError> for ReadFault {
 }
 
 impl ReadFault {
-    /// The failure of a read that may wait.
+    /// Converts the failure of a blocking read, which is never `Cold`.
     pub(crate) fn into_storage(self) -> StorageError {
         match self {
             Self::Storage(error) => error,
@@ -51,7 +51,7 @@ impl ReadFault {
     }
 }
 
-/// Reads as far as the file goes, if `access` allows it.
+/// Fills `buffer`, or reads up to the end of the file. With `Access::Cached`, fails instead of blocking.
 pub(crate) fn read_at(
     file: &Arc<dyn DiskFile>,
     access: Access,
@@ -73,21 +73,22 @@ pub(crate) struct HeaderReader<'a> {
     end: u32,
     access: Access,
     buffer: &'a mut [u8],
-    /// The bytes of the file that the buffer holds.
+    /// The file range that the buffer holds.
     held_from: u32,
     held: usize,
-    /// The last batch was so large that reading on to the next header would be a waste.
+    /// The last batch was so large that filling the whole buffer would not reach the next header.
     is_sparse: bool,
 }
 
 impl<'a> HeaderReader<'a> {
-    /// A reader with a buffer of at least 64 bytes.
+    /// Creates a reader. `buffer` must have at least 64 bytes.
     pub(crate) fn new(file: &'a Arc<dyn DiskFile>, end: u32, access: Access, buffer: &'a mut [u8]) -> Self {
-        assert!(buffer.len() >= HEADER_READ_SIZE, "room for a header");
+        assert!(buffer.len() >= HEADER_READ_SIZE, "buffer must fit a header");
         Self { file, end, access, buffer, held_from: 0, held: 0, is_sparse: false }
     }
 
-    /// The header of the batch at `position`, which lies before the end. `Ok(Err)` if there is no batch, or not all of it.
+    /// Reads the header of the batch at `position`, which must be before the end. Returns `Ok(Err)` if the
+    /// batch is invalid or incomplete.
     pub(crate) fn at(&mut self, position: u32) -> Result<Result<AnyHeader, BatchError>, ReadFault> {
         let left = (self.end - position) as usize;
         let bytes = self.bytes_at(position, left)?;
@@ -100,7 +101,7 @@ impl<'a> HeaderReader<'a> {
         Ok(if needed <= left { Ok(header) } else { Err(BatchError::Incomplete { needed, available: left }) })
     }
 
-    /// The whole batch at `position`, if the buffer has room for it.
+    /// Returns the whole batch at `position` if it fits the buffer.
     pub(crate) fn whole(&mut self, position: u32, size: usize) -> Result<Option<&[u8]>, ReadFault> {
         let is_held = position >= self.held_from && (position - self.held_from) as usize + size <= self.held;
         if !is_held {
@@ -113,7 +114,7 @@ impl<'a> HeaderReader<'a> {
         Ok(self.buffer[..self.held].get(at..at + size))
     }
 
-    /// Reads `size` bytes from `position` on into the buffer; fewer at the end.
+    /// Reads up to `size` bytes at `position` into the buffer.
     fn fill(&mut self, position: u32, size: usize) -> Result<(), ReadFault> {
         let size = size.min((self.end - position) as usize);
         self.held = 0;
@@ -137,7 +138,7 @@ impl<'a> HeaderReader<'a> {
     }
 }
 
-/// What is wrong with a batch in a file.
+/// Defect of a batch in a segment file.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum BatchFault {
     #[error(transparent)]
@@ -158,8 +159,8 @@ pub(crate) enum BatchFault {
     Range(i64),
 }
 
-/// Checks the CRC of the batch with this header, which the reader has read and which lies wholly in the file. O(size), in
-/// pieces of the buffer's size.
+/// Verifies the CRC of a batch whose header `reader` has read and which lies entirely within the file.
+/// O(size), in chunks of the buffer's size.
 pub(crate) fn check_crc(
     reader: &mut HeaderReader<'_>,
     position: u32,
@@ -199,7 +200,7 @@ fn crc_fault(mismatch: ottla_protocol::record::batch::CrcMismatch) -> BatchFault
     BatchFault::Crc { stored: mismatch.stored, computed: mismatch.computed }
 }
 
-/// The bytes of a batch that lies wholly in the file.
+/// Reads a batch that lies entirely within the file.
 pub(crate) fn read_batch(
     file: &Arc<dyn DiskFile>,
     position: u32,
@@ -210,7 +211,8 @@ pub(crate) fn read_batch(
     Ok(bytes)
 }
 
-/// The transaction marker in a control batch of a producer; `None` if compaction has emptied it, or it holds something else.
+/// Reads the transaction marker of a producer's control batch. Returns `None` if compaction has emptied the
+/// batch or it holds another control record.
 pub(crate) fn read_marker(
     file: &Arc<dyn DiskFile>,
     position: u32,
@@ -223,12 +225,12 @@ pub(crate) fn read_marker(
     Ok(BatchView::first_of(&bytes).ok().and_then(|batch| parse_marker(header, batch.records_bytes())))
 }
 
-/// Whether a batch may hold a transaction marker.
+/// Returns `true` if a batch may hold a transaction marker.
 pub(crate) fn holds_marker(header: &BatchHeader) -> bool {
     header.attributes.is_control() && header.has_producer_id()
 }
 
-/// The transaction marker in the records of a control batch.
+/// Parses the transaction marker in the records of a control batch.
 pub(crate) fn parse_marker(header: &BatchHeader, records: &[u8]) -> Option<EndTransactionMarker> {
     let record = ottla_protocol::record::records(records, header.record_count).next()?.ok()?;
     EndTransactionMarker::from_record(record.key, record.value).ok().flatten()

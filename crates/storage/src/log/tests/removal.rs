@@ -7,7 +7,7 @@ use crate::leader_epochs::{EpochEnd, EpochEntry};
 use crate::log::RetentionReason;
 use crate::testing::*;
 
-/// Nine batches of two records each, in segments of three batches; epoch 1 begins at offset 8.
+/// Builds nine two-record batches, three per segment. Epoch 1 starts at offset 8.
 fn nine_batches() -> Fixture {
     let size = batch(0, &["a", "b"]).len() as u32;
     let mut log = Fixture::new(small_segments(3 * size));
@@ -23,7 +23,7 @@ fn bases(log: &mut Fixture) -> Vec<i64> {
 }
 
 #[test]
-fn truncation_cuts_at_a_batch_border() {
+fn truncation_ends_at_batch_boundary() {
     for (offset, end, segments) in
         [(18, 18, 3), (17, 16, 3), (13, 12, 3), (12, 12, 3), (11, 10, 2), (6, 6, 2), (1, 0, 1), (0, 0, 1)]
     {
@@ -42,7 +42,7 @@ fn truncation_cuts_at_a_batch_border() {
 }
 
 #[test]
-fn a_log_that_was_cut_and_written_in_a_later_epoch_is_newer_than_a_longer_one() {
+fn log_with_later_epoch_is_newer_than_longer_log() {
     let (mut old, mut log) = (nine_batches(), nine_batches());
     assert!(!log.log().is_newer_than(old.log()), "they are equal");
     let _ = log.log().truncate_to(Offset(12), at(0).wall).unwrap();
@@ -54,7 +54,7 @@ fn a_log_that_was_cut_and_written_in_a_later_epoch_is_newer_than_a_longer_one() 
 }
 
 #[test]
-fn truncation_beyond_the_end_forgets_epochs_without_records_only() {
+fn truncation_beyond_end_removes_only_empty_epochs() {
     let mut log = nine_batches();
     log.log().assign_leader_epoch(LeaderEpoch(7));
     assert_eq!(log.log().latest_epoch(), Some(LeaderEpoch(7)));
@@ -65,7 +65,7 @@ fn truncation_beyond_the_end_forgets_epochs_without_records_only() {
 }
 
 #[test]
-fn truncation_takes_epochs_and_producers_back() {
+fn truncation_rolls_back_epochs_and_producers() {
     let mut log = Fixture::new(small_segments(10_000));
     log.append(&idempotent(1, 0, 0, 2));
     log.epoch = 1;
@@ -76,12 +76,12 @@ fn truncation_takes_epochs_and_producers_back() {
     assert!(unlink.is_empty());
     assert_eq!(log.log().leader_epochs(), [EpochEntry { epoch: LeaderEpoch(0), start_offset: Offset(0) }]);
     assert_eq!(log.log().last_stable_offset(Offset(2)), Offset(2));
-    assert_eq!(log.append(&idempotent(1, 0, 2, 1)), 2, "the sequence goes on from there");
+    assert_eq!(log.append(&idempotent(1, 0, 2, 1)), 2, "the sequence continues from there");
     assert_eq!(log.log().producers().len(), 1);
 }
 
 #[test]
-fn truncation_moves_the_recovery_point_back() {
+fn truncation_lowers_recovery_point() {
     let mut log = nine_batches();
     log.flush();
     assert_eq!(log.log().recovery_point(), Offset(18));
@@ -97,7 +97,7 @@ fn truncation_moves_the_recovery_point_back() {
 }
 
 #[test]
-fn truncation_below_the_first_segment_starts_over() {
+fn truncation_below_first_segment_restarts_log() {
     let mut log = nine_batches();
     log.log().advance_log_start_offset(Offset(12));
     drop(log.log().delete_old_segments(Offset(18), at(0).wall).unwrap());
@@ -108,7 +108,7 @@ fn truncation_below_the_first_segment_starts_over() {
 }
 
 #[test]
-fn a_log_can_be_started_over_anywhere() {
+fn full_truncation_restarts_log_at_any_offset() {
     for start in [None, Some(Offset(10))] {
         let mut log = nine_batches();
         let unlink = log.log().truncate_fully_and_start_at(Offset(40), start, at(0).wall).unwrap();
@@ -127,7 +127,7 @@ fn a_log_can_be_started_over_anywhere() {
 }
 
 #[test]
-fn an_epoch_ends_where_the_next_begins() {
+fn epoch_ends_at_start_of_next_epoch() {
     let mut log = nine_batches();
     let end =
         |epoch, end_offset| Some(EpochEnd { epoch: LeaderEpoch(epoch), end_offset: Offset(end_offset) });
@@ -138,7 +138,7 @@ fn an_epoch_ends_where_the_next_begins() {
 }
 
 #[test]
-fn segments_below_the_log_start_go() {
+fn segments_below_log_start_are_deleted() {
     let mut log = nine_batches();
     assert!(log.log().advance_log_start_offset(Offset(7)));
     assert!(!log.log().advance_log_start_offset(Offset(7)));
@@ -154,7 +154,7 @@ fn segments_below_the_log_start_go() {
 }
 
 #[test]
-fn old_and_surplus_segments_go() {
+fn segments_are_deleted_by_time_and_size() {
     let mut log = nine_batches();
     let mut config = (*log.config).clone();
     config.retention_ms = Some(1000);
@@ -175,7 +175,7 @@ fn old_and_surplus_segments_go() {
 }
 
 #[test]
-fn when_all_segments_go_a_new_one_begins_first() {
+fn deleting_all_segments_rolls_first() {
     let mut log = nine_batches();
     let mut config = (*log.config).clone();
     config.retention_ms = Some(0);
@@ -192,7 +192,7 @@ fn when_all_segments_go_a_new_one_begins_first() {
 }
 
 #[test]
-fn retention_survives_a_restart() {
+fn time_retention_works_after_restart() {
     let mut log = nine_batches();
     let mut config = (*log.config).clone();
     config.retention_ms = Some(1000);
@@ -204,7 +204,7 @@ fn retention_survives_a_restart() {
 }
 
 #[test]
-fn a_deleted_log_is_renamed_and_then_removed() {
+fn deleted_log_is_renamed_and_then_removed() {
     let mut log = nine_batches();
     let unlink = log.log.take().unwrap().delete(Uuid::from_u128(0xabcd)).unwrap();
     let names = |log: &Fixture| {
@@ -221,7 +221,7 @@ fn a_deleted_log_is_renamed_and_then_removed() {
 }
 
 #[test]
-fn a_log_goes_on_under_another_name() {
+fn log_stays_usable_after_rename() {
     let mut log = nine_batches();
     let stray = std::path::Path::new("/data/orders-0.0000000000000000000000000000abcd-stray");
     log.log().rename_dir(stray).unwrap();
@@ -233,9 +233,10 @@ fn a_log_goes_on_under_another_name() {
     assert_eq!(log.log().recovery_point(), Offset(19));
 }
 
-/// Found by the comparison with the model, and by power cuts: what is missing before the first new batch is taken for lost.
+/// Found by the model test and the crash tests: recovery treats an offset gap before the first new batch as
+/// lost data.
 #[test]
-fn a_truncation_in_the_middle_of_a_batch_leaves_no_hole() {
+fn truncation_inside_batch_leaves_no_gap() {
     let mut log = nine_batches();
     log.flush();
     drop(log.log().truncate_to(Offset(11), at(0).wall).unwrap());
@@ -248,7 +249,7 @@ fn a_truncation_in_the_middle_of_a_batch_leaves_no_hole() {
 }
 
 #[test]
-fn a_truncation_in_the_batch_that_is_deleted_in_part_takes_the_log_start_along() {
+fn truncation_inside_partly_deleted_batch_lowers_log_start() {
     let mut log = nine_batches();
     log.log().advance_log_start_offset(Offset(9));
     drop(log.log().truncate_to(Offset(9), at(0).wall).unwrap());
@@ -256,11 +257,11 @@ fn a_truncation_in_the_batch_that_is_deleted_in_part_takes_the_log_start_along()
 }
 
 #[test]
-fn a_segment_that_compaction_has_emptied_does_not_stop_retention() {
+fn segment_emptied_by_compaction_does_not_block_retention() {
     let mut log = nine_batches();
     log.log().roll(at(0).wall).unwrap();
     log.restart_cleanly();
-    // As a compaction leaves it whose records are all superseded.
+    // Empty the segment, as compaction does when all of its records are superseded.
     log.disk.corrupt(&log.path("00000000000000000000.log"), Vec::clear);
     for kind in ["index", "timeindex"] {
         log.disk.corrupt(&log.path(&format!("00000000000000000000.{kind}")), Vec::clear);
@@ -275,7 +276,7 @@ fn a_segment_that_compaction_has_emptied_does_not_stop_retention() {
 }
 
 #[test]
-fn a_truncation_that_is_tried_again_knows_the_open_transactions() {
+fn retried_truncation_restores_open_transactions() {
     for after in 0..60 {
         let mut log = Fixture::new(small_segments(10_000));
         log.append(&transactional(7, 0, 0, 2));
@@ -285,7 +286,7 @@ fn a_truncation_that_is_tried_again_knows_the_open_transactions() {
         log.flush();
         log.disk.inject(Fault { operation: None, after, count: 1, kind: FaultKind::TooManyFiles });
         match log.log().truncate_to(Offset(3), at(0).wall) {
-            Err(error) if !error.is_passing() => continue,
+            Err(error) if !error.is_transient() => continue,
             Err(_) => drop(log.log().truncate_to(Offset(3), at(0).wall).unwrap()),
             Ok(unlink) => drop(unlink),
         }

@@ -1,0 +1,117 @@
+//! The incarnation file, which lets a broker prove after a process crash that it has lost no records.
+//!
+//! The controller assumes that a broker without a clean shutdown has lost records, and removes it from the
+//! eligible leader replicas (KIP-966). But the writes of a killed process survive in the page cache; only a
+//! machine crash or a disk failure loses them. The broker therefore writes its epoch to every log directory,
+//! together with the current [`Disk::lifetime`]. If the lifetime is unchanged at the next start, the broker
+//! registers with that epoch, as after a clean shutdown. The file needs no sync: any crash that loses it may
+//! have lost records too.
+//!
+//! Apache Kafka ignores the file. It assigns new broker epochs, so a stale file does not cover anything that
+//! Kafka has done since.
+
+use std::io::IoSlice;
+use std::path::Path;
+
+use ottla_protocol::types::Uuid;
+use serde_json::{Value, json};
+
+use crate::error::StorageError;
+use crate::io::{Disk, OpenMode, read_file};
+use crate::layout::{INCARNATION, TEMPORARY_SUFFIX};
+
+const FILE_SIZE_MAX: u64 = 64 << 10;
+
+/// Contents of the incarnation file: the broker incarnation that last used a log directory.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct IncarnationFile {
+    /// Broker epoch of that incarnation.
+    pub broker_epoch: i64,
+    /// Incarnation id of a process that has started since. It may have registered, but has not opened any
+    /// log.
+    pub successor: Option<Uuid>,
+}
+
+/// Reads the incarnation file. Returns `None` if it is missing or unreadable, or if writes may have been lost
+/// since it was written. Blocks on disk I/O.
+pub fn read_if_intact(disk: &dyn Disk, log_dir: &Path) -> Option<IncarnationFile> {
+    let lifetime = disk.lifetime(log_dir)?;
+    let bytes = read_file(disk, &log_dir.join(INCARNATION), FILE_SIZE_MAX).ok()??;
+    let incarnation: Value = serde_json::from_slice(&bytes).ok()?;
+    let broker_epoch = incarnation.get("brokerEpoch")?.as_i64()?;
+    let successor = incarnation.get("successor").and_then(|id| id.as_str()?.parse().ok());
+    (incarnation.get("lifetime")?.as_str()? == lifetime)
+        .then_some(IncarnationFile { broker_epoch, successor })
+}
+
+/// Records that this incarnation uses the log directory. The file is replaced atomically but not synced. May
+/// block if the disk is busy.
+pub fn write(disk: &dyn Disk, log_dir: &Path, incarnation: IncarnationFile) -> Result<(), StorageError> {
+    let Some(lifetime) = disk.lifetime(log_dir) else { return remove(disk, log_dir) };
+    let successor = incarnation.successor.map(|id| id.to_string());
+    let incarnation = json!({ "version": 0, "brokerEpoch": incarnation.broker_epoch, "lifetime": lifetime, "successor": successor });
+    let temporary = log_dir.join(format!("{INCARNATION}{TEMPORARY_SUFFIX}"));
+    disk.open(&temporary, OpenMode::Truncate)?
+        .write_at(&[IoSlice::new(incarnation.to_string().as_bytes())], 0)?;
+    disk.rename(&temporary, &log_dir.join(INCARNATION))
+}
+
+/// Removes the incarnation file after possible data loss, so that the next incarnation does not claim to be
+/// intact.
+pub fn remove(disk: &dyn Disk, log_dir: &Path) -> Result<(), StorageError> {
+    disk.remove_file(&log_dir.join(INCARNATION)).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::io::posix::PosixDisk;
+    use crate::io::simulated::{CrashMode, SimulatedDisk};
+
+    const DIR: &str = "/data";
+
+    const EXAMPLE: IncarnationFile = IncarnationFile { broker_epoch: 42, successor: Some(Uuid([7; 16])) };
+
+    fn disk_with_file() -> SimulatedDisk {
+        let disk = SimulatedDisk::new(0);
+        disk.create_dir_all(Path::new(DIR)).unwrap();
+        disk.sync_dir(Path::new("/")).unwrap();
+        write(&disk, Path::new(DIR), EXAMPLE).unwrap();
+        disk
+    }
+
+    #[test]
+    fn file_is_valid_after_process_kill_but_not_after_power_loss() {
+        let disk = disk_with_file();
+        disk.crash(CrashMode::ProcessKill);
+        assert_eq!(read_if_intact(&disk, Path::new(DIR)), Some(EXAMPLE));
+        // A machine crash invalidates the file even if it was synced.
+        disk.sync_all(Path::new(DIR)).unwrap();
+        for crash_mode in [CrashMode::KeepPrefix, CrashMode::LoseUnsynced] {
+            disk.crash(crash_mode);
+            assert!(disk.exists(&Path::new(DIR).join(INCARNATION)).unwrap());
+            assert_eq!(read_if_intact(&disk, Path::new(DIR)), None, "{crash_mode:?}");
+        }
+    }
+
+    #[test]
+    fn removed_or_malformed_file_is_ignored() {
+        let disk = disk_with_file();
+        remove(&disk, Path::new(DIR)).unwrap();
+        assert_eq!(read_if_intact(&disk, Path::new(DIR)), None);
+        for content in ["", "{", "[]", r#"{"version":0,"brokerEpoch":42}"#, r#"{"lifetime":"0"}"#] {
+            let disk = disk_with_file();
+            disk.corrupt(&Path::new(DIR).join(INCARNATION), |bytes| *bytes = content.as_bytes().to_vec());
+            assert_eq!(read_if_intact(&disk, Path::new(DIR)), None, "{content}");
+        }
+    }
+
+    #[test]
+    fn real_directory_keeps_lifetime_while_mounted() {
+        let dir = tempfile::tempdir().unwrap();
+        let lifetime = PosixDisk.lifetime(dir.path());
+        assert_eq!(lifetime, PosixDisk.lifetime(dir.path()));
+        write(&PosixDisk, dir.path(), EXAMPLE).unwrap();
+        assert_eq!(read_if_intact(&PosixDisk, dir.path()), lifetime.map(|_| EXAMPLE));
+    }
+}
