@@ -47,7 +47,7 @@ pub struct BrokerBudgets {
 }
 
 impl BrokerBudgets {
-    /// Unused budgets for a process with this much memory.
+    /// Creates unused budgets for a process with the given memory.
     #[must_use]
     pub fn new(process_memory: ProcessMemory) -> Self {
         Self { process_memory, ..Self::default() }

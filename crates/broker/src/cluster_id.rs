@@ -19,7 +19,7 @@ pub(crate) struct MismatchLog {
 }
 
 impl MismatchLog {
-    /// A log for a node of the cluster `cluster_id`.
+    /// Creates the log for a node of the cluster `cluster_id`.
     pub(crate) fn new(cluster_id: String) -> Self {
         Self { cluster_id, received: LogThrottle::default(), sent: LogThrottle::default() }
     }

@@ -1,7 +1,8 @@
-//! What stands in log directories, what is wrong with it, and what a start would do: `ottla doctor`.
+//! Offline diagnosis of log directories for `ottla doctor`: their content, their problems, and the effect of
+//! the next startup.
 //!
-//! Nothing is changed: whatever a start would write is written to an [`OverlayDisk`]. What can be mended is offered as a
-//! [`Repair`], which whoever asked for it runs.
+//! The diagnosis changes nothing: all writes that a startup would make go to an [`OverlayDisk`]. A repairable
+//! finding carries a [`Repair`], which the caller may run.
 
 mod directory;
 mod finding;
@@ -24,10 +25,10 @@ pub use finding::{Finding, Repair, Severity};
 
 use crate::quorum_host::read_image;
 
-/// What a log directory holds.
+/// Summary of one log directory.
 #[derive(Clone, Debug)]
 pub struct DirectoryReport {
-    /// Where it is.
+    /// The directory's path.
     pub path: PathBuf,
     /// `cluster.id`, if it is formatted.
     pub cluster_id: Option<String>,
@@ -35,59 +36,60 @@ pub struct DirectoryReport {
     pub node_id: Option<BrokerId>,
     /// `directory.id`.
     pub directory_id: Option<DirectoryId>,
-    /// Whether a broker has it locked: what is told may have changed meanwhile, and nothing can be repaired.
+    /// `true` if a broker holds the lock. The report may then be out of date, and nothing can be repaired.
     pub is_in_use: bool,
-    /// Whether the last stop was clean.
+    /// `true` if the last shutdown was clean.
     pub was_clean: bool,
-    /// Whether the metadata log is here.
+    /// `true` if the directory holds the metadata log.
     pub has_metadata_log: bool,
     /// Every replica, by name.
     pub replicas: Vec<ReplicaReport>,
-    /// Room on the file system: of all, and free.
+    /// Total and free space of the file system, in bytes.
     pub space: Option<(u64, u64)>,
 }
 
 impl DirectoryReport {
-    /// Size of all replicas' batches, in bytes.
+    /// Returns the size of all replicas' batches, in bytes.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.replicas.iter().map(|replica| replica.size).sum()
     }
 }
 
-/// What one replica's folder holds.
+/// Summary of one replica directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaReport {
-    /// The folder's name, such as `orders-0`.
+    /// The directory name, such as `orders-0`.
     pub name: String,
     /// Size of its batches in bytes.
     pub size: u64,
-    /// Count of its segments.
+    /// Number of segments.
     pub segment_count: usize,
-    /// First offset that may be read, and offset of the next append; `None` if it cannot be opened.
+    /// Log start offset and log end offset; `None` if the log cannot be opened.
     pub offsets: Option<(i64, i64)>,
 }
 
-/// Everything that was found.
+/// The result of [`examine`].
 #[derive(Clone, Debug, Default)]
 pub struct Diagnosis {
-    /// The directories, in the order in which they were named.
+    /// The directories, in the order given.
     pub directories: Vec<DirectoryReport>,
-    /// How many topics the metadata log knows, if one was found and can be read.
+    /// Number of topics, if a readable metadata log was found.
     pub topic_count: Option<usize>,
-    /// What there is to say, in the order in which it was found.
+    /// The findings, in the order of discovery.
     pub findings: Vec<Finding>,
 }
 
 impl Diagnosis {
-    /// Whether something is wrong.
+    /// Returns `true` if any finding is a [`Severity::Problem`].
     #[must_use]
     pub fn has_problems(&self) -> bool {
         self.findings.iter().any(|finding| finding.severity == Severity::Problem)
     }
 }
 
-/// Looks at log directories of one broker. `progress` is told the name of each replica before it is looked at.
+/// Examines the log directories of one broker. `progress` is called with the path of each replica before it
+/// is examined.
 #[must_use]
 pub fn examine(
     disk: &Arc<dyn Disk>,
@@ -100,15 +102,15 @@ pub fn examine(
     let image = read_metadata(disk, paths, now, &mut diagnosis);
     diagnosis.topic_count = image.as_ref().map(|image| image.topics.iter().count());
     for path in paths {
-        let looking = directory::Looking { disk, path, image: image.as_ref(), thoroughness, now };
-        let report = looking.run(&mut diagnosis.findings, progress);
+        let check = directory::DirectoryCheck { disk, path, image: image.as_ref(), thoroughness, now };
+        let report = check.run(&mut diagnosis.findings, progress);
         diagnosis.directories.extend(report);
     }
     directory::check_agreement(&diagnosis.directories, &mut diagnosis.findings);
     diagnosis
 }
 
-/// The cluster's state, if one of the directories has the metadata log.
+/// Returns the metadata image, if one of the directories has a readable metadata log.
 fn read_metadata(
     disk: &Arc<dyn Disk>,
     paths: &[PathBuf],
@@ -123,8 +125,8 @@ fn read_metadata(
             Some(image)
         }
         Err(error) => {
-            let start = "the broker does not start";
-            diagnosis.findings.push(Finding::problem(&dir, error.to_string()).with_start(start));
+            let at_start = "the broker does not start";
+            diagnosis.findings.push(Finding::problem(&dir, error.to_string()).with_start(at_start));
             None
         }
     }

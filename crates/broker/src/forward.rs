@@ -1,8 +1,8 @@
-//! Requests that only the active controller answers, on their way there and back.
+//! Forwarding of requests to the active controller.
 //!
-//! Clients' requests travel in envelopes, the broker's own as they are. Each kind has one connection, and keeps
-//! its order. What meets no controller, or one that has lost its office, is sent again to the next one, until its
-//! deadline. As in Kafka a request whose connection broke may so be carried out twice.
+//! Client requests are wrapped in envelopes; the broker's own requests are sent unwrapped. Each kind has one
+//! connection and keeps its order. A request that reaches no controller, or one that has resigned, is retried
+//! until its deadline. As in Kafka, a request whose connection closed may therefore be executed twice.
 //!
 //! Source: Kafka `NodeToControllerRequestThread`, `ForwardingManager`.
 
@@ -24,73 +24,74 @@ use ottla_protocol::wire::{Reader, Writer};
 use crate::message::NodeRequest;
 use crate::request::RequestContext;
 
-/// Most requests on their way. Each holds its body, which counts in its connection's budget already.
+/// Maximum number of queued and in-flight requests. Their bodies are already charged to their connections'
+/// memory budgets.
 const REQUESTS_MAX: usize = 10_000;
-/// How long to leave a controller alone that did not want a request, or did not answer.
+/// Backoff after `NOT_CONTROLLER` or a failed attempt.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
-/// The one version of envelopes.
+/// The only version of the Envelope API.
 const ENVELOPE_VERSION: i16 = 0;
 
-/// A request as the active controller shall get it.
+/// A request that is encoded for the active controller.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outgoing {
-    /// The number by which its answer is known.
+    /// The id that identifies its response.
     pub id: u64,
-    /// The API that it calls.
+    /// The API to call.
     pub api_key: ApiKey,
-    /// The one version that `body` is in.
+    /// The version in which `body` is encoded.
     pub api_version: i16,
     /// Everything after the header.
     pub body: Bytes,
-    /// When nobody waits for the answer any more.
+    /// The time at which the request expires.
     pub deadline: Monotonic,
 }
 
-/// What became of a request.
+/// A forwarded request with its result.
 #[derive(Debug)]
 pub struct Forwarded {
     /// The request.
     pub request: NodeRequest,
-    /// Its whole response frame, or why there is none: after `UNSUPPORTED_VERSION` the client's connection is closed, so
-    /// that it asks for the versions anew.
+    /// The complete response frame, or an error. After `UNSUPPORTED_VERSION` the client's connection is
+    /// closed, so that the client negotiates versions again.
     pub result: Result<Vec<u8>, ErrorCode>,
 }
 
 #[derive(Debug)]
-struct OnItsWay {
+struct InFlightForward {
     request: NodeRequest,
     deadline: Monotonic,
     is_sent: bool,
 }
 
-/// The requests on their way.
+/// Queue of the requests that are being forwarded.
 #[derive(Debug, Default)]
 pub struct Forwarder {
-    /// By the numbers in which they came.
-    requests: BTreeMap<u64, OnItsWay>,
+    /// The requests by id, which is their arrival order.
+    requests: BTreeMap<u64, InFlightForward>,
     next_id: u64,
     retry_at: Monotonic,
 }
 
 impl Forwarder {
-    /// Nothing is on its way.
+    /// Creates an empty forwarder.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// Takes a request over. Gives it back if too many are on their way.
+    /// Queues a request. Returns it to the caller if the queue is full.
     #[must_use]
     pub fn forward(&mut self, request: NodeRequest, deadline: Monotonic) -> Option<NodeRequest> {
         if self.requests.len() >= REQUESTS_MAX {
             return Some(request);
         }
-        self.requests.insert(self.next_id, OnItsWay { request, deadline, is_sent: false });
+        self.requests.insert(self.next_id, InFlightForward { request, deadline, is_sent: false });
         self.next_id += 1;
         None
     }
 
-    /// The next request to send to the active controller, if one is known.
+    /// Returns the next request to send. Call it only while an active controller is known.
     pub fn poll_outgoing(&mut self, now: Monotonic) -> Option<Outgoing> {
         if self.retry_at > now {
             return None;
@@ -98,7 +99,7 @@ impl Forwarder {
         let (id, next) = self.requests.iter_mut().find(|(_, request)| !request.is_sent)?;
         next.is_sent = true;
         let context = &next.request.context;
-        let (api_key, api_version, body) = if is_clients(context.api_key) {
+        let (api_key, api_version, body) = if is_client_api(context.api_key) {
             let mut body = Writer::new();
             envelope::seal(&next.request).encode(&mut body, ENVELOPE_VERSION);
             (ApiKey::Envelope, ENVELOPE_VERSION, Bytes::from(body.into_vec()))
@@ -108,52 +109,54 @@ impl Forwarder {
         Some(Outgoing { id: *id, api_key, api_version, body, deadline: next.deadline })
     }
 
-    /// The active controller has answered with this body. `None` if nobody waits, or the request goes out again.
-    pub fn answered(&mut self, id: u64, body: &Bytes, now: Monotonic) -> Option<Forwarded> {
+    /// Handles a response body from the active controller. Returns `None` if the request has expired or will
+    /// be retried.
+    pub fn on_response(&mut self, id: u64, body: &Bytes, now: Monotonic) -> Option<Forwarded> {
         let sent = self.requests.get(&id)?;
         let context = &sent.request.context;
-        let result = if is_clients(context.api_key) {
+        let result = if is_client_api(context.api_key) {
             envelope::open_response(body, ENVELOPE_VERSION)
         } else {
-            own_response(context, body)
+            inter_node_response(context, body)
         };
         if matches!(result, Err(ErrorCode::NOT_CONTROLLER)) {
-            self.failed(id, now);
+            self.on_failure(id, now);
             return None;
         }
-        // What is wrong between broker and controller is none of the client's business.
+        // Errors between broker and controller are not exposed to the client.
         let result = result.map_err(|code| {
             if code == ErrorCode::UNSUPPORTED_VERSION {
                 return code;
             }
-            tracing::warn!(%code, api = %context.api_key, "the active controller does not take a forwarded request");
+            tracing::warn!(%code, api = %context.api_key, "forwarded request rejected by the active controller");
             ErrorCode::UNKNOWN_SERVER_ERROR
         });
         let request = self.requests.remove(&id)?.request;
         Some(Forwarded { request, result })
     }
 
-    /// The request met no active controller: it goes out again after a while.
-    pub fn failed(&mut self, id: u64, now: Monotonic) {
+    /// Handles an attempt that reached no active controller. The request is retried after a backoff.
+    pub fn on_failure(&mut self, id: u64, now: Monotonic) {
         if let Some(request) = self.requests.get_mut(&id) {
             request.is_sent = false;
             self.retry_at = now + RETRY_BACKOFF;
         }
     }
 
-    /// The quorum has another leader: what waits need not wait longer.
+    /// Ends the backoff, because the quorum has a new leader.
     pub fn controller_changed(&mut self) {
         self.retry_at = Monotonic(0);
     }
 
-    /// This node is the active controller itself, or stops: whatever is not under way is handed back, in order.
+    /// Removes and returns, in order, all requests that are not in flight. Used when this node becomes the
+    /// active controller.
     pub fn take_unsent(&mut self) -> Vec<NodeRequest> {
         let unsent: Vec<_> =
             self.requests.iter().filter(|(_, request)| !request.is_sent).map(|(id, _)| *id).collect();
         unsent.iter().filter_map(|id| self.requests.remove(id)).map(|request| request.request).collect()
     }
 
-    /// A request whose deadline has passed. Call it until there is none.
+    /// Removes and returns a request whose deadline has passed. Call it until it returns `None`.
     pub fn poll_expired(&mut self, now: Monotonic) -> Option<Forwarded> {
         let (id, _) = self.requests.iter().find(|(_, request)| request.deadline <= now)?;
         let id = *id;
@@ -161,22 +164,23 @@ impl Forwarder {
         Some(Forwarded { request, result: Err(ErrorCode::REQUEST_TIMED_OUT) })
     }
 
-    /// When there is something to send again, or to give up.
+    /// Returns the time of the next retry or expiry.
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         let deadline = self.requests.values().map(|request| request.deadline).min();
-        let waits = self.requests.values().any(|request| !request.is_sent);
-        deadline.unwrap_or(Monotonic::NEVER).min(if waits { self.retry_at } else { Monotonic::NEVER })
+        let has_unsent = self.requests.values().any(|request| !request.is_sent);
+        deadline.unwrap_or(Monotonic::NEVER).min(if has_unsent { self.retry_at } else { Monotonic::NEVER })
     }
 }
 
-/// Whether clients call the API: their requests travel in envelopes.
-fn is_clients(api: ApiKey) -> bool {
+/// Returns `true` for client APIs, whose requests are sent in envelopes.
+fn is_client_api(api: ApiKey) -> bool {
     api.is_forwardable() && !api.is_cluster_action()
 }
 
-/// The response frame to a request between nodes. Their responses all begin with a throttle time and an error code.
-fn own_response(context: &RequestContext, body: &Bytes) -> Result<Vec<u8>, ErrorCode> {
+/// Builds the response frame of an inter-node request. All such responses begin with a throttle time and an
+/// error code.
+fn inter_node_response(context: &RequestContext, body: &Bytes) -> Result<Vec<u8>, ErrorCode> {
     let mut reader = Reader::new(body);
     let code = reader.i32().and_then(|_| reader.i16()).map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;
     if ErrorCode::from(code) == ErrorCode::NOT_CONTROLLER {

@@ -1,14 +1,15 @@
-//! The level of `kraft.version`, which is no part of the metadata: the control plane knows it, and ApiVersions shows it.
+//! The level of `kraft.version`. It is not part of the metadata image: the control plane sets it, and
+//! ApiVersions reports it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI16, Ordering};
 
-/// One level that the control plane and the shards of a node share.
+/// The level, shared between the control plane and the shards of a node.
 #[derive(Clone, Debug, Default)]
 pub struct KRaftLevel(Arc<AtomicI16>);
 
 impl KRaftLevel {
-    /// The level that counts for this node: 0 with static voters.
+    /// Returns the level in effect on this node: 0 with static voters.
     #[must_use]
     pub fn get(&self) -> i16 {
         self.0.load(Ordering::Relaxed)

@@ -1,8 +1,12 @@
-//! The control plane of one broker: the metadata log, the controller, and the image that it publishes.
+//! The control plane of one node: the metadata log, the controller, and the metadata image that it publishes.
 //!
-//! A change goes `decide` (against everything that has been appended) → append → sync → commit → `replay` → image →
-//! [`NodeEffect::Publish`] → [`NodeEffect::Respond`]. Nothing is published or answered before its records are on the
-//! disk; requests that come while a sync runs share the next one.
+//! A metadata change passes through `decide` (against all appended records) → append → sync → commit →
+//! `replay` → image → [`NodeEffect::Publish`] → [`NodeEffect::Respond`]. No image or response leaves before
+//! its records are on disk. Requests that arrive during a sync share the next sync.
+//!
+//! A node runs in one of two modes. In *single-node mode* it is the only voter and the only broker, and the
+//! broker calls the controller directly. In *cluster mode* the broker reaches the active controller over the
+//! network, even if that is the same node.
 //!
 //! ```text
 //! host:  Node::boot ──► image ──► shards open their logs ──► NodeMessage::ShardReady (each) ──► NodeEffect::Ready
@@ -37,83 +41,84 @@ use crate::peer::{PeerChannel, PeerResponse};
 use crate::quorum_host::{QuorumEvent, QuorumJobDone};
 use crate::request::ShardId;
 use boot::{
-    Directories, Identity, NodeParts, booted_log_dirs, check_each_once, inventory_or_offline, take_inventory,
+    Directories, Identity, NodeParts, booted_log_dirs, check_no_duplicate_replicas, inventory_or_offline,
+    take_inventory,
 };
-use checkpoints::CheckpointBook;
-use control_plane::{Committed, ControlPlane, with_context};
+use checkpoints::CheckpointWriter;
+use control_plane::{Committed, QuorumController, with_context};
+use controller_channel::{ControllerChannel, RegistrationInfo};
+use failure_detector::{FailureDetector, ReachableBrokers};
 use job::{Work, WorkDone};
-use member::{Introduction, Member};
-use requests::Waiting;
+use requests::DelayedResponse;
 use snapshots::SnapshotSchedule;
-use suspicion::{Acquaintances, Suspicions};
 
 mod boot;
 mod brokers;
 mod checkpoints;
 mod control_plane;
+mod controller_channel;
 mod directories;
+pub mod failure_detector;
 pub mod format;
 mod job;
 pub mod lifecycle;
-mod member;
 mod messages;
 mod registration;
 mod requests;
 mod size_limit;
 mod snapshots;
 mod stop;
-pub mod suspicion;
 #[cfg(test)]
 mod tests;
 mod warnings;
 
-pub use boot::{AutoFormat, BootError, Booted, NodeSetup, settle_interrupted_moves};
-pub(crate) use boot::{mend_topic_id, why_stray};
+pub use boot::{AutoFormat, BootError, Booted, NodeSetup, recover_interrupted_moves};
+pub(crate) use boot::{repair_topic_id, stray_reason};
 pub use job::{NodeJob, NodeJobDone};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
-pub use registration::{Claimant, claim};
+pub use registration::{JoiningNode, claim};
 
-/// How far the node has come in its life.
+/// Stage of the node between startup and shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// Waits for a controller to register it, and for the cluster's state.
+    /// Waiting to be registered by the active controller and to catch up with the metadata log.
     Joining,
-    /// Waits for the shards to open their logs.
+    /// Waiting for the shards to open their logs.
     Starting,
-    /// Serves.
+    /// Serving clients.
     Running,
-    /// Waits for the controller to give its leaderships to others, until then at most.
-    Departing(Monotonic),
-    /// Waits for the shards to close their logs.
+    /// Waiting, until the deadline, for the controller to move this broker's leaderships away.
+    ControlledShutdown(Monotonic),
+    /// Waiting for the shards to close their logs.
     StoppingShards,
-    /// Waits for the last records to be committed, or for another node to lead the quorum, until then at most.
-    LeavingOffice(Monotonic),
-    /// Closes the log directories, of which so many are left.
+    /// Waiting, until the deadline, for the last records to commit or for another node to lead the quorum.
+    Resigning(Monotonic),
+    /// Closing the log directories; holds the number that are still open.
     Closing(usize),
-    /// Does nothing more.
+    /// Stopped or failed. All input is ignored.
     Ended,
 }
 
-/// What the broker wants to be.
+/// The state that the broker requests in a heartbeat.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wish {
+enum DesiredBrokerState {
     Fenced,
     Unfenced,
     ShutDown,
 }
 
-/// A log directory that was online at start.
+/// A log directory that was online at startup.
 #[derive(Debug)]
 struct LogDirHandle {
     index: usize,
     path: PathBuf,
     directory_id: DirectoryId,
-    /// Whether it is one of `log.dirs`, and not there for the metadata log alone.
+    /// `true` if the directory is in `log.dirs`; `false` if it holds only the metadata log.
     holds_replicas: bool,
     has_failed: bool,
 }
 
-/// One broker's control plane. Made by [`Node::boot`].
+/// The control plane state machine of one node. Created by [`Node::boot`].
 #[derive(Debug)]
 pub struct Node {
     disk: Arc<dyn Disk>,
@@ -121,61 +126,70 @@ pub struct Node {
     broker_epoch: i64,
     shard_count: usize,
     /// `None` once the metadata log is closed.
-    control: Option<ControlPlane>,
-    /// What it takes to live with other controllers; `None` while this one is the only one.
-    member: Option<Box<Member>>,
-    /// What it takes to become one of several.
-    introduction: Option<Introduction>,
+    control: Option<QuorumController>,
+    /// The channel to the active controller; `None` in single-node mode.
+    controller_channel: Option<Box<ControllerChannel>>,
+    /// The registrations to send when the node enters cluster mode; `None` once it has.
+    registration_info: Option<RegistrationInfo>,
     /// `controller.listener.names`.
     controller_listeners: Vec<String>,
     metadata_dir: PathBuf,
     log_dirs: Vec<LogDirHandle>,
-    checkpoints: CheckpointBook,
+    checkpoints: CheckpointWriter,
     published: Arc<MetadataImage>,
-    /// Answers that wait for their records to be committed, by the offset that they wait for.
-    waiting: VecDeque<Waiting>,
+    /// Responses that wait for their records to commit, ordered by the offset that they wait for.
+    delayed: VecDeque<DelayedResponse>,
     phase: Phase,
     shards_ready: BTreeSet<ShardId>,
     shards_stopped: BTreeSet<ShardId>,
-    /// Every shard that has stopped closed its logs properly.
+    /// `true` while every stopped shard has closed its logs cleanly.
     is_stop_clean: bool,
     /// See [`NodeInput::Stalled`].
     is_stalled: bool,
     snapshots: SnapshotSchedule,
     size_limit: size_limit::MetadataSizeLimit,
-    suspicions: Suspicions,
+    failure_detector: FailureDetector,
     rejection_log: crate::log_throttle::LogThrottle,
-    acquaintances: Acquaintances,
+    reachable_brokers: ReachableBrokers,
     random: Random,
     log_levels: Arc<LogLevels>,
     kraft_version: KRaftLevel,
     /// The time of the last input.
     now: Now,
-    /// Jobs that are under way.
+    /// Number of jobs in progress.
     jobs: usize,
     effects: VecDeque<NodeEffect>,
 }
 
 impl Node {
     fn new(parts: NodeParts, now: Now) -> Self {
-        let NodeParts { disk, identity, config, control, introduction, member, published, random, .. } =
-            parts;
+        let NodeParts {
+            disk,
+            identity,
+            config,
+            control,
+            registration_info,
+            controller_channel,
+            published,
+            random,
+            ..
+        } = parts;
         let NodeParts { shard_count, metadata_dir, .. } = parts;
-        let behind_snapshot = control.behind_snapshot();
-        let phase = if member.is_some() { Phase::Joining } else { Phase::Starting };
+        let bytes_after_snapshot = control.bytes_after_snapshot();
+        let phase = if controller_channel.is_some() { Phase::Joining } else { Phase::Starting };
         Self {
-            checkpoints: CheckpointBook::new(Vec::new(), &config.log_manager, 0, now.mono),
+            checkpoints: CheckpointWriter::new(Vec::new(), &config.log_manager, 0, now.mono),
             identity,
             broker_epoch: -1,
             shard_count: usize::from(shard_count),
             control: Some(control),
-            introduction,
-            member,
+            registration_info,
+            controller_channel,
             controller_listeners: config.node.controller_listener_names.clone(),
             metadata_dir,
             log_dirs: Vec::new(),
             published,
-            waiting: VecDeque::new(),
+            delayed: VecDeque::new(),
             phase,
             shards_ready: BTreeSet::new(),
             shards_stopped: BTreeSet::new(),
@@ -183,14 +197,14 @@ impl Node {
             is_stalled: false,
             snapshots: SnapshotSchedule {
                 config: config.metadata_log,
-                bytes_since: behind_snapshot,
+                bytes_since: bytes_after_snapshot,
                 last: now.mono,
                 clean_at: Monotonic::NEVER,
             },
             size_limit: size_limit::MetadataSizeLimit::new(parts.process_memory),
-            suspicions: Suspicions::default(),
+            failure_detector: FailureDetector::default(),
             rejection_log: Default::default(),
-            acquaintances: Acquaintances::default(),
+            reachable_brokers: ReachableBrokers::default(),
             random,
             log_levels: Arc::default(),
             kraft_version: KRaftLevel::default(),
@@ -201,26 +215,31 @@ impl Node {
         }
     }
 
-    /// Begins with what was found at boot.
+    /// Finishes booting: processes the initial image and queues the first effects.
     fn begin(&mut self) {
         let empty = MetadataImage::default();
         let all = MetadataChanges::between(&empty, &self.published);
         warnings::warn_of_ignored(&empty, &self.published, &all, self.identity.node_id);
-        if self.member.as_ref().is_some_and(|member| member.broker.is_none()) {
-            // A controller without a broker has nobody to wait for.
+        if self
+            .controller_channel
+            .as_ref()
+            .is_some_and(|controller_channel| controller_channel.broker.is_none())
+        {
+            // A controller-only node has no shards to wait for.
             self.phase = Phase::Running;
             self.effects.push_back(NodeEffect::Ready);
         }
         self.schedule_cleaning();
-        self.greet_brokers();
-        if let Err(failure) = self.settle() {
+        self.probe_new_brokers();
+        if let Err(failure) = self.drain_quorum_events() {
             self.fail(failure);
         }
-        self.speak();
+        self.send_due_requests();
         self.run_quorum_jobs();
     }
 
-    /// Looks through the log directories, of which the broker has the replicas of `image`. What the shards need of them.
+    /// Scans the log directories for the replicas that `image` assigns to this broker. Returns the input that
+    /// the shards need to open their logs.
     fn open_log_dirs(
         &mut self,
         config: &BrokerConfig,
@@ -228,7 +247,7 @@ impl Node {
         clean_shutdowns: Vec<Result<Option<CleanShutdown>, StorageError>>,
         image: &MetadataImage,
     ) -> Result<Vec<BootedLogDir>, BootError> {
-        // A node with other controllers has only now learned the current dynamic configs.
+        // In cluster mode the current dynamic configs were not known at boot.
         let layers = self.control().layers(image);
         check_startup(&layers)?;
         warnings::warn_of_overridden_min_isr(&layers);
@@ -241,12 +260,12 @@ impl Node {
             })?);
         }
         let mut booted = booted_log_dirs(&directories, &inventories);
-        let unneeded = settle_interrupted_moves(&*self.disk, image, self.identity.node_id, &mut booted)?;
+        let unneeded = recover_interrupted_moves(&*self.disk, image, self.identity.node_id, &mut booted)?;
         inventories[0].to_remove.extend(unneeded);
         if booted.iter().all(|dir| dir.is_offline) {
             return Err(BootError::NoLogDirs(config.node.log_dirs.clone()));
         }
-        check_each_once(&booted)?;
+        check_no_duplicate_replicas(&booted)?;
         let (mut checkpoint_dirs, mut to_remove) = (Vec::new(), Vec::new());
         for (directory, inventory) in directories.online.into_iter().zip(inventories) {
             let path = directory.dir.path();
@@ -261,19 +280,20 @@ impl Node {
             to_remove.extend(inventory.to_remove);
         }
         self.checkpoints =
-            CheckpointBook::new(checkpoint_dirs, &config.log_manager, self.shard_count, self.now.mono);
+            CheckpointWriter::new(checkpoint_dirs, &config.log_manager, self.shard_count, self.now.mono);
         for failed in self.log_dirs.iter().filter(|handle| handle.has_failed) {
             self.checkpoints.fail(failed.index);
         }
-        self.note_life();
+        self.write_incarnation_files();
         if !to_remove.is_empty() {
             let disk = Arc::clone(&self.disk);
-            self.run(Work::RemoveFolders { disk, folders: to_remove });
+            self.run(Work::RemoveDirs { disk, dirs: to_remove });
         }
         Ok(booted)
     }
 
-    /// Tells the node a fact. Take its effects afterwards: the more facts come in between, the more of them share a sync.
+    /// Handles one input. Call [`Self::poll_effect`] afterwards; all inputs handled before that call share
+    /// one sync.
     pub fn handle(&mut self, input: NodeInput, now: Now) {
         if self.phase == Phase::Ended {
             return;
@@ -285,15 +305,15 @@ impl Node {
                 self.allocate_producer_ids(shard)
             }
             NodeInput::JobDone(done) => self.job_done(done),
-            NodeInput::PeerResponse(response) => self.peer_answered(&response),
+            NodeInput::PeerResponse(response) => self.on_peer_response(&response),
             NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection }) => {
-                if self.control.as_ref().is_some_and(ControlPlane::is_active) {
-                    self.heartbeats_ended(connection);
+                if self.control.as_ref().is_some_and(QuorumController::is_active) {
+                    self.on_heartbeat_connection_closed(connection);
                 }
                 Ok(())
             }
             NodeInput::FromShard(NodeMessage::Checkpoints { shard, entries }) => {
-                // One more shard may serve other nodes, and has no logs.
+                // The extra shard that serves other nodes has no logs.
                 if usize::from(shard.0) < self.shard_count {
                     self.checkpoints.update(shard, entries);
                 }
@@ -311,11 +331,9 @@ impl Node {
             NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir }) => self.log_dir_failed(log_dir),
             NodeInput::Stalled { is_stalled } => {
                 if is_stalled {
-                    tracing::error!(
-                        "a shard or the metadata log is blocked: the broker stops its heartbeats"
-                    );
+                    tracing::error!("a shard or the metadata log is blocked; suspending broker heartbeats");
                 } else {
-                    tracing::info!("the broker is no longer blocked");
+                    tracing::info!("the broker is no longer blocked; resuming heartbeats");
                 }
                 self.is_stalled = is_stalled;
                 Ok(())
@@ -331,14 +349,14 @@ impl Node {
             }
             NodeInput::Tick => self.tick(),
         };
-        let handled = handled.and_then(|()| self.settle()).and_then(|()| self.maybe_close());
+        let handled = handled.and_then(|()| self.drain_quorum_events()).and_then(|()| self.maybe_close());
         match handled {
-            Ok(()) => self.speak(),
+            Ok(()) => self.send_due_requests(),
             Err(failure) => self.fail(failure),
         }
     }
 
-    /// The next thing that the host must do, or `None` if there is nothing more for now.
+    /// Returns the next effect for the host to perform, or `None` if there is none at the moment.
     pub fn poll_effect(&mut self) -> Option<NodeEffect> {
         loop {
             if self.effects.is_empty()
@@ -348,53 +366,56 @@ impl Node {
                 self.fail(failure);
             }
             match self.effects.pop_front()? {
-                // What this node asked a former active controller, and has decided itself: nobody waits for the answer.
-                NodeEffect::Respond(response) if response.shard == member::OWN => {}
+                // This node addressed the request to a previous active controller and has since handled it
+                // itself. No shard waits for the response.
+                NodeEffect::Respond(response) if response.shard == controller_channel::OWN => {}
                 effect => return Some(effect),
             }
         }
     }
 
-    /// When to call `handle` with [`NodeInput::Tick`] at the latest.
+    /// Returns the latest time at which to call [`Self::handle`] with [`NodeInput::Tick`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
-        let waiting =
-            || self.waiting.iter().map(|waiting| waiting.deadline).min().unwrap_or(Monotonic::NEVER);
+        let delayed =
+            || self.delayed.iter().map(|response| response.deadline).min().unwrap_or(Monotonic::NEVER);
         let quorum = || {
-            let quorum =
-                self.control.as_ref().map_or(Monotonic::NEVER, |control| control.quorum.poll_deadline());
-            quorum.min(self.member_deadline()).min(self.upkeep_deadline())
+            let quorum = self
+                .control
+                .as_ref()
+                .map_or(Monotonic::NEVER, |control| control.metadata_log.poll_deadline());
+            quorum.min(self.controller_channel_deadline()).min(self.periodic_tasks_deadline())
         };
         match self.phase {
-            Phase::Joining => waiting().min(quorum()),
-            Phase::Starting => waiting().min(self.checkpoints.deadline()).min(quorum()),
-            Phase::Departing(until) => waiting().min(quorum()).min(until),
+            Phase::Joining => delayed().min(quorum()),
+            Phase::Starting => delayed().min(self.checkpoints.deadline()).min(quorum()),
+            Phase::ControlledShutdown(until) => delayed().min(quorum()).min(until),
             Phase::Running => {
-                waiting().min(quorum()).min(self.checkpoints.deadline()).min(self.snapshot_deadline())
+                delayed().min(quorum()).min(self.checkpoints.deadline()).min(self.snapshot_deadline())
             }
-            // Checkpoints and snapshots are for the end now.
-            Phase::StoppingShards => waiting().min(quorum()),
-            // What comes later than `until` comes with a job that ends.
-            Phase::LeavingOffice(until) if until > self.now.mono => waiting().min(quorum()).min(until),
-            Phase::LeavingOffice(_) => waiting().min(quorum()),
+            // Periodic checkpoints and snapshots end when the shutdown begins.
+            Phase::StoppingShards => delayed().min(quorum()),
+            // After `until`, the shutdown only waits for jobs, and their completion wakes the node.
+            Phase::Resigning(until) if until > self.now.mono => delayed().min(quorum()).min(until),
+            Phase::Resigning(_) => delayed().min(quorum()),
             Phase::Ended | Phase::Closing(_) => Monotonic::NEVER,
         }
     }
 
-    /// The cluster's state that was published last.
+    /// Returns the most recently published metadata image.
     #[must_use]
     pub fn image(&self) -> &Arc<MetadataImage> {
         &self.published
     }
 
-    /// The epoch in which this node leads the metadata quorum, if it does.
+    /// Returns the quorum epoch if this node is the quorum leader.
     #[must_use]
-    pub fn led_epoch(&self) -> Option<LeaderEpoch> {
+    pub fn quorum_leader_epoch(&self) -> Option<LeaderEpoch> {
         let quorum = self.control.as_ref()?.quorum.quorum();
         quorum.is_leader().then(|| quorum.epoch())
     }
 
-    fn control(&mut self) -> &mut ControlPlane {
+    fn control(&mut self) -> &mut QuorumController {
         self.control.as_mut().expect("the metadata log is open")
     }
 
@@ -405,25 +426,26 @@ impl Node {
 
     fn run_quorum_jobs(&mut self) {
         let now = self.now.mono;
-        while let Some(job) = self.control.as_mut().and_then(|control| control.quorum.poll_job(now)) {
+        while let Some(job) = self.control.as_mut().and_then(|control| control.metadata_log.poll_job(now)) {
             self.run(Work::Quorum(job));
         }
     }
 
-    /// Begins what waits for the disk and is due: called when the host has told everything that it knows.
+    /// Starts the disk jobs that are due. Called once the host has delivered all pending inputs.
     fn begin_jobs(&mut self) -> Result<(), NodeFailure> {
         let now = self.now;
-        // Until the shards are ready nobody waits for what boot appended: the unfencing shares its sync.
-        let may_wait = self.phase == Phase::Starting && self.member.is_none();
+        // Nothing depends on the records appended at boot until the shards are ready, so those records share
+        // the sync of the unfencing record.
+        let may_defer_write = self.phase == Phase::Starting && self.controller_channel.is_none();
         if let Some(control) = &mut self.control {
-            let written = if may_wait { Ok(()) } else { control.write(now) };
-            control.quorum.settle(now)?;
-            control.quorum.maybe_sync(now)?;
-            control.quorum.settle(now)?;
+            let written = if may_defer_write { Ok(()) } else { control.write(now) };
+            control.metadata_log.drain_effects(now)?;
+            control.metadata_log.maybe_sync(now)?;
+            control.metadata_log.drain_effects(now)?;
             if let Err(error) = written {
-                self.cannot_write(error)?;
+                self.on_write_error(error)?;
             }
-            self.settle()?;
+            self.drain_quorum_events()?;
         }
         self.run_quorum_jobs();
         if matches!(self.phase, Phase::Starting | Phase::Running) {
@@ -435,7 +457,7 @@ impl Node {
     }
 
     fn fail(&mut self, failure: NodeFailure) {
-        tracing::error!(%failure, "the control plane ends");
+        tracing::error!(%failure, "fatal control plane error; shutting down");
         self.phase = Phase::Ended;
         self.effects.clear();
         self.effects.push_back(NodeEffect::Fatal(failure));
@@ -447,14 +469,14 @@ impl Node {
             WorkDone::Quorum(done) => {
                 let was_snapshot = matches!(done, QuorumJobDone::Snapshot(_));
                 let now = self.now;
-                self.control().quorum.handle(done, now)?;
+                self.control().metadata_log.handle(done, now)?;
                 if was_snapshot { self.clean() } else { Ok(()) }
             }
             WorkDone::Checkpoints { log_dir, result } => {
                 self.checkpoints.written(log_dir);
                 match result {
                     Err(error) if error.is_passing() => {
-                        tracing::warn!(%error, "checkpoint files are written later");
+                        tracing::warn!(%error, "failed to write checkpoint files; will retry");
                         self.checkpoints.write_again(log_dir);
                         Ok(())
                     }
@@ -462,8 +484,8 @@ impl Node {
                 }
             }
             WorkDone::Closed { log_dir, result } => {
-                if let Phase::Closing(left) = &mut self.phase {
-                    *left -= 1;
+                if let Phase::Closing(remaining) = &mut self.phase {
+                    *remaining -= 1;
                 }
                 let result = result.or_else(|error| self.directory_error(log_dir, &error));
                 if self.phase == Phase::Closing(0) {
@@ -472,39 +494,41 @@ impl Node {
                 }
                 result
             }
-            WorkDone::FoldersRemoved(result) => {
+            WorkDone::DirsRemoved(result) => {
                 if let Err(error) = result {
-                    tracing::warn!(%error, "a deleted replica's folder cannot be removed");
+                    tracing::warn!(%error, "failed to remove the directory of a deleted replica");
                 }
                 Ok(())
             }
         }
     }
 
-    /// Another node has answered, or cannot.
-    fn peer_answered(&mut self, response: &PeerResponse) -> Result<(), NodeFailure> {
+    /// Handles the response to a request to another node, or the failure of that request.
+    fn on_peer_response(&mut self, response: &PeerResponse) -> Result<(), NodeFailure> {
         let now = self.now;
         match (response.channel, &mut self.control) {
             (_, None) => Ok(()),
-            (PeerChannel::Quorum, Some(control)) => Ok(control.quorum.peer_answered(response, now)?),
+            (PeerChannel::Quorum, Some(control)) => {
+                Ok(control.metadata_log.on_peer_response(response, now)?)
+            }
             (PeerChannel::Lifecycle, Some(_)) if brokers::is_probe(response) => {
-                self.broker_probed(response);
+                self.on_probe_response(response);
                 Ok(())
             }
-            _ => self.controller_answered(response),
+            _ => self.on_controller_response(response),
         }
     }
 
-    /// Does what the quorum wants of the control plane, and takes over what became committed.
-    fn settle(&mut self) -> Result<(), NodeFailure> {
+    /// Handles all pending events of the metadata log, then applies newly committed records.
+    fn drain_quorum_events(&mut self) -> Result<(), NodeFailure> {
         loop {
             let Some(control) = &mut self.control else { return Ok(()) };
-            let Some(event) = control.quorum.poll_event() else { break };
+            let Some(event) = control.metadata_log.poll_event() else { break };
             match event {
                 QuorumEvent::Send(request) => self.effects.push_back(NodeEffect::SendToPeer(request)),
                 QuorumEvent::Respond(response) => self.effects.push_back(NodeEffect::Respond(response)),
                 QuorumEvent::Fetched(batch) => control.fetched(batch),
-                QuorumEvent::Cut(end) => control.cut(end),
+                QuorumEvent::Truncated(end) => control.truncate(end),
                 QuorumEvent::Reloaded(image) => {
                     let committed = control.reload(*image, &self.published);
                     self.publish(committed);
@@ -513,44 +537,44 @@ impl Node {
             }
         }
         if let Some(control) = &self.control {
-            self.kraft_version.set(control.quorum.quorum().membership().kraft_version().level());
+            self.kraft_version.set(control.metadata_log.quorum().membership().kraft_version().level());
         }
         self.commit()
     }
 
-    /// This node leads the quorum, or does so no more.
+    /// Activates or deactivates the controller after a role change in the quorum.
     fn role_changed(&mut self, epoch: LeaderEpoch, role: Role, end: Offset) -> Result<(), NodeFailure> {
         let now = self.now;
         let control = self.control();
         if control.is_active() {
-            tracing::info!(%epoch, "this node is the active controller no more");
-            control.leave_office(end);
+            tracing::info!(%epoch, "resigned as the active controller");
+            control.resign(end);
             // The quorum has grown, and another node is about to lead it.
-            self.become_member();
-            for waiting in std::mem::take(&mut self.waiting) {
-                let is_of_node = waiting
+            self.enter_cluster_mode();
+            for delayed in std::mem::take(&mut self.delayed) {
+                let is_on_controller_listener = delayed
                     .listener()
                     .is_none_or(|listener| self.controller_listeners.iter().any(|name| **name == *listener));
-                match waiting.handed_over(is_of_node) {
-                    Ok(answer) => self.effects.push_back(answer),
+                match delayed.on_resign(is_on_controller_listener) {
+                    Ok(effect) => self.effects.push_back(effect),
                     Err(request) => self.forward(*request),
                 }
             }
         }
-        self.become_member();
+        self.enter_cluster_mode();
         let control = self.control();
-        // What lies behind may have changed the role again.
-        let quorum = control.quorum.quorum();
+        // Events that are still queued may have changed the role again.
+        let quorum = control.metadata_log.quorum();
         if matches!(role, Role::Leader { .. }) && quorum.is_leader() && quorum.epoch() == epoch {
-            control.take_office(now)?;
-            tracing::info!(%epoch, "this node is the active controller");
-            self.take_back_forwarded()?;
+            control.activate(now)?;
+            tracing::info!(%epoch, "became the active controller");
+            self.handle_unsent_forwards()?;
             self.suspect_brokers();
         }
         Ok(())
     }
 
-    /// Publishes what became committed, and answers those who waited for it.
+    /// Publishes newly committed records and sends the responses that waited for them.
     fn commit(&mut self) -> Result<(), NodeFailure> {
         let committed = self.control().commit()?;
         let is_new = committed.is_some();
@@ -559,15 +583,15 @@ impl Node {
         if let Some(committed) = committed {
             self.publish(committed);
         }
-        // Some wait only for what the quorum itself has written, such as the first record of an epoch.
-        let high_watermark = self.control().quorum.high_watermark();
-        while self.waiting.front().is_some_and(|waiting| waiting.end_offset <= high_watermark) {
-            let waiting = self.waiting.pop_front().expect("there is a first one");
-            self.effects.push_back(waiting.into_effect());
+        // Some responses wait only for a control record, such as the first record of an epoch.
+        let high_watermark = self.control().metadata_log.high_watermark();
+        while self.delayed.front().is_some_and(|delayed| delayed.end_offset <= high_watermark) {
+            let delayed = self.delayed.pop_front().expect("the queue is not empty");
+            self.effects.push_back(delayed.into_effect());
         }
         if has_new_configs && self.phase == Phase::Running {
-            // Directories may have been cordoned.
-            self.tell_of_directories();
+            // `cordoned.log.dirs` may have changed.
+            self.report_directories();
         }
         if is_new {
             self.maybe_snapshot();
@@ -586,83 +610,86 @@ impl Node {
         }
         self.published = image;
         self.maybe_serve();
-        self.meet_others();
-        self.greet_brokers();
-        self.hear_of_leavers();
+        self.maybe_enter_cluster_mode();
+        self.probe_new_brokers();
+        self.acknowledge_controlled_shutdowns();
         self.register_directories();
     }
 
-    /// Appends what was decided. `None` if it is too much for one batch.
+    /// Appends the records of a controller decision. Returns `None` if they do not fit one batch.
     fn append<R>(&mut self, outcome: Outcome<R>) -> Option<(R, Offset)> {
         let now = self.now.wall;
         let appended = self.control().append(outcome, now);
-        appended.inspect_err(|error| tracing::error!(%error, "a change of the metadata is refused")).ok()
+        appended.inspect_err(|error| tracing::error!(%error, "metadata change rejected")).ok()
     }
 
-    /// On a full disk those who wait for what could not be written are refused. Everything else is fatal.
-    fn cannot_write(&mut self, error: StorageError) -> Result<(), NodeFailure> {
+    /// Handles a failed write of the metadata log. After a transient error, such as a full disk, the requests
+    /// whose records were not written fail. Any other error is fatal.
+    fn on_write_error(&mut self, error: StorageError) -> Result<(), NodeFailure> {
         if !error.is_passing() {
             return Err(error.into());
         }
-        tracing::error!(%error, "changes of the metadata are refused");
-        let end = self.control().quorum.next_offset();
-        for waiting in std::mem::take(&mut self.waiting) {
-            if waiting.end_offset <= end {
-                self.waiting.push_back(waiting);
+        tracing::error!(%error, "failed to write the metadata log; rejecting pending changes");
+        let end = self.control().metadata_log.next_offset();
+        for delayed in std::mem::take(&mut self.delayed) {
+            if delayed.end_offset <= end {
+                self.delayed.push_back(delayed);
             } else {
-                self.effects.push_back(waiting.into_refusal(ErrorCode::KAFKA_STORAGE_ERROR));
+                self.effects.push_back(delayed.into_error(ErrorCode::KAFKA_STORAGE_ERROR));
             }
         }
         Ok(())
     }
 
-    /// Sends the effect once everything below `end_offset` is committed.
-    fn wait(&mut self, waiting: Waiting) {
-        if waiting.end_offset <= self.control().quorum.high_watermark() || has_bug(Bug::AnswerBeforeCommit) {
-            self.effects.push_back(waiting.into_effect());
+    /// Sends the response once all records below its `end_offset` are committed.
+    fn respond_after_commit(&mut self, delayed: DelayedResponse) {
+        let is_committed = delayed.end_offset <= self.control().metadata_log.high_watermark();
+        if is_committed || has_bug(Bug::AnswerBeforeCommit) {
+            self.effects.push_back(delayed.into_effect());
         } else {
-            self.waiting.push_back(waiting);
+            self.delayed.push_back(delayed);
         }
     }
 
     fn shard_ready(&mut self, shard: ShardId) -> Result<(), NodeFailure> {
         if usize::from(shard.0) >= self.shard_count {
-            // It serves other nodes, and has no logs.
+            // This is the extra shard that serves other nodes. It has no logs.
             return Ok(());
         }
         self.shards_ready.insert(shard);
         if self.phase != Phase::Starting || self.shards_ready.len() < self.shard_count {
             return Ok(());
         }
-        if self.member.is_some() {
+        if self.controller_channel.is_some() {
             self.logs_are_open();
             return Ok(());
         }
         self.phase = Phase::Running;
         if !self.failed_log_dirs().is_empty() {
-            // Before the election that the unfencing is: replicas in them are no candidates.
-            self.heartbeat(Wish::Fenced);
+            // Unfencing elects leaders, and replicas in failed directories must not be candidates: report
+            // those first.
+            self.heartbeat(DesiredBrokerState::Fenced);
         }
-        let appended = self.heartbeat(Wish::Unfenced);
+        let appended = self.heartbeat(DesiredBrokerState::Unfenced);
         let end_offset = match appended {
             Some((response, end_offset)) if !response.is_fenced && response.error_code == 0 => end_offset,
             Some((response, _)) => return Err(NodeFailure::Fenced(response.error_code.into())),
             None => return Err(NodeFailure::Fenced(ErrorCode::UNKNOWN_SERVER_ERROR)),
         };
-        self.wait(Waiting::ready(end_offset));
+        self.respond_after_commit(DelayedResponse::ready(end_offset));
         Ok(())
     }
 
-    /// What this broker says of itself and of its log directories, decided as if it had sent it.
-    fn heartbeat(&mut self, wish: Wish) -> Option<(BrokerHeartbeatResponse, Offset)> {
+    /// Passes a heartbeat of the local broker directly to the local controller (single-node mode).
+    fn heartbeat(&mut self, desired: DesiredBrokerState) -> Option<(BrokerHeartbeatResponse, Offset)> {
         let request = BrokerHeartbeatRequest {
             broker_id: self.identity.node_id.0,
             broker_epoch: self.broker_epoch,
-            current_metadata_offset: self.control().quorum.next_offset().0,
+            current_metadata_offset: self.control().metadata_log.next_offset().0,
             offline_log_dirs: self.failed_log_dirs(),
             cordoned_log_dirs: self.cordoned_log_dirs(),
-            want_fence: wish == Wish::Fenced,
-            want_shut_down: wish == Wish::ShutDown,
+            want_fence: desired == DesiredBrokerState::Fenced,
+            want_shut_down: desired == DesiredBrokerState::ShutDown,
         };
         let (now, seed) = (self.now, self.random.next_u64());
         let controller = &mut self.control().controller;
@@ -677,7 +704,7 @@ impl Node {
             broker_epoch: self.broker_epoch,
         };
         if !control.is_active() {
-            self.ask_controller(Some(shard), &request);
+            self.send_to_controller(Some(shard), &request);
             return Ok(());
         }
         let outcome = self.control().controller.allocate_producer_ids(&request);
@@ -690,38 +717,43 @@ impl Node {
             None => (Err(ErrorCode::UNKNOWN_SERVER_ERROR), Offset::ZERO),
         };
         let deadline = self.now.mono + requests::TIMEOUT_DEFAULT;
-        self.wait(Waiting::producer_ids(end_offset, deadline, shard, block));
+        self.respond_after_commit(DelayedResponse::producer_ids(end_offset, deadline, shard, block));
         Ok(())
     }
 
     fn tick(&mut self) -> Result<(), NodeFailure> {
         if let Some(control) = &mut self.control {
-            control.quorum.tick(self.now)?;
+            control.metadata_log.tick(self.now)?;
         }
-        // It may have found out that it leads the quorum no more: then nothing is decided here.
-        self.settle()?;
-        self.tick_member()?;
+        // The tick may have ended this node's quorum leadership; the controller must resign before it decides
+        // anything.
+        self.drain_quorum_events()?;
+        self.tick_controller_channel()?;
         let now = self.now.mono;
-        let mut left = VecDeque::new();
-        for waiting in std::mem::take(&mut self.waiting) {
-            if waiting.deadline <= now {
-                self.effects.push_back(waiting.into_refusal(ErrorCode::REQUEST_TIMED_OUT));
+        let mut remaining = VecDeque::new();
+        for delayed in std::mem::take(&mut self.delayed) {
+            if delayed.deadline <= now {
+                self.effects.push_back(delayed.into_error(ErrorCode::REQUEST_TIMED_OUT));
             } else {
-                left.push_back(waiting);
+                remaining.push_back(delayed);
             }
         }
-        self.waiting = left;
-        if matches!(self.phase, Phase::Running | Phase::Joining | Phase::Starting | Phase::Departing(_)) {
+        self.delayed = remaining;
+        if matches!(
+            self.phase,
+            Phase::Running | Phase::Joining | Phase::Starting | Phase::ControlledShutdown(_)
+        ) {
             self.probe_brokers();
-            self.upkeep();
+            self.run_periodic_tasks();
             if self.snapshots.clean_at <= now {
                 self.clean()?;
             }
             self.maybe_snapshot();
-        } else if self.phase == Phase::StoppingShards && self.member.is_some() {
-            // It may lead the others to the end, and a slow disk may keep its shards for long.
+        } else if self.phase == Phase::StoppingShards && self.controller_channel.is_some() {
+            // This node may stay the active controller until it exits, and a slow disk can delay its shards
+            // for a long time.
             self.probe_brokers();
-            self.upkeep();
+            self.run_periodic_tasks();
         }
         Ok(())
     }

@@ -1,15 +1,13 @@
-//! What a node says to other nodes of the cluster: requests as data, which the host sends.
+//! Requests to other nodes of the cluster, as data that the host sends.
 //!
-//! Both machines of a broker speak so: they hand out a [`PeerRequest`] as an effect
-//! ([`NodeEffect::SendToPeer`](crate::node::NodeEffect::SendToPeer),
-//! [`ShardEffect::SendToPeer`](crate::shard::ShardEffect::SendToPeer)), and get exactly one [`PeerResponse`] for it
-//! ([`NodeInput::PeerResponse`](crate::node::NodeInput::PeerResponse),
-//! [`ShardInput::PeerResponse`](crate::shard::ShardInput::PeerResponse)), at the latest when its timeout has passed.
+//! The control plane and the shards emit a [`PeerRequest`] as an effect (`NodeEffect::SendToPeer`,
+//! `ShardEffect::SendToPeer`). Each gets exactly one [`PeerResponse`] as an input (`NodeInput::PeerResponse`,
+//! `ShardInput::PeerResponse`), at the latest when its timeout expires.
 //!
-//! The host keeps a connection for every pair of address and [`PeerChannel`], opens it when it is needed, asks the peer
-//! which versions it speaks, and writes each request in the newest version that both know. Requests of one channel leave in
-//! the order of their effects, without waiting for each other's responses; a peer answers them in the same order. It
-//! also handles them one at a time, except as [`ordering`](crate::request::ordering) allows.
+//! The host keeps one connection per address and [`PeerChannel`]. It opens the connection on demand,
+//! negotiates API versions, and encodes each request in the newest version that both sides support. The
+//! requests of a channel are pipelined in the order of their effects, and the peer responds in the same
+//! order. It also handles them one at a time, except as [`ordering`](crate::request::ordering) allows.
 //!
 //! ```text
 //! machine ──SendToPeer──► host ──► connection (address, channel) ──► peer
@@ -27,25 +25,26 @@ use ottla_protocol::message::{Message, Request};
 use ottla_protocol::wire::{DecodeError, Reader, Writer};
 use ottla_replication::quorum;
 
-/// Where a peer listens.
+/// The address of a peer's listener.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PeerAddress {
     /// Host name or address.
     pub host: Arc<str>,
     /// Port.
     pub port: u16,
-    /// Name of the listener, by which this node knows how to speak to it (`listener.security.protocol.map`).
+    /// The listener name, which selects the security protocol (`listener.security.protocol.map`).
     pub listener: Arc<str>,
 }
 
-/// What a connection is for. Each has its own, so that none waits behind the long requests of another.
+/// The purpose of a connection. Each channel has its own connection, so that slow requests on one do not
+/// block another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum PeerChannel {
     /// The quorum of the metadata log.
     Quorum,
     /// A broker's registration, heartbeats and reports to the active controller.
     Lifecycle,
-    /// Requests of clients that the active controller answers.
+    /// Client requests that are forwarded to the active controller.
     Forwarding,
     /// The broker's own requests to the active controller, such as AlterPartition, which must not queue
     /// behind those of clients.
@@ -54,9 +53,9 @@ pub enum PeerChannel {
     Coordination,
     /// Requests to share coordinators, and for the end offsets of share partitions.
     ShareState,
-    /// The ends of transactions, told to the leaders of their partitions: these answer when their followers have them, too.
+    /// WriteTxnMarkers to partition leaders, which respond only after the markers are replicated.
     Markers,
-    /// Coordinators that ask whether they still are: they cannot wait behind anything.
+    /// Leadership checks of coordinators, which must not queue behind other requests.
     Leadership,
     /// A replica fetcher; several may fetch from one leader.
     Fetcher(u16),
@@ -65,40 +64,41 @@ pub enum PeerChannel {
 /// A request to another node.
 #[derive(Debug)]
 pub struct PeerRequest {
-    /// To whom.
+    /// The destination.
     pub to: PeerAddress,
-    /// On which connection.
+    /// The channel, which selects the connection.
     pub channel: PeerChannel,
-    /// The sender's name for it, given back with the response. Of use to the sender only: it should differ from those of the
-    /// channel's other requests that wait.
+    /// An id chosen by the sender and returned with the response. It is not sent, and should be unique among
+    /// the channel's in-flight requests.
     pub id: u64,
-    /// What to send.
+    /// The request body.
     pub body: PeerBody,
-    /// After this time an error answers it, and its connection is given up: what follows an overdue response is late, too.
+    /// The request timeout. When it expires, the request fails and its connection is closed, because all
+    /// later responses on it would be late too.
     pub timeout: Duration,
 }
 
-/// The body of a [`PeerRequest`], written when the connection knows which versions the peer speaks.
+/// The body of a [`PeerRequest`]. It is encoded once the connection has negotiated a version.
 pub struct PeerBody {
     api_key: ApiKey,
     versions: RangeInclusive<i16>,
     message: Box<dyn Encode>,
 }
 
-/// What came of a [`PeerRequest`].
+/// The result of a [`PeerRequest`].
 #[derive(Clone, Debug)]
 pub struct PeerResponse {
     /// The request's channel.
     pub channel: PeerChannel,
     /// The request's id.
     pub id: u64,
-    /// The answer, or why there is none.
-    pub result: Result<PeerAnswer, PeerError>,
+    /// The response body, or the reason why there is none.
+    pub result: Result<PeerResponseBody, PeerError>,
 }
 
-/// The body of a peer's response, which its connection does not look into.
+/// The undecoded body of a peer's response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct PeerAnswer {
+pub struct PeerResponseBody {
     /// The API that was called.
     pub api_key: ApiKey,
     /// Version of request and response.
@@ -107,38 +107,41 @@ pub struct PeerAnswer {
     pub body: Bytes,
 }
 
-/// Why a request has no answer. After `TimedOut` and `Disconnected` the peer may have acted on it.
+/// The reason why a request got no response. After `TimedOut` and `Disconnected` the peer may have executed
+/// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
-    /// Nobody answers there, or somebody who does not speak Kafka's protocol with us. The request did not leave.
+    /// The address is unreachable, or the listener there does not complete the Kafka handshake. The request
+    /// was not sent.
     #[error("the peer cannot be reached")]
     Unreachable,
-    /// The machine is there, and nobody listens: the peer's process is gone. The request did not leave.
-    #[error("the peer does not listen")]
+    /// The connection was refused: the machine is up, but the peer's process is gone. The request was not
+    /// sent.
+    #[error("connection refused by the peer")]
     Refused,
-    /// Too many requests of the channel wait already. The request did not leave.
-    #[error("too many requests wait for the peer")]
+    /// The channel's queue is full. The request was not sent.
+    #[error("too many requests are queued for the peer")]
     Overloaded,
-    /// No response came in time.
-    #[error("the peer did not answer in time")]
+    /// No response arrived within the timeout.
+    #[error("the request to the peer timed out")]
     TimedOut,
-    /// The connection broke before the response came.
-    #[error("the connection to the peer broke")]
+    /// The connection closed before the response arrived.
+    #[error("the connection to the peer was closed")]
     Disconnected,
-    /// The peer speaks no version of the API that can carry the request. It did not leave.
+    /// The peer supports no version of the API that can carry the request. The request was not sent.
     #[error("the peer does not support the request")]
     UnsupportedVersion,
 }
 
 impl PeerBody {
-    /// A request in the newest version that the peer knows, too.
+    /// Creates a body that is sent in the newest stable version that the peer supports.
     #[must_use]
     pub fn new<R: Request + fmt::Debug + Send + Sync + 'static>(message: R) -> Self {
         let newest = *R::VERSIONS.end() - i16::from(R::IS_NEWEST_UNSTABLE);
         Self::within(message, *R::VERSIONS.start()..=newest)
     }
 
-    /// A request that only these versions can carry.
+    /// Creates a body that is restricted to `versions`.
     #[must_use]
     pub fn within<R: Request + fmt::Debug + Send + Sync + 'static>(
         message: R,
@@ -147,30 +150,30 @@ impl PeerBody {
         Self { api_key: R::API_KEY, versions, message: Box::new(Typed(message)) }
     }
 
-    /// A request that is written already, in `version`: `bytes` follow the header.
+    /// Creates a body from `bytes`, which are already encoded in `version` and exclude the header.
     #[must_use]
     pub fn encoded(api_key: ApiKey, version: i16, bytes: Bytes) -> Self {
         Self { api_key, versions: version..=version, message: Box::new(bytes) }
     }
 
-    /// A request of the quorum.
+    /// Creates a body from a Raft request.
     pub(crate) fn of(api_key: ApiKey, versions: RangeInclusive<i16>, message: quorum::Request) -> Self {
         Self { api_key, versions, message: Box::new(message) }
     }
 
-    /// The API that it calls.
+    /// Returns the API to call.
     #[must_use]
     pub fn api_key(&self) -> ApiKey {
         self.api_key
     }
 
-    /// The versions that can carry it.
+    /// Returns the versions that can carry the request.
     #[must_use]
     pub fn versions(&self) -> RangeInclusive<i16> {
         self.versions.clone()
     }
 
-    /// Writes the body in one of its [versions](Self::versions).
+    /// Encodes the body in one of its [versions](Self::versions).
     pub fn encode(&self, writer: &mut Writer, version: i16) {
         debug_assert!(self.versions.contains(&version), "{} is not for version {version}", self.api_key);
         self.message.encode(writer, version);
@@ -187,24 +190,24 @@ impl fmt::Debug for PeerBody {
     }
 }
 
-impl PeerAnswer {
-    /// The response to an `R`. Its byte fields share the frame's memory.
+impl PeerResponseBody {
+    /// Decodes the response to an `R`. Its byte fields share the frame's memory.
     ///
-    /// Errors: bytes that are no such response.
+    /// Errors: the bytes are not a valid response of that API and version.
     pub fn decode<R: Request>(&self) -> Result<R::Response, DecodeError> {
         R::Response::decode(&mut Reader::shared(&self.body).trusted(), self.version)
     }
 }
 
 impl PeerResponse {
-    /// What answers `request`.
+    /// Creates the response to `request`.
     #[must_use]
-    pub fn to(request: &PeerRequest, result: Result<PeerAnswer, PeerError>) -> Self {
+    pub fn to(request: &PeerRequest, result: Result<PeerResponseBody, PeerError>) -> Self {
         Self { channel: request.channel, id: request.id, result }
     }
 }
 
-/// A message that can be written in any of its versions, its type forgotten.
+/// A type-erased message that can be encoded in any of its versions.
 trait Encode: fmt::Debug + Send + Sync {
     fn encode(&self, writer: &mut Writer, version: i16);
 }
@@ -238,7 +241,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_body_is_written_in_the_version_that_the_peer_speaks_and_its_answer_read_in_it() {
+    fn body_is_encoded_and_response_decoded_in_every_version() {
         let request = BrokerHeartbeatRequest { broker_id: 3, broker_epoch: 7, ..Default::default() };
         let body = PeerBody::new(request.clone());
         for version in body.versions() {
@@ -252,8 +255,8 @@ mod tests {
             assert_eq!(copy.into_vec(), bytes);
             let response = BrokerHeartbeatResponse { is_caught_up: true, ..Default::default() };
             let body = response.to_vec(version).into();
-            let answer = PeerAnswer { api_key: ApiKey::BrokerHeartbeat, version, body };
-            assert_eq!(answer.decode::<BrokerHeartbeatRequest>(), Ok(response));
+            let received = PeerResponseBody { api_key: ApiKey::BrokerHeartbeat, version, body };
+            assert_eq!(received.decode::<BrokerHeartbeatRequest>(), Ok(response));
         }
     }
 }

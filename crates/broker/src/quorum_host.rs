@@ -1,21 +1,22 @@
-//! Hosts the metadata log: performs the quorum's effects on `__cluster_metadata-0`, its `quorum-state` and its snapshots.
+//! The metadata log: performs the effects of the Raft [`Quorum`] on `__cluster_metadata-0`, its
+//! `quorum-state` file and its snapshots.
 //!
-//! Records that are appended get their offsets at once, and wait in memory for the sync that is under way; then all of
-//! them go down in one batch, and one sync commits them. So no more than one batch is ever written and not synced: a
-//! power cut leaves it whole or not at all, and never a hole with a valid batch behind it. A log that has such a hole
-//! is damaged, and is refused.
+//! Appended records get their offsets at once and wait in memory for the sync in progress. They are then
+//! written as one batch and committed by one sync. At most one batch is therefore unsynced, so a power loss
+//! cannot leave a hole that is followed by a valid batch. A log with such a hole is corrupt and is rejected.
 //!
 //! ```text
 //! append ──► pending ──► one batch ──► Sync job ──► Synced ──► quorum ──► high watermark (all below is committed)
 //! ```
 //!
-//! The vote and epoch in `quorum-state` are synced beside the log: what rests on them leaves when they are on the disk.
+//! The vote and the epoch in `quorum-state` are synced independently of the log. Messages that depend on them
+//! are sent only after that sync.
 //!
-//! On a full disk a leader gives way to others. A replica that has no room for what it fetched stands still until there is some: to the
-//! others it is as if it were paused.
+//! On a full disk a leader resigns. A follower that cannot write fetched data pauses until it can; to the
+//! other nodes it looks unresponsive.
 //!
-//! * `follower`: what a replica that does not lead does to its log.
-//! * `messages`: what replicas say to each other.
+//! * `follower`: log operations of followers and observers.
+//! * `messages`: Raft requests and responses.
 
 mod batch;
 mod follower;
@@ -54,28 +55,28 @@ use crate::peer::{PeerAddress, PeerRequest};
 use batch::{BATCH_RECORDS_MAX, BATCH_SIZE_MAX};
 use follower::Receiving;
 use job::PersistTask;
-use messages::Asked;
+use messages::InboundRequests;
 use snapshots::{SnapshotTask, Snapshots};
 
 pub use batch::MetadataReadError;
 pub(crate) use batch::{BatchContent, content as batch_content};
 pub(crate) use job::{QuorumJob, QuorumJobDone};
-pub use open::OpenQuorumError;
-pub(crate) use open::{LoadedBatch, QuorumOptions};
+pub use open::OpenMetadataLogError;
+pub(crate) use open::{LoadedBatch, MetadataLogOptions};
 pub(crate) use reading::read_image;
 pub(crate) use snapshots::BOOTSTRAP_SNAPSHOT;
 #[cfg(test)]
 pub(crate) use snapshots::SnapshotWritten;
 
-/// How long to wait before something is written again for which there was no room.
-const ROOM_INTERVAL: Duration = Duration::from_secs(1);
+/// Backoff before a write is retried after a transient error, such as a full disk.
+const WRITE_RETRY_BACKOFF: Duration = Duration::from_secs(1);
 
-/// What an append came to.
+/// The result of an append.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Appended {
     /// Offset of the first record.
     pub(crate) base_offset: Offset,
-    /// The last record, its epoch and its append time.
+    /// Offset, epoch and append time of the last record.
     pub(crate) provenance: Provenance,
     /// Size of the records in bytes.
     pub(crate) size: u64,
@@ -84,43 +85,44 @@ pub(crate) struct Appended {
 /// Records that have offsets and are not in the log yet.
 #[derive(Debug)]
 enum Pending {
-    /// Metadata, which shares a batch with what is beside it.
+    /// Metadata records, which share a batch with adjacent ones.
     Data { values: Vec<Bytes>, size: usize, appended_at: Timestamp },
-    /// Records of the quorum itself, which have a batch of their own.
+    /// Control records, which get their own batch.
     Control(Vec<ControlRecord>),
 }
 
-/// What the quorum wants of the control plane, in this order.
+/// An event from the metadata log, which the control plane must handle in order.
 #[derive(Debug)]
 pub(crate) enum QuorumEvent {
     /// Send a request to another replica.
     Send(PeerRequest),
-    /// Answer a request of another replica, or of an administrator.
+    /// Send the response to a request from another replica or an administrator.
     Respond(NodeResponse),
-    /// The leader's next batch is in the log. It may yet be cut off.
+    /// A batch from the leader was appended. It may still be truncated.
     Fetched(LoadedBatch),
-    /// What was fetched from this offset on is gone.
-    Cut(Offset),
-    /// The log begins anew at the end of a snapshot, with this state.
+    /// The log was truncated to this offset.
+    Truncated(Offset),
+    /// The log restarts at the end of a fetched snapshot, which has this image.
     Reloaded(Box<MetadataImage>),
-    /// The replica has a new role: what it has appended as leader and not committed may be lost, and nothing is pending.
+    /// The replica has a new role. Pending records were discarded, and uncommitted records that it appended
+    /// as leader may be lost.
     RoleChanged {
         /// The epoch.
         epoch: LeaderEpoch,
         /// The role.
         role: Role,
-        /// Where the log ends.
+        /// The log end offset.
         end: Offset,
     },
 }
 
-/// Why the metadata log cannot go on.
+/// A fatal error of the metadata log.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum QuorumError {
-    /// The disk failed, or holds what cannot be understood.
+    /// The disk failed, or its content cannot be decoded.
     #[error(transparent)]
     Read(#[from] MetadataReadError),
-    /// The quorum lost what was committed.
+    /// The quorum has lost committed records.
     #[error(transparent)]
     Fault(#[from] Fault),
 }
@@ -131,7 +133,7 @@ impl From<StorageError> for QuorumError {
     }
 }
 
-/// Records that must be in one batch, and do not fit one. Nothing is appended.
+/// Error for atomic records that do not fit one batch. Nothing is appended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{count} records of {size} bytes do not fit one batch of the metadata log")]
 pub(crate) struct TooLarge {
@@ -141,7 +143,7 @@ pub(crate) struct TooLarge {
 
 /// The metadata log of one node, with its quorum.
 #[derive(Debug)]
-pub(crate) struct QuorumHost {
+pub(crate) struct MetadataLog {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     log: Log,
@@ -150,28 +152,29 @@ pub(crate) struct QuorumHost {
     config: MetadataLogConfig,
     /// Records that wait to be written.
     pending: VecDeque<Pending>,
-    /// Offset of the next record: the log's end and what is pending.
+    /// Offset of the next record: the log end offset plus the number of pending records.
     next_offset: Offset,
-    /// A sync is under way.
+    /// `true` while a sync job is in progress.
     is_syncing: bool,
-    /// When to sync again, if there was no room the last time for what is written beside the log.
-    sync_again_at: Option<Monotonic>,
-    /// A snapshot is being written, or waits for the log to be synced up to its end.
+    /// Time of the next sync attempt, after a transient error on the log's auxiliary files.
+    sync_retry_at: Option<Monotonic>,
+    /// `true` while a snapshot is being written, or waits for the log to be synced up to its end offset.
     is_snapshotting: bool,
     snapshot_due: Option<Box<SnapshotTask>>,
-    /// The state that is being put into `quorum-state`, and the one that goes there next: two at once could change places.
+    /// Writes of `quorum-state`. Only one runs at a time, because two could be reordered.
     persisting: Persisting,
-    /// What the quorum wants done next, if there was no room for it, and when to try again. Nothing else is done before.
-    put_off: Option<(Effect, Monotonic)>,
-    /// A snapshot that is on its way from the leader.
+    /// An effect that failed with a transient error, and the time of its retry. No later effect is performed
+    /// before it.
+    deferred_effect: Option<(Effect, Monotonic)>,
+    /// The snapshot that is being fetched from the leader.
     receiving: Option<Receiving>,
-    /// How many have been on their way.
+    /// Number of snapshot fetches started, used to name their temporary files.
     snapshots_begun: u64,
-    /// A fetched snapshot that the log may start at.
+    /// A fetched snapshot at which the log may restart.
     received: Option<(SnapshotName, Box<Snapshot>)>,
-    /// Requests that wait for the quorum's answer.
-    asked: Asked,
-    /// The listener by which replicas reach each other.
+    /// Inbound requests that wait for the quorum's response.
+    inbound: InboundRequests,
+    /// The listener that replicas use to reach each other.
     listener: Arc<str>,
     request_timeout: Duration,
     /// Destinations of the requests in flight, by correlation id.
@@ -185,72 +188,73 @@ pub(crate) struct QuorumHost {
 struct Persisting {
     is_busy: bool,
     next: Option<PersistTask>,
-    /// When to try again, if there was no room the last time.
-    again_at: Option<Monotonic>,
+    /// Time of the next attempt after a transient error.
+    retry_at: Option<Monotonic>,
 }
 
-impl QuorumHost {
-    /// Whether nobody else votes: this replica leads as soon as it starts.
+impl MetadataLog {
+    /// Returns `true` if this replica is the only voter, and so leads as soon as it starts.
     pub(crate) fn is_only_voter(&self) -> bool {
         self.quorum.membership().voters().is_only_voter(self.quorum.local().key)
     }
 
-    /// Takes part in the quorum. The only voter becomes the leader at once, and writes the first batch of its epoch. Waits
-    /// for the disk if a former life of the process left something unsynced.
+    /// Starts participating in the quorum. The only voter becomes leader at once and writes the first batch
+    /// of its epoch. Blocks on a sync if the previous process left unsynced data.
     pub(crate) fn start(&mut self, now: Now) -> Result<(), QuorumError> {
         if let Some(ticket) = self.log.flush_ticket()? {
             let flushed = ticket.run()?;
             self.log.mark_flushed(&flushed);
         }
         self.quorum.handle(Input::Start, now);
-        self.settle(now)?;
+        self.drain_effects(now)?;
         if self.quorum.is_leader() {
             self.maybe_write(now)?;
-            self.settle(now)?;
+            self.drain_effects(now)?;
         }
         Ok(())
     }
 
-    /// Tells the quorum of the time.
+    /// Handles expired quorum timers, and retries a deferred effect that is due.
     pub(crate) fn tick(&mut self, now: Now) -> Result<(), QuorumError> {
-        if !self.stands_still() {
+        if !self.is_paused() {
             self.quorum.handle(Input::Tick, now);
         }
-        self.settle(now)
+        self.drain_effects(now)
     }
 
-    /// When to call [`Self::tick`] at the latest.
+    /// Returns the latest time at which to call [`Self::tick`].
     pub(crate) fn poll_deadline(&self) -> Monotonic {
-        let next = self.put_off.as_ref().map_or_else(|| self.quorum.poll_deadline(), |(_, at)| *at);
-        let again_at = self.persisting.again_at.filter(|_| !self.persisting.is_busy);
-        let sync_again_at = self.sync_again_at.filter(|_| !self.is_syncing && !self.stands_still());
-        next.min(again_at.unwrap_or(Monotonic::NEVER)).min(sync_again_at.unwrap_or(Monotonic::NEVER))
+        let next = self.deferred_effect.as_ref().map_or_else(|| self.quorum.poll_deadline(), |(_, at)| *at);
+        let retry_at = self.persisting.retry_at.filter(|_| !self.persisting.is_busy);
+        let sync_retry_at = self.sync_retry_at.filter(|_| !self.is_syncing && !self.is_paused());
+        next.min(retry_at.unwrap_or(Monotonic::NEVER)).min(sync_retry_at.unwrap_or(Monotonic::NEVER))
     }
 
-    /// Whether the replica cannot follow for want of room on the disk.
-    pub(crate) fn lacks_room(&self) -> bool {
-        self.stands_still() || self.persisting.again_at.is_some() || self.sync_again_at.is_some()
+    /// Returns `true` while a write or sync waits to be retried, typically because the disk is full.
+    pub(crate) fn is_write_blocked(&self) -> bool {
+        self.is_paused() || self.persisting.retry_at.is_some() || self.sync_retry_at.is_some()
     }
 
-    /// Whether there is no room for what was fetched: until there is, the replica takes part in nothing.
-    fn stands_still(&self) -> bool {
-        self.put_off.is_some()
+    /// Returns `true` while fetched data cannot be written. The replica takes no part in the quorum
+    /// meanwhile.
+    fn is_paused(&self) -> bool {
+        self.deferred_effect.is_some()
     }
 
-    /// The next thing that the control plane must know or do.
+    /// Returns the next event for the control plane.
     pub(crate) fn poll_event(&mut self) -> Option<QuorumEvent> {
         self.events.pop_front()
     }
 
-    /// Leads no more, and asks for no votes: the node stops.
+    /// Resigns the leadership and stops campaigning, because the node is shutting down.
     pub(crate) fn shut_down(&mut self, now: Now) -> Result<(), QuorumError> {
         self.quorum.handle(Input::Shutdown, now);
-        self.settle(now)
+        self.drain_effects(now)
     }
 
-    /// Appends records that must not be torn apart: they are in one batch of the log.
+    /// Appends records atomically, in one batch of the log.
     ///
-    /// Errors: they do not fit one batch.
+    /// Errors: the records do not fit one batch.
     pub(crate) fn append(
         &mut self,
         records: &[MetadataRecord],
@@ -274,15 +278,15 @@ impl QuorumHost {
         Ok(Appended { base_offset, provenance, size: size as u64 })
     }
 
-    /// Cuts a run of records into pieces that [`Self::append`] takes, for outcomes that may be torn apart.
-    pub(crate) fn pieces(records: &[MetadataRecord], metadata_version: MetadataVersion) -> Vec<usize> {
+    /// Splits non-atomic records into runs that [`Self::append`] accepts. Returns the length of each run.
+    pub(crate) fn batch_lengths(records: &[MetadataRecord], metadata_version: MetadataVersion) -> Vec<usize> {
         let values = record::encode_all(records, metadata_version);
         batch::chunks(&values, BATCH_SIZE_MAX).map(<[_]>::len).collect()
     }
 
-    /// Writes pending records to the log, in one batch, unless one that is written waits to be synced.
+    /// Writes pending records to the log as one batch, unless an earlier batch is still unsynced.
     ///
-    /// Errors: the disk failed. The log is as it was, and the records are still pending.
+    /// Errors: the write failed. The log is unchanged, and the records are still pending.
     pub(crate) fn maybe_write(&mut self, now: Now) -> Result<(), StorageError> {
         if self.is_syncing || self.log.recovery_point() < self.log.log_end_offset() {
             return Ok(());
@@ -313,17 +317,18 @@ impl QuorumHost {
             last_appended_at = *appended_at;
             count += 1;
         }
-        // Kafka wants one timestamp for all records of a batch: that of the state behind it.
+        // Kafka requires one timestamp for all records of a batch. Use that of the last append, as the
+        // resulting image does.
         let bytes = batch::data_batch(batch.into_iter(), last_appended_at);
         self.write_batch(&bytes, Vec::new(), now)?;
         self.pending.drain(..count);
         Ok(())
     }
 
-    /// Begins to sync what was written, unless a sync is under way.
+    /// Starts a sync of the written batches, unless one is in progress.
     pub(crate) fn maybe_sync(&mut self, now: Now) -> Result<(), StorageError> {
-        // The quorum would take what is put off for synced, too.
-        if self.is_syncing || self.stands_still() || self.sync_again_at.is_some_and(|at| at > now.mono) {
+        // While paused, the quorum would count the deferred records as synced too.
+        if self.is_syncing || self.is_paused() || self.sync_retry_at.is_some_and(|at| at > now.mono) {
             return Ok(());
         }
         match self.log.flush_ticket() {
@@ -331,32 +336,33 @@ impl QuorumHost {
                 self.is_syncing = true;
                 self.jobs.push_back(QuorumJob::Sync(ticket, self.quorum.sync_point()));
             }
-            Ok(None) => self.sync_again_at = None,
+            Ok(None) => self.sync_retry_at = None,
             Err(error) => self.sync_later(error, now)?,
         }
         Ok(())
     }
 
-    /// No room for what a sync writes beside the log: nothing is lost, and nothing new counts as synced. Errors: it is something else.
+    /// Schedules another sync after a transient error on the log's auxiliary files. No data is lost, and no
+    /// new record counts as synced. Errors: `error` is not transient.
     fn sync_later(&mut self, error: StorageError, now: Now) -> Result<(), StorageError> {
         if !error.is_passing() {
             return Err(error);
         }
-        tracing::error!(%error, "the metadata log is synced when there is room");
-        self.sync_again_at = Some(now.mono + ROOM_INTERVAL);
+        tracing::error!(%error, "failed to sync the metadata log; retrying");
+        self.sync_retry_at = Some(now.mono + WRITE_RETRY_BACKOFF);
         if self.quorum.is_leader() && !self.is_only_voter() {
             self.quorum.handle(Input::Resign(self.quorum.epoch()), now);
         }
         Ok(())
     }
 
-    /// Whether something was appended that is not on the disk, and can get there.
+    /// Returns `true` if appended records are unsynced and the disk is writable.
     pub(crate) fn has_unsynced(&self) -> bool {
-        self.log.recovery_point() < self.next_offset && !self.lacks_room()
+        self.log.recovery_point() < self.next_offset && !self.is_write_blocked()
     }
 
-    /// Forgets what is pending: it never happened. A leader whose own records are among it cannot go on as one, and where others vote one
-    /// of them may have more room. Call [`Self::settle`] afterwards.
+    /// Discards the pending records. The leader resigns if they include control records, or if there are
+    /// other voters, which may have free space. Call [`Self::drain_effects`] afterwards.
     pub(crate) fn discard_pending(&mut self, now: Now) {
         let had_control = self.pending.iter().any(|pending| matches!(pending, Pending::Control(_)));
         self.forget_pending();
@@ -370,16 +376,17 @@ impl QuorumHost {
         self.next_offset = self.log.log_end_offset();
     }
 
-    /// The next job to run.
+    /// Returns the next job to run.
     pub(crate) fn poll_job(&mut self, now: Monotonic) -> Option<QuorumJob> {
         if !self.persisting.is_busy
-            && self.persisting.again_at.is_none_or(|at| at <= now)
+            && self.persisting.retry_at.is_none_or(|at| at <= now)
             && let Some(task) = self.persisting.next.take()
         {
             self.persisting.is_busy = true;
             return Some(QuorumJob::Persist(task));
         }
-        // A start takes the log below a snapshot for synced.
+        // Startup assumes that the log is synced up to the newest snapshot, so the snapshot waits for that
+        // sync.
         let recovery_point = self.log.recovery_point();
         if let Some(task) = self.snapshot_due.take_if(|task| task.name().offset <= recovery_point) {
             return Some(QuorumJob::Snapshot(task));
@@ -387,25 +394,25 @@ impl QuorumHost {
         self.jobs.pop_front()
     }
 
-    /// Takes in what a job came to. Errors: the disk failed, which ends the metadata log.
+    /// Handles the result of a job. Errors: a disk error that is fatal for the metadata log.
     pub(crate) fn handle(&mut self, done: QuorumJobDone, now: Now) -> Result<(), QuorumError> {
         match done {
             QuorumJobDone::Persisted(sequence) => {
                 self.persisting.is_busy = false;
-                self.persisting.again_at = None;
+                self.persisting.retry_at = None;
                 self.quorum.handle(Input::Persisted { sequence: sequence? }, now);
             }
             QuorumJobDone::NotPersisted(task, error) => {
-                tracing::error!(%error, "no vote is given or asked for until there is room for it");
+                tracing::error!(%error, "failed to write quorum-state; voting is suspended until the write succeeds");
                 self.persisting.is_busy = false;
                 self.persisting.next.get_or_insert(task);
-                self.persisting.again_at = Some(now.mono + ROOM_INTERVAL);
+                self.persisting.retry_at = Some(now.mono + WRITE_RETRY_BACKOFF);
             }
             QuorumJobDone::Synced(synced) => {
                 self.is_syncing = false;
                 match synced {
                     Ok((point, flushed)) => {
-                        self.sync_again_at = None;
+                        self.sync_retry_at = None;
                         self.log.mark_flushed(&flushed);
                         self.quorum.handle(Input::Synced(point), now);
                     }
@@ -417,7 +424,7 @@ impl QuorumHost {
                 let written = match written {
                     Ok(written) => written,
                     Err(error) if error.is_passing() => {
-                        tracing::warn!(%error, "no snapshot of the metadata now: the log has it all");
+                        tracing::warn!(%error, "failed to write a metadata snapshot; the log is retained");
                         return Ok(());
                     }
                     Err(error) => return Err(error.into()),
@@ -429,24 +436,24 @@ impl QuorumHost {
             QuorumJobDone::Received(received) => self.snapshot_received(received?, now),
             QuorumJobDone::Unlinked(result) => result?,
         }
-        self.settle(now)
+        self.drain_effects(now)
     }
 
-    /// Does what the quorum wants done until it wants nothing more, or there is no room for it.
-    pub(crate) fn settle(&mut self, now: Now) -> Result<(), QuorumError> {
+    /// Performs the quorum's effects until none is left, or until one is deferred by a transient error.
+    pub(crate) fn drain_effects(&mut self, now: Now) -> Result<(), QuorumError> {
         while let Some(effect) = self.next_effect(now.mono) {
-            let again = match &effect {
+            let retry = match &effect {
                 Effect::AppendFetched { .. } | Effect::WriteSnapshot { .. } | Effect::Truncate(_) => {
                     Some(effect.clone())
                 }
                 _ => None,
             };
-            match (self.perform(effect, now), again) {
-                (Err(QuorumError::Read(MetadataReadError::Storage(error))), Some(again))
+            match (self.perform(effect, now), retry) {
+                (Err(QuorumError::Read(MetadataReadError::Storage(error))), Some(retry))
                     if error.is_passing() =>
                 {
-                    tracing::error!(%error, "this node stands still until there is room for the metadata");
-                    self.put_off = Some((again, now.mono + ROOM_INTERVAL));
+                    tracing::error!(%error, "failed to write the metadata log; retrying");
+                    self.deferred_effect = Some((retry, now.mono + WRITE_RETRY_BACKOFF));
                 }
                 (performed, _) => performed?,
             }
@@ -455,8 +462,8 @@ impl QuorumHost {
     }
 
     fn next_effect(&mut self, now: Monotonic) -> Option<Effect> {
-        if self.stands_still() {
-            return self.put_off.take_if(|(_, at)| *at <= now).map(|(effect, _)| effect);
+        if self.is_paused() {
+            return self.deferred_effect.take_if(|(_, at)| *at <= now).map(|(effect, _)| effect);
         }
         self.quorum.poll_effect()
     }
@@ -480,7 +487,7 @@ impl QuorumHost {
             }
             Effect::StartLogAt(name) => self.start_log_at(name, now)?,
             Effect::ChangeRole { epoch, role } => {
-                tracing::debug!(%epoch, ?role, "a role in the quorum");
+                tracing::debug!(%epoch, ?role, "quorum role changed");
                 self.forget_pending();
                 self.events.push_back(QuorumEvent::RoleChanged { epoch, role, end: self.next_offset });
             }
@@ -489,19 +496,19 @@ impl QuorumHost {
         Ok(())
     }
 
-    /// Offset below which everything is committed; `Offset::ZERO` before anything is.
+    /// Returns the offset below which all records are committed; `Offset::ZERO` while it is unknown.
     pub(crate) fn high_watermark(&self) -> Offset {
         self.quorum.high_watermark().unwrap_or(Offset::ZERO)
     }
 
-    /// Offset of the next append.
+    /// Returns the offset of the next append.
     pub(crate) fn next_offset(&self) -> Offset {
         self.next_offset
     }
 
-    /// The node that leads the quorum, and where it listens, if both are known.
+    /// Returns the id and address of the quorum leader, if both are known.
     pub(crate) fn active_controller(&self) -> Option<(BrokerId, PeerAddress)> {
-        // A leader that has resigned is still known as that of its epoch.
+        // A resigned leader is still recorded as the leader of its epoch.
         let leader =
             self.quorum.leader().filter(|id| *id != self.quorum.local().key.id || self.quorum.is_leader())?;
         let VoterEndpoint { host, port, .. } = endpoint(self.quorum.leader_endpoints(), &self.listener)?;
@@ -509,8 +516,8 @@ impl QuorumHost {
         Some((leader, PeerAddress { host: host.as_str().into(), port: *port, listener }))
     }
 
-    /// Why the quorum cannot have this level of `kraft.version`, if so.
-    pub(crate) fn why_no_upgrade(&mut self, level: i16) -> Option<String> {
+    /// Returns the reason why `kraft.version` cannot be upgraded to `level`, if there is one.
+    pub(crate) fn upgrade_rejection(&mut self, level: i16) -> Option<String> {
         let version = KRaftVersion::from_level(level)?;
         match self.quorum.upgrade_kraft_version(self.quorum.epoch(), version, true) {
             Ok(true) => None,
@@ -519,17 +526,17 @@ impl QuorumHost {
         }
     }
 
-    /// Raises the level of `kraft.version`: from 1 on the log says who votes.
+    /// Upgrades `kraft.version`. From level 1 on, the voter set is stored in the log.
     pub(crate) fn upgrade(&mut self, level: i16, now: Now) -> Result<(), QuorumError> {
         if let Some(version) = KRaftVersion::from_level(level)
             && let Err(error) = self.quorum.upgrade_kraft_version(self.quorum.epoch(), version, false)
         {
-            tracing::warn!(%error, "kraft.version stays as it is");
+            tracing::warn!(%error, "failed to upgrade kraft.version");
         }
-        self.settle(now)
+        self.drain_effects(now)
     }
 
-    /// The quorum.
+    /// Returns the Raft state machine.
     pub(crate) fn quorum(&self) -> &Quorum {
         &self.quorum
     }
@@ -539,14 +546,14 @@ impl QuorumHost {
         self.quorum.know_controllers(ids);
     }
 
-    /// Stops appending, and closes the log. The ticket syncs what is left.
+    /// Closes the log. The returned ticket syncs the remaining data.
     pub(crate) fn close(self) -> Result<FlushTicket, StorageError> {
         self.log.close()
     }
 
     fn persist(&mut self, state: &ElectionState, sequence: u64) {
         let membership = self.quorum.membership();
-        // Of several that wait only the last is needed.
+        // Only the latest of several queued states needs to be written.
         self.persisting.next = Some(PersistTask {
             disk: Arc::clone(&self.disk),
             path: self.dir.join(QUORUM_STATE),
@@ -561,7 +568,7 @@ impl QuorumHost {
         self.write_batch(&bytes, records, now)
     }
 
-    /// Writes a batch, whose offsets and epoch are the log's to set, and tells the quorum.
+    /// Writes a batch, to which the log assigns offsets and epoch, and notifies the quorum.
     fn write_batch(
         &mut self,
         bytes: &[u8],
@@ -587,7 +594,7 @@ impl QuorumHost {
                 Ok(())
             }
             Err(AppendError::Storage(error)) => Err(error),
-            Err(refused) => panic!("the quorum leader's own batch is refused: {refused}"),
+            Err(error) => panic!("the quorum leader's own batch was rejected: {error}"),
         }
     }
 }

@@ -41,7 +41,7 @@ impl CleanerThreads {
         position.and_then(|position| state.waiting.remove(position)).is_some()
     }
 
-    /// The waiting shards for which a permit is free.
+    /// Returns the waiting shards for which a permit is free.
     pub fn admitted(&self, threads: usize) -> Vec<ShardId> {
         let state = self.lock();
         state.waiting.iter().take(threads.saturating_sub(state.running)).copied().collect()
@@ -63,7 +63,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_released_permit_goes_to_the_shard_that_has_waited_longest() {
+    fn released_permit_goes_to_longest_waiting_shard() {
         let threads = CleanerThreads::default();
         let permit = threads.acquire(ShardId(0), 1).unwrap();
         assert!(threads.acquire(ShardId(1), 1).is_none());

@@ -1,7 +1,7 @@
-//! The levels of this program's loggers, which the resource BROKER_LOGGER shows and changes while the broker runs.
+//! Logger levels, which the BROKER_LOGGER config resource describes and changes at runtime.
 //!
-//! A logger is a part of the program, named with dots as Kafka's loggers are. One without a level of its own has that of
-//! the part which it is in, and in the end that of `root`. Levels are forgotten when the process ends, as Kafka's are.
+//! Loggers form a hierarchy of dotted names, as in Kafka. A logger without its own level inherits that of its
+//! parent, and ultimately that of `root`. As in Kafka, levels are not persisted.
 //! Source: KIP-412; Kafka `LoggingController`, `RuntimeLoggerManager`, `LogLevelConfig`.
 
 use std::collections::BTreeMap;
@@ -9,10 +9,10 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use ottla_metadata::api_error::ApiError;
 
-/// The logger that all others are in.
+/// Name of the root logger.
 pub const ROOT_LOGGER: &str = "root";
 
-/// The loggers beside root, each with the target that its events carry.
+/// The loggers other than root, each with its `tracing` target.
 const LOGGERS: [(&str, &str); 11] = [
     ("ottla", "ottla"),
     ("ottla.broker", "ottla_broker"),
@@ -27,28 +27,28 @@ const LOGGERS: [(&str, &str); 11] = [
     ("ottla.storage", "ottla_storage"),
 ];
 
-/// How grave an event must be to be logged.
+/// Minimum severity of the events that a logger emits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LogLevel {
-    /// What ends the broker. No event is graver than an error here: the same as `Error`.
+    /// Fatal errors. Equivalent to `Error`, because `tracing` has no higher level.
     Fatal,
-    /// Something failed.
+    /// Failed operations.
     Error,
-    /// Something is not as it should be.
+    /// Unexpected conditions.
     Warn,
-    /// What an operator wants to know.
+    /// Events of interest to operators.
     Info,
-    /// What a developer wants to know.
+    /// Events of interest to developers.
     Debug,
-    /// Everything.
+    /// All events.
     Trace,
 }
 
 impl LogLevel {
-    /// In the order of their names.
+    /// All levels, sorted by name.
     const ALL: [Self; 6] = [Self::Debug, Self::Error, Self::Fatal, Self::Info, Self::Trace, Self::Warn];
 
-    /// The level's name.
+    /// Returns the level's name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -61,13 +61,13 @@ impl LogLevel {
         }
     }
 
-    /// The level of this name, in upper case.
+    /// Returns the level with this upper-case name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|level| level.name() == name)
     }
 
-    /// The word that a filter of events uses.
+    /// Returns the level's name in a `RUST_LOG` filter.
     const fn directive(self) -> &'static str {
         match self {
             Self::Fatal | Self::Error => "error",
@@ -82,13 +82,13 @@ impl LogLevel {
 /// A change of one logger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LevelChange<'a> {
-    /// Give it a level.
+    /// Sets the logger's level.
     Set(&'a str),
-    /// Take its own level away.
+    /// Removes the logger's own level, so that it inherits one.
     Delete,
 }
 
-/// The levels of one process: the control plane changes them, shards show them.
+/// The logger levels of one process. The control plane changes them, and shards describe them.
 #[derive(Debug)]
 pub struct LogLevels {
     levels: Mutex<Levels>,
@@ -98,26 +98,26 @@ pub struct LogLevels {
 struct Levels {
     root: LogLevel,
     own: BTreeMap<&'static str, LogLevel>,
-    /// Changed since [`LogLevels::take_directives`] was called.
+    /// `true` if a level has changed since the last [`LogLevels::take_directives`].
     has_changed: bool,
 }
 
 impl Default for LogLevels {
-    /// Every logger has the level of root, which is `INFO`.
+    /// Every logger inherits the root level, which is `INFO`.
     fn default() -> Self {
         Self { levels: Mutex::new(Levels { root: LogLevel::Info, own: BTreeMap::new(), has_changed: false }) }
     }
 }
 
 impl LogLevels {
-    /// The level that root has from the start, if it is one.
+    /// Sets the initial root level. An unknown level name is ignored.
     pub fn start_with(&self, level: &str) {
         if let Some(level) = LogLevel::from_name(level) {
             self.lock().root = level;
         }
     }
 
-    /// Every logger with its level, in name order.
+    /// Returns every logger with its effective level, sorted by name.
     #[must_use]
     pub fn list(&self) -> Vec<(&'static str, LogLevel)> {
         let levels = self.lock();
@@ -128,7 +128,8 @@ impl LogLevels {
         list
     }
 
-    /// Checks a change. Errors: there is no such logger or level, or root would lose its level.
+    /// Validates a change. Errors: the logger or the level does not exist, or the change deletes the root
+    /// level.
     pub fn check(&self, logger: &str, change: LevelChange<'_>) -> Result<(), ApiError> {
         if logger != ROOT_LOGGER && find(logger).is_none() {
             return Err(ApiError::invalid_config(format!("Logger {logger} does not exist!")));
@@ -149,7 +150,7 @@ impl LogLevels {
         }
     }
 
-    /// Makes a change that [`Self::check`] has let through.
+    /// Applies a change that [`Self::check`] has accepted.
     pub fn change(&self, logger: &str, change: LevelChange<'_>) {
         let mut levels = self.lock();
         match (change, find(logger)) {
@@ -170,7 +171,7 @@ impl LogLevels {
         levels.has_changed = true;
     }
 
-    /// The filter of events that is to be in force, in the words of `RUST_LOG`, if it has changed since the last call.
+    /// Returns the new log filter in `RUST_LOG` syntax, if a level has changed since the last call.
     pub fn take_directives(&self) -> Option<String> {
         let mut levels = self.lock();
         if !std::mem::take(&mut levels.has_changed) {
@@ -186,7 +187,7 @@ impl LogLevels {
     }
 
     fn lock(&self) -> MutexGuard<'_, Levels> {
-        // Nothing can be half changed: a thread that panicked with the lock leaves whole values.
+        // A poisoned lock is safe to use, because no update can be left half done.
         self.levels.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -217,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn a_logger_has_the_level_of_the_part_that_it_is_in() {
+    fn logger_inherits_level_of_parent() {
         let levels = LogLevels::default();
         assert_eq!((levels.list().len(), level(&levels, "ottla.broker.node")), (LOGGERS.len() + 1, "INFO"));
         levels.change("ottla.broker", LevelChange::Set("DEBUG"));
@@ -233,17 +234,17 @@ mod tests {
     }
 
     #[test]
-    fn changes_are_refused_in_kafkas_words() {
+    fn invalid_changes_are_rejected_with_kafka_messages() {
         let levels = LogLevels::default();
-        let refusal = |logger, change| levels.check(logger, change).unwrap_err().message.unwrap();
-        assert_eq!(refusal("kafka.gone", LevelChange::Delete), "Logger kafka.gone does not exist!");
+        let rejection = |logger, change| levels.check(logger, change).unwrap_err().message.unwrap();
+        assert_eq!(rejection("kafka.gone", LevelChange::Delete), "Logger kafka.gone does not exist!");
         assert_eq!(
-            refusal("root", LevelChange::Set("loud")),
+            rejection("root", LevelChange::Set("loud")),
             "Cannot set the log level of root to loud as it is not a supported log level. Valid log levels are DEBUG, \
              ERROR, FATAL, INFO, TRACE, WARN"
         );
         assert_eq!(
-            refusal("root", LevelChange::Delete),
+            rejection("root", LevelChange::Delete),
             "Removing the log level of the root logger is not allowed"
         );
         assert_eq!(levels.check("ottla", LevelChange::Set("TRACE")), Ok(()));

@@ -1,4 +1,4 @@
-//! Where configuration comes from, and what of it a partition acts on.
+//! Resolution of broker and topic configs from their static and dynamic layers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,93 +16,97 @@ use ottla_storage::validation::BatchRules;
 use crate::config::internal_topics;
 use crate::config::log_levels::LogLevels;
 
-/// Most bytes that one batch of a client may decompress to. Kafka has no such bound.
+/// Maximum decompressed size of a produced batch, in bytes. Kafka has no such limit.
 const DECOMPRESSED_BYTES_MAX: usize = 128 << 20;
 
-/// Zeros ahead of batches that are synced one by one: so many small messages share the sync that writes them.
+/// Number of zero bytes preallocated after batches that are synced one by one, so that many small batches
+/// share the sync that extends the file.
 const RESERVE_BYTES: u32 = 256 << 10;
 
-/// The layers of configuration that do not change while the broker runs; the image brings the others.
+/// Resolver of a node's configs. It holds the static layers; the metadata image supplies the dynamic ones.
 #[derive(Clone, Debug)]
-pub struct SettingsSource {
+pub struct ConfigResolver {
     static_config: Arc<StaticConfig>,
     node_id: BrokerId,
     log_levels: Arc<LogLevels>,
 }
 
-impl SettingsSource {
-    /// What the configuration file and the command line say, for this node.
+impl ConfigResolver {
+    /// Creates a resolver from the node's configuration file and command line.
     #[must_use]
     pub fn new(static_config: Arc<StaticConfig>, node_id: BrokerId) -> Self {
         Self { static_config, node_id, log_levels: Arc::default() }
     }
 
-    /// The same, with the levels of loggers that the control plane changes.
+    /// Attaches the logger levels that the control plane changes.
     #[must_use]
     pub fn with_log_levels(self, log_levels: Arc<LogLevels>) -> Self {
         Self { log_levels, ..self }
     }
 
-    /// The levels of loggers.
+    /// Returns the logger levels.
     #[must_use]
     pub fn log_levels(&self) -> &LogLevels {
         &self.log_levels
     }
 
-    /// All layers, with the dynamic configs of the image.
+    /// Returns all layers, including the dynamic configs of `image`.
     #[must_use]
     pub fn layers(&self, image: &MetadataImage) -> ConfigLayers {
         ConfigLayers::new(Arc::clone(&self.static_config), &image.configs, self.node_id)
     }
 
-    /// The broker's configs at its start. If the dynamic ones contradict what it was started with, they have no effect.
+    /// Resolves the broker config at startup. Dynamic configs that conflict with the static config are
+    /// ignored.
     ///
-    /// Errors: what it was started with contradicts itself.
+    /// Errors: the static config itself is invalid.
     pub fn broker_at_start(&self, image: &MetadataImage) -> Result<BrokerConfig, StaticConfigError> {
         self.broker(image).or_else(|error| {
-            tracing::error!(%error, "the dynamic configs of this broker have no effect: they contradict the others");
+            tracing::error!(%error, "dynamic broker configs conflict with the static config and have no effect");
             BrokerConfig::resolve(&ConfigLayers::of_static(Arc::clone(&self.static_config)))
         })
     }
 
-    /// The broker's configs as they stand with this image.
+    /// Resolves the broker config with the dynamic configs of `image`.
     ///
-    /// Errors: keys that contradict each other.
+    /// Errors: some keys conflict with each other.
     pub fn broker(&self, image: &MetadataImage) -> Result<BrokerConfig, StaticConfigError> {
         BrokerConfig::resolve(&self.layers(image))
     }
 }
 
-/// What the partitions of one topic act on.
+/// The effective config of one topic, in the forms that its partitions use.
 #[derive(Clone, Debug, PartialEq)]
-pub struct TopicSettings {
+pub struct EffectiveTopicConfig {
     /// The topic's configs, resolved.
     pub topic: TopicConfig,
-    /// The log's part.
+    /// The config of the topic's logs.
     pub log: Arc<LogConfig>,
-    /// What is asked of clients' batches.
+    /// The validation rules for produced batches.
     pub rules: BatchRules,
-    /// Whether an acks=all write waits for a sync on every in-sync replica (`ack.durability`, `flush.messages=1`).
+    /// `true` if an acks=all write waits for a sync on every in-sync replica (`ack.durability`,
+    /// `flush.messages=1`).
     pub ack_waits_for_sync: bool,
 }
 
-impl TopicSettings {
-    /// The settings of a topic under the broker's.
+impl EffectiveTopicConfig {
+    /// Resolves a topic's overrides against the broker's defaults.
     #[must_use]
     pub fn of_topic(name: &str, image: &MetadataImage, broker: &BrokerConfig) -> Self {
         let overrides = image.configs.get_or_empty(&ConfigResource::topic(name));
-        let mut settings = Self::new(broker.topic_config.with_overrides(&overrides), broker);
+        let mut config = Self::new(broker.topic_config.with_overrides(&overrides), broker);
         // Without eligible leader replicas, the last member of the ISR is elected even after it has lost power.
-        settings.ack_waits_for_sync |=
-            settings.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
-        // Kafka's tools read the logs of coordinators, and complain of what lies behind the last batch.
+        config.ack_waits_for_sync |=
+            config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
+        // Kafka's tools read the coordinator logs, and report preallocated zeros after the last batch as an
+        // error.
         if internal_topics::is_internal(name) {
-            Arc::make_mut(&mut settings.log).reserve_bytes = 0;
+            Arc::make_mut(&mut config.log).reserve_bytes = 0;
         }
-        settings
+        config
     }
 
-    /// The settings of a topic without configs of its own.
+    /// Returns the config of a topic without overrides.
     #[must_use]
     pub fn defaults(broker: &BrokerConfig) -> Self {
         Self::new(broker.topic_config.clone(), broker)

@@ -1,4 +1,4 @@
-//! One log directory: its identity, how it was left, its checkpoint files, and every replica in it.
+//! Checks of one log directory: its identity, clean shutdown marker, checkpoint files and replicas.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -19,12 +19,12 @@ use ottla_storage::log_dir::{Checkpoints, LogDir, MetaProperties};
 use ottla_storage::meta_properties::check_agreement as check_properties;
 
 use super::finding::{Finding, Repair};
-use super::replica::LookingAtReplica;
+use super::replica::ReplicaCheck;
 use super::{DirectoryReport, ReplicaReport};
-use crate::node::{mend_topic_id, why_stray};
+use crate::node::{repair_topic_id, stray_reason};
 
-/// A look at one directory.
-pub(super) struct Looking<'a> {
+/// The check of one log directory.
+pub(super) struct DirectoryCheck<'a> {
     pub disk: &'a Arc<dyn Disk>,
     pub path: &'a Path,
     pub image: Option<&'a MetadataImage>,
@@ -32,8 +32,8 @@ pub(super) struct Looking<'a> {
     pub now: Now,
 }
 
-impl Looking<'_> {
-    /// What is there; `None` if it cannot be told.
+impl DirectoryCheck<'_> {
+    /// Runs the check. Returns `None` if the directory cannot be read.
     pub(super) fn run(
         &self,
         findings: &mut Vec<Finding>,
@@ -46,7 +46,7 @@ impl Looking<'_> {
             findings.push(unreadable(&error));
             return None;
         }
-        // Whatever a start would write goes to memory.
+        // Writes that a startup would make go to memory.
         let overlay = OverlayDisk::new(Arc::clone(self.disk)).shared();
         let dir = match LogDir::open(overlay, self.path) {
             Ok(dir) => dir,
@@ -55,11 +55,11 @@ impl Looking<'_> {
                 return None;
             }
         };
-        let report = self.look(&dir, findings, progress);
+        let report = self.check_contents(&dir, findings, progress);
         report.map_err(|error| findings.push(unreadable(&error))).ok()
     }
 
-    fn look(
+    fn check_contents(
         &self,
         dir: &LogDir,
         findings: &mut Vec<Finding>,
@@ -82,42 +82,42 @@ impl Looking<'_> {
             let path = self.path.join(META_PROPERTIES);
             findings.push(if replicas.dirs.is_empty() {
                 Finding::note(&path, "the directory is not formatted")
-                    .with_start("without a configuration file, a new cluster is made here")
+                    .with_start("without a configuration file, a new cluster is created here")
             } else {
-                Finding::problem(&path, "the file is missing, and there are records beside it")
-                    .with_start("refused: nobody knows whose records they are")
+                Finding::problem(&path, "the file is missing, but the directory holds partitions")
+                    .with_start("the broker does not start, because the cluster and node ids are unknown")
             });
         }
         for path in &replicas.unknown {
             findings.push(
-                Finding::problem(path, "the folder is none of a partition")
-                    .with_start("Ottla leaves it alone; Apache Kafka refuses to start"),
+                Finding::problem(path, "the directory name is not a partition name")
+                    .with_start("Ottla ignores it; Apache Kafka fails to start"),
             );
         }
         let checkpoints = dir.checkpoints()?;
         for (path, reason) in &checkpoints.unreadable {
             findings.push(
                 Finding::problem(path, reason.as_str())
-                    .with_start("the file counts as empty: every log is read whole after an unclean stop")
+                    .with_start("the file is treated as empty, so every log is fully recovered after an unclean shutdown")
                     .with_repair(Repair::SetAside(vec![path.clone()])),
             );
         }
         for (name, path) in &replicas.dirs {
             progress(path);
-            let found = self.look_at(&**dir.disk(), name, path, &report, &checkpoints, findings)?;
+            let found = self.check_replica(&**dir.disk(), name, path, &report, &checkpoints, findings)?;
             report.replicas.extend(found);
         }
-        self.miss_folders(&report, &checkpoints, findings);
+        self.check_missing_replicas(&report, &checkpoints, findings);
         Ok(report)
     }
 
-    /// Whether somebody holds the lock. Nothing is created.
+    /// Returns `true` if another process holds the lock. Does not create the lock file.
     fn is_in_use(&self) -> Result<bool, StorageError> {
         let lock = self.path.join(LOCK);
         Ok(self.disk.exists(&lock)? && self.disk.lock(&lock).is_ok_and(|lock| lock.is_none()))
     }
 
-    fn look_at(
+    fn check_replica(
         &self,
         disk: &dyn Disk,
         name: &ReplicaDirName,
@@ -129,38 +129,40 @@ impl Looking<'_> {
         match name.kind {
             ReplicaDirKind::Current => {}
             ReplicaDirKind::Delete => {
-                findings
-                    .push(Finding::note(path, "its topic was deleted").with_start("the folder is removed"));
+                findings.push(
+                    Finding::note(path, "its topic was deleted").with_start("the directory is removed"),
+                );
                 return Ok(None);
             }
             ReplicaDirKind::Future => {
-                let what = "a move between directories was not finished";
-                findings.push(Finding::note(path, what).with_start("the folder is left alone"));
+                let description = "a move between directories was not finished";
+                findings.push(Finding::note(path, description).with_start("the directory is left unchanged"));
                 return Ok(None);
             }
             ReplicaDirKind::Stray => {
-                let what = "an earlier start found no partition for this folder, and set it aside";
+                let description =
+                    "stray replica: an earlier start found no partition for this directory, and renamed it";
                 findings.push(
-                    Finding::problem(path, what)
-                        .with_start("the folder is left alone")
-                        .with_repair(Repair::RemoveFolder(path.to_path_buf())),
+                    Finding::problem(path, description)
+                        .with_start("the directory is left unchanged")
+                        .with_repair(Repair::RemoveDir(path.to_path_buf())),
                 );
                 return Ok(None);
             }
         }
         if let (Some(image), Some(node_id)) = (self.image, directory.node_id)
-            && let Some(reason) = why_stray(disk, image, node_id, name, path)?
+            && let Some(reason) = stray_reason(disk, image, node_id, name, path)?
         {
             let was_synced = directory.was_clean || checkpoints.knows_records_of(&name.topic_partition);
-            findings.push(if mend_topic_id(disk, image, node_id, name, path, was_synced)? {
+            findings.push(if repair_topic_id(disk, image, node_id, name, path, was_synced)? {
                 let file = path.join(PARTITION_METADATA);
-                Finding::note(&file, "the topic's id in it is damaged").with_start("it is written anew")
+                Finding::note(&file, "the topic id is corrupt").with_start("the file is rewritten")
             } else {
-                Finding::problem(path, format!("no partition is to have this folder: {reason}"))
-                    .with_start("it is set aside under a name that ends with -stray")
+                Finding::problem(path, format!("stray replica: {reason}"))
+                    .with_start("the directory is renamed with the suffix -stray")
             });
         }
-        let looking = LookingAtReplica {
+        let check = ReplicaCheck {
             disk: self.disk,
             path,
             partition: &name.topic_partition,
@@ -171,11 +173,17 @@ impl Looking<'_> {
             thoroughness: self.thoroughness,
             now: self.now,
         };
-        looking.run(findings).map(Some)
+        check.run(findings).map(Some)
     }
 
-    /// Folders of which the checkpoint files know records, of partitions that exist.
-    fn miss_folders(&self, report: &DirectoryReport, checkpoints: &Checkpoints, findings: &mut Vec<Finding>) {
+    /// Reports missing directories of assigned partitions that have records according to the checkpoint
+    /// files.
+    fn check_missing_replicas(
+        &self,
+        report: &DirectoryReport,
+        checkpoints: &Checkpoints,
+        findings: &mut Vec<Finding>,
+    ) {
         let Some(image) = self.image else { return };
         let found: BTreeSet<&str> = report.replicas.iter().map(|replica| &*replica.name).collect();
         for (partition, offset) in checkpoints.recovery_points.iter().chain(&checkpoints.high_watermarks) {
@@ -186,20 +194,19 @@ impl Looking<'_> {
                 })
             });
             let path = self.path.join(&name);
-            let is_told = findings.iter().any(|finding| finding.path == path);
-            if *offset > Offset::ZERO && exists && !found.contains(&*name) && !is_told {
-                let what = format!(
-                    "the folder is gone; {RECOVERY_POINT_CHECKPOINT} knew records up to offset {offset}"
+            let is_reported = findings.iter().any(|finding| finding.path == path);
+            if *offset > Offset::ZERO && exists && !found.contains(&*name) && !is_reported {
+                let description = format!(
+                    "the partition directory is missing; {RECOVERY_POINT_CHECKPOINT} lists records up to offset {offset}"
                 );
-                findings.push(
-                    Finding::problem(&path, what).with_start("the partition begins anew, without records"),
-                );
+                findings
+                    .push(Finding::problem(&path, description).with_start("the replica is recreated empty"));
             }
         }
     }
 }
 
-/// The directories of one node must agree on whose they are.
+/// Checks that all directories belong to the same cluster and node.
 pub(super) fn check_agreement(directories: &[DirectoryReport], findings: &mut Vec<Finding>) {
     let properties: Vec<_> = directories
         .iter()

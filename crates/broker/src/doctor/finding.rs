@@ -1,4 +1,4 @@
-//! What there is to say of a directory, and what can be done about it.
+//! Findings of the doctor, and their repairs.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,50 +8,50 @@ use ottla_storage::io::Disk;
 use ottla_storage::log::DamagedRange;
 use ottla_storage::repair::{cut_out, set_aside};
 
-/// Whether something must be done.
+/// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Severity {
-    /// Good to know; a start deals with it.
+    /// Informational; the next startup handles it.
     Note,
-    /// Something is wrong: records are lost or hidden, or a start refuses.
+    /// Records are lost or unreachable, or the broker will not start.
     Problem,
 }
 
-/// One thing that was found.
+/// One observation about a file or directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
-    /// Whether it is wrong.
+    /// The severity.
     pub severity: Severity,
-    /// The file or folder that it is about.
+    /// The file or directory concerned.
     pub path: PathBuf,
-    /// Where in the file, in bytes.
+    /// Byte position in the file.
     pub position: Option<u64>,
-    /// What it is, as a sentence without an end.
-    pub what: String,
-    /// What a start does about it.
-    pub start: Option<String>,
-    /// What can be done about it here.
+    /// The description: a sentence in lower case, without a full stop.
+    pub description: String,
+    /// The action that the next startup takes.
+    pub at_start: Option<String>,
+    /// The repair that the doctor offers.
     pub repair: Option<Repair>,
 }
 
 impl Finding {
-    pub(super) fn note(path: &Path, what: impl Into<String>) -> Self {
+    pub(super) fn note(path: &Path, description: impl Into<String>) -> Self {
         Self {
             severity: Severity::Note,
             path: path.to_path_buf(),
             position: None,
-            what: what.into(),
-            start: None,
+            description: description.into(),
+            at_start: None,
             repair: None,
         }
     }
 
-    pub(super) fn problem(path: &Path, what: impl Into<String>) -> Self {
-        Self { severity: Severity::Problem, ..Self::note(path, what) }
+    pub(super) fn problem(path: &Path, description: impl Into<String>) -> Self {
+        Self { severity: Severity::Problem, ..Self::note(path, description) }
     }
 
-    pub(super) fn with_start(self, start: impl Into<String>) -> Self {
-        Self { start: Some(start.into()), ..self }
+    pub(super) fn with_start(self, at_start: impl Into<String>) -> Self {
+        Self { at_start: Some(at_start.into()), ..self }
     }
 
     pub(super) fn with_repair(self, repair: Repair) -> Self {
@@ -63,29 +63,30 @@ impl Finding {
     }
 }
 
-/// Something that mends a finding. Whatever is replaced or taken away stays under another name, but for folders that are removed.
+/// A repair for a finding. Replaced or removed files are kept under another name; removed directories are
+/// not.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Repair {
-    /// Take damaged bytes out of a segment; the valid batches around them stay.
-    CutOut(Vec<DamagedRange>),
-    /// Set derived files aside, so that a start makes them anew.
+    /// Removes corrupt bytes from a segment, and keeps the valid batches around them.
+    RemoveCorruptBytes(Vec<DamagedRange>),
+    /// Renames derived files, so that the next startup rebuilds them.
     SetAside(Vec<PathBuf>),
-    /// Remove a folder that no partition needs, with the records in it.
-    RemoveFolder(PathBuf),
+    /// Removes a stray replica directory, including its records.
+    RemoveDir(PathBuf),
 }
 
 impl Repair {
-    /// Whether records go for good that could still be read.
+    /// Returns `true` if the repair permanently deletes readable records.
     #[must_use]
     pub const fn loses_records(&self) -> bool {
-        matches!(self, Self::RemoveFolder(_))
+        matches!(self, Self::RemoveDir(_))
     }
 
-    /// Does it. The directory must be locked by the caller. Waits for the disk.
+    /// Runs the repair. The caller must hold the log directory's lock. Blocks on disk I/O.
     pub fn run(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         match self {
-            Self::CutOut(damage) => match damage.first() {
-                Some(first) => cut_out(disk, &first.path, damage).map(drop),
+            Self::RemoveCorruptBytes(ranges) => match ranges.first() {
+                Some(first) => cut_out(disk, &first.path, ranges).map(drop),
                 None => Ok(()),
             },
             Self::SetAside(paths) => {
@@ -97,7 +98,7 @@ impl Repair {
                 }
                 Ok(())
             }
-            Self::RemoveFolder(path) => disk.remove_dir_all(path).map(drop),
+            Self::RemoveDir(path) => disk.remove_dir_all(path).map(drop),
         }
     }
 }
@@ -105,15 +106,17 @@ impl Repair {
 impl fmt::Display for Repair {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::CutOut(damage) => {
-                let bytes: u64 = damage.iter().map(|range| range.to - range.from).sum();
+            Self::RemoveCorruptBytes(ranges) => {
+                let bytes: u64 = ranges.iter().map(|range| range.to - range.from).sum();
                 write!(
                     f,
-                    "take the {bytes} damaged bytes out, and keep the file as it was beside it (.damaged)"
+                    "remove the {bytes} corrupt bytes, and keep the original file with the suffix .damaged"
                 )
             }
-            Self::SetAside(_) => f.write_str("set it aside (.damaged): the next start makes it anew"),
-            Self::RemoveFolder(_) => f.write_str("remove the folder and the records in it"),
+            Self::SetAside(_) => {
+                f.write_str("rename the file with the suffix .damaged; the next start rebuilds it")
+            }
+            Self::RemoveDir(_) => f.write_str("remove the directory and the records in it"),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! One replica's folder: what opening its log would find, what is damaged, and what is out of date.
+//! Checks of one replica directory: the recovery that opening its log would do, corrupt batches, and stale
+//! derived files.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -18,8 +19,8 @@ use ottla_storage::recovery::{OnDamage, OpenError, RecoveryReport};
 use super::ReplicaReport;
 use super::finding::{Finding, Repair};
 
-/// A look at one replica.
-pub(super) struct LookingAtReplica<'a> {
+/// The check of one replica.
+pub(super) struct ReplicaCheck<'a> {
     pub disk: &'a Arc<dyn Disk>,
     pub path: &'a Path,
     pub partition: &'a TopicPartition,
@@ -31,7 +32,7 @@ pub(super) struct LookingAtReplica<'a> {
     pub now: Now,
 }
 
-impl LookingAtReplica<'_> {
+impl ReplicaCheck<'_> {
     pub(super) fn run(&self, findings: &mut Vec<Finding>) -> Result<ReplicaReport, StorageError> {
         let config = Arc::new(LogConfig {
             cleanup_policy: CleanupPolicy { delete: true, compact: self.may_be_compacted() },
@@ -49,22 +50,23 @@ impl LookingAtReplica<'_> {
                 .with_start("the broker does not start"),
             );
         } else {
-            self.tell(&found, findings);
+            self.add_findings(&found, findings);
         }
         Ok(ReplicaReport {
             name: self.partition.to_string(),
             size: found.size,
             segment_count: found.segment_count,
-            offsets: found.offsets.filter(|_| !is_tiered).map(|(start, end)| (start.0, end.0)),
+            offsets: found.offsets.filter(|_| !is_tiered).map(|(at_start, end)| (at_start.0, end.0)),
         })
     }
 
-    /// Whether the topic uses tiered storage. Without the metadata log, the sign is a checkpointed log start offset
-    /// of 0 below the first segment: Kafka writes that entry only for tiered partitions, and Ottla never does.
+    /// Returns `true` if the topic uses tiered storage. Without the metadata log, the sign is a checkpointed
+    /// log start offset of 0 below the first segment: Kafka writes that entry only for tiered partitions, and
+    /// Ottla never does.
     fn is_tiered(&self, found: &LogExamination) -> bool {
         let Some(image) = self.image else {
             return self.checkpoints.log_start_offsets.get(self.partition) == Some(&Offset::ZERO)
-                && found.offsets.is_some_and(|(start, _)| start > Offset::ZERO);
+                && found.offsets.is_some_and(|(at_start, _)| at_start > Offset::ZERO);
         };
         let configs = image.configs.get_or_empty(&ConfigResource::topic(&self.partition.topic));
         configs.get("remote.storage.enable").is_some_and(|value| is_true(value))
@@ -86,7 +88,8 @@ impl LookingAtReplica<'_> {
         }
     }
 
-    /// Whether offsets may be missing between segments without harm. Who knows no configs cannot tell.
+    /// Returns `true` if offset gaps between segments may be due to compaction. Without the topic's configs,
+    /// that must be assumed.
     fn may_be_compacted(&self) -> bool {
         let Some(image) = self.image else { return true };
         let configs = image.configs.get_or_empty(&ConfigResource::topic(&self.partition.topic));
@@ -95,27 +98,27 @@ impl LookingAtReplica<'_> {
             || policy.is_some_and(|policy| policy.contains("compact"))
     }
 
-    fn tell(&self, found: &LogExamination, findings: &mut Vec<Finding>) {
-        let is_refused = found.opening.is_err();
+    fn add_findings(&self, found: &LogExamination, findings: &mut Vec<Finding>) {
+        let fails_to_open = found.opening.is_err();
         match &found.opening {
             Ok(report) => {
-                // A broker that runs is in the middle of a write now and then.
+                // A running broker may be in the middle of a write.
                 findings.extend(torn_tail(self.path, report).filter(|_| !self.is_in_use));
                 findings.extend(rebuilt(self.path, report));
             }
             Err(OpenError::Damaged(_)) => {}
             Err(error) => findings.push(
                 Finding::problem(self.path, error.to_string())
-                    .with_start("the partition is offline, the others are served"),
+                    .with_start("the partition is offline; other partitions are served"),
             ),
         }
         let mut last: Option<&Path> = None;
-        for damage in &found.damage {
-            let mut finding = damaged(damage, is_refused);
-            if last != Some(&*damage.path) {
-                let of_file = found.damage.iter().filter(|other| other.path == damage.path);
-                finding = finding.with_repair(Repair::CutOut(of_file.cloned().collect()));
-                last = Some(&*damage.path);
+        for range in &found.damage {
+            let mut finding = corruption(range, fails_to_open);
+            if last != Some(&*range.path) {
+                let of_file = found.damage.iter().filter(|other| other.path == range.path);
+                finding = finding.with_repair(Repair::RemoveCorruptBytes(of_file.cloned().collect()));
+                last = Some(&*range.path);
             }
             findings.push(finding);
         }
@@ -123,69 +126,68 @@ impl LookingAtReplica<'_> {
     }
 }
 
-/// The end of a log that an interrupted write has left.
+/// Returns the finding for a torn write at the end of a log, if there is one.
 pub(super) fn torn_tail(path: &Path, report: &RecoveryReport) -> Option<Finding> {
     let tail = report.torn_tail.as_ref()?;
     let file = FileName::live(tail.segment, FileKind::Log).in_dir(path);
-    let what = format!("the last {} bytes are of a write that was not finished ({})", tail.size, tail.reason);
+    let description = format!("the last {} bytes are a torn write ({})", tail.size, tail.reason);
     let finding = if tail.below_recovery_point {
-        Finding::problem(&file, format!("{what}, although they had been synced"))
+        Finding::problem(&file, format!("{description}, although they had been synced"))
     } else {
-        Finding::note(&file, what)
+        Finding::note(&file, description)
     };
-    Some(finding.at(tail.position).with_start("they are cut off"))
+    Some(finding.at(tail.position).with_start("they are truncated"))
 }
 
 fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
     let mut findings = Vec::new();
     if report.started_over {
-        let what = "the log ends below its log start offset";
+        let description = "the log ends below its log start offset";
         findings.push(
-            Finding::problem(path, what).with_start("it goes on at the log start offset, without records"),
+            Finding::problem(path, description).with_start("the log restarts empty at the log start offset"),
         );
     }
     if report.indexes_rebuilt > 0 || report.epochs_rebuilt {
-        findings.push(
-            Finding::note(path, "derived files are missing or damaged").with_start("they are made anew"),
-        );
+        findings
+            .push(Finding::note(path, "derived files are missing or corrupt").with_start("they are rebuilt"));
     }
     if report.files_removed > 0 {
-        let what = format!("{} files are left of work that was not finished", report.files_removed);
-        findings.push(Finding::note(path, what).with_start("they are removed"));
+        let description = format!("{} files are left over from interrupted operations", report.files_removed);
+        findings.push(Finding::note(path, description).with_start("they are removed"));
     }
     findings
 }
 
-fn damaged(damage: &DamagedRange, is_refused: bool) -> Finding {
-    let lost = match damage.resumes_at {
-        _ if damage.is_epoch_only => "its records are as they were".to_owned(),
-        Some(end) if end.0 == damage.offset.0 + 1 => {
-            format!("the record at offset {} is lost", damage.offset)
+fn corruption(range: &DamagedRange, fails_to_open: bool) -> Finding {
+    let lost = match range.resumes_at {
+        _ if range.is_epoch_only => "its records are intact".to_owned(),
+        Some(end) if end.0 == range.offset.0 + 1 => {
+            format!("the record at offset {} is lost", range.offset)
         }
-        Some(end) if end > damage.offset => {
-            format!("the records at offsets {} to {} are lost", damage.offset, end.plus(-1))
+        Some(end) if end > range.offset => {
+            format!("the records at offsets {} to {} are lost", range.offset, end.plus(-1))
         }
         Some(_) => "no offset is lost".to_owned(),
-        None => format!("the records from offset {} on are lost", damage.offset),
+        None => format!("the records from offset {} on are lost", range.offset),
     };
-    let what = format!("{} bytes are damaged: {}; {lost}", damage.to - damage.from, damage.reason);
-    let start = if is_refused {
-        "the partition is offline, the others are served"
+    let description = format!("{} bytes are corrupt: {}; {lost}", range.to - range.from, range.reason);
+    let at_start = if fails_to_open {
+        "the partition is offline; other partitions are served"
     } else {
-        "the partition is served; whoever reads there is refused"
+        "the partition is served; fetches of the corrupt range fail"
     };
-    Finding::problem(&damage.path, what).at(damage.from).with_start(start)
+    Finding::problem(&range.path, description).at(range.from).with_start(at_start)
 }
 
 fn stale(file: &StaleFile) -> Finding {
-    // A missing transaction index is made anew if the indexes beside it are missing too.
+    // A missing transaction index is rebuilt only if another index of its segment is missing too.
     let name = file.path.file_name().and_then(|name| name.to_str()).and_then(FileName::parse);
-    let beside = name.filter(|name| name.kind == FileKind::TransactionIndex).map(|name| {
+    let time_index = name.filter(|name| name.kind == FileKind::TransactionIndex).map(|name| {
         let dir = file.path.parent().unwrap_or(Path::new("."));
         FileName::live(name.offset, FileKind::TimeIndex).in_dir(dir)
     });
-    let files: Vec<PathBuf> = beside.into_iter().chain([file.path.clone()]).collect();
-    Finding::problem(&file.path, format!("the file is not that of the batches: {}", file.reason))
-        .with_start("it is believed")
+    let files: Vec<PathBuf> = time_index.into_iter().chain([file.path.clone()]).collect();
+    Finding::problem(&file.path, format!("the file does not match the segment's batches: {}", file.reason))
+        .with_start("the file is used as it is")
         .with_repair(Repair::SetAside(files))
 }

@@ -1,4 +1,4 @@
-//! A directory that a node has made, looked at after this and that has happened to it.
+//! Tests of the doctor on a log directory with various faults.
 
 use std::io::IoSlice;
 
@@ -16,7 +16,7 @@ use super::*;
 
 const LOG: &str = "/data/orders-0/00000000000000000000.log";
 
-/// A formatted directory with one partition of five records, stopped cleanly, and no metadata log.
+/// Returns a cleanly stopped, formatted directory with one partition of five records and no metadata log.
 fn directory() -> SimulatedDisk {
     let disk = SimulatedDisk::new(1);
     let mut dir = LogDir::open(disk.shared(), Path::new("/data")).unwrap();
@@ -24,9 +24,9 @@ fn directory() -> SimulatedDisk {
     dir.write_meta_properties(MetaProperties::new("cluster".into(), BrokerId(3), id)).unwrap();
     let now = Now::default();
     let topic_id = Some(TopicId(Uuid::from_u128(1 << 90)));
-    let folder = Path::new("/data/orders-0");
+    let replica_dir = Path::new("/data/orders-0");
     let config = Arc::new(LogConfig::default());
-    let mut log = Log::create(disk.shared(), folder, config, topic_id, Offset::ZERO, now, 1).unwrap();
+    let mut log = Log::create(disk.shared(), replica_dir, config, topic_id, Offset::ZERO, now, 1).unwrap();
     for at in 0..5 {
         let mut batch =
             BatchBuilder::new(BatchOptions { base_offset: Offset(at), ..BatchOptions::default() });
@@ -46,7 +46,7 @@ fn directory() -> SimulatedDisk {
     disk
 }
 
-fn look(disk: &SimulatedDisk) -> Diagnosis {
+fn diagnose(disk: &SimulatedDisk) -> Diagnosis {
     let paths = [PathBuf::from("/data")];
     examine(&disk.shared(), &paths, Thoroughness::Thorough, Now::default(), &mut |_| {})
 }
@@ -58,9 +58,9 @@ fn repair(disk: &SimulatedDisk, diagnosis: &Diagnosis) {
 }
 
 #[test]
-fn a_directory_in_order_is_described() {
+fn healthy_directory_is_described() {
     let disk = directory();
-    let found = look(&disk);
+    let found = diagnose(&disk);
     assert_eq!(found.findings, []);
     let dir = &found.directories[0];
     assert_eq!((dir.cluster_id.as_deref(), dir.node_id), (Some("cluster"), Some(BrokerId(3))));
@@ -70,60 +70,60 @@ fn a_directory_in_order_is_described() {
 }
 
 #[test]
-fn damage_is_named_with_file_and_position_and_can_be_taken_out() {
+fn corruption_is_reported_with_file_and_position_and_repaired() {
     let disk = directory();
     let size = disk.contents(Path::new(LOG)).unwrap().len() / 5;
     disk.corrupt(Path::new(LOG), |bytes| bytes[2 * size + 70] ^= 1);
-    let found = look(&disk);
+    let found = diagnose(&disk);
     assert!(found.has_problems());
     let [finding] = &found.findings[..] else { panic!("{:?}", found.findings) };
     assert_eq!((&*finding.path, finding.position), (Path::new(LOG), Some(2 * size as u64)));
-    assert!(finding.what.contains("the record at offset 2 is lost"), "{}", finding.what);
+    assert!(finding.description.contains("the record at offset 2 is lost"), "{}", finding.description);
     repair(&disk, &found);
-    assert!(!look(&disk).has_problems(), "{:?}", look(&disk).findings);
+    assert!(!diagnose(&disk).has_problems(), "{:?}", diagnose(&disk).findings);
 }
 
 #[test]
-fn a_directory_that_a_broker_uses_says_so() {
+fn locked_directory_is_reported_as_in_use() {
     let disk = directory();
     let lock = disk.lock(Path::new("/data/.lock")).unwrap();
-    assert!(look(&disk).directories[0].is_in_use);
+    assert!(diagnose(&disk).directories[0].is_in_use);
     drop(lock);
-    assert!(!look(&disk).directories[0].is_in_use);
+    assert!(!diagnose(&disk).directories[0].is_in_use);
 }
 
 #[test]
-fn what_a_start_deals_with_is_a_note() {
+fn findings_that_startup_handles_are_notes() {
     let disk = directory();
     disk.remove_file(Path::new("/data/.kafka_cleanshutdown")).unwrap();
     disk.create_dir_all(Path::new("/data/old-1.0123456789abcdef0123456789abcdef-delete")).unwrap();
     let file = disk.open(Path::new(LOG), OpenMode::Existing).unwrap();
     file.write_at(&[IoSlice::new(b"half a batch")], file.len().unwrap()).unwrap();
-    let found = look(&disk);
+    let found = diagnose(&disk);
     assert_eq!((found.findings.len(), found.has_problems()), (2, false), "{:?}", found.findings);
     assert!(!found.directories[0].was_clean);
 }
 
 #[test]
-fn folders_that_were_set_aside_are_removed_if_one_wants_to_lose_them() {
+fn stray_directory_repair_removes_it_and_loses_records() {
     let disk = directory();
     let stray = Path::new("/data/gone-1.0123456789abcdef0123456789abcdef-stray");
     disk.create_dir_all(stray).unwrap();
-    let found = look(&disk);
+    let found = diagnose(&disk);
     assert!(found.has_problems());
     let repair = found.findings[0].repair.clone().unwrap();
     assert!(repair.loses_records());
     repair.run(&disk).unwrap();
-    assert!(!disk.exists(stray).unwrap() && !look(&disk).has_problems());
+    assert!(!disk.exists(stray).unwrap() && !diagnose(&disk).has_problems());
 }
 
 #[test]
-fn unreadable_files_of_the_directory_itself_are_named() {
+fn unreadable_log_directory_files_are_reported() {
     let disk = directory();
     disk.corrupt(Path::new("/data/recovery-point-offset-checkpoint"), |bytes| bytes[0] = b'x');
-    let found = look(&disk);
+    let found = diagnose(&disk);
     assert!(found.findings[0].path.ends_with("recovery-point-offset-checkpoint"));
     disk.corrupt(Path::new("/data/meta.properties"), |bytes| bytes.truncate(3));
-    assert!(look(&disk).has_problems());
-    assert!(look(&SimulatedDisk::new(0)).has_problems(), "there is no such directory");
+    assert!(diagnose(&disk).has_problems());
+    assert!(diagnose(&SimulatedDisk::new(0)).has_problems(), "there is no such directory");
 }

@@ -1,5 +1,5 @@
-//! A client's request in the envelope in which brokers hand it to the active controller, and its response in the one in
-//! which it comes back (KIP-590).
+//! The Envelope API, in which a broker forwards a client's request to the active controller and receives the
+//! response (KIP-590).
 //!
 //! Source: Kafka `ForwardingManager`, `EnvelopeUtils`, `RequestContext.buildResponseEnvelopePayload`.
 
@@ -19,10 +19,10 @@ use ottla_protocol::wire::{Reader, Writer};
 use crate::message::{NodeRequest, NodeResponse};
 use crate::request::RequestContext;
 
-/// The one version of the principal's form.
+/// The only version of the serialized principal.
 const PRINCIPAL_VERSION: i16 = 0;
 
-/// Puts a request into an envelope, as its client sent it.
+/// Wraps a request in an envelope, exactly as its client sent it.
 #[must_use]
 pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
     let context = &request.context;
@@ -42,7 +42,7 @@ pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
     }
 }
 
-/// Everybody, as long as nobody says who he is.
+/// Returns the serialized principal `User:ANONYMOUS`, which every unauthenticated client has.
 fn anonymous() -> Bytes {
     let mut principal = Writer::new();
     principal.i16(PRINCIPAL_VERSION);
@@ -52,9 +52,10 @@ fn anonymous() -> Bytes {
     Bytes::from(principal.into_vec())
 }
 
-/// The request in an envelope that came through `listener`: who asks in which words, and the request's body.
+/// Unwraps an envelope that arrived on `listener`. Returns the inner request's context and body.
 ///
-/// Errors: `PRINCIPAL_DESERIALIZATION_FAILURE`, `INVALID_REQUEST` for anything else that cannot be read or forwarded.
+/// Errors: `PRINCIPAL_DESERIALIZATION_FAILURE`; `INVALID_REQUEST` if anything else cannot be decoded or the
+/// API is not forwardable.
 pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestContext, Bytes), ErrorCode> {
     let principal = envelope.request_principal.as_deref().unwrap_or_default();
     let mut reader = Reader::new(principal);
@@ -85,18 +86,18 @@ pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestC
     Ok((context, envelope.request_data.slice(head.body_start..)))
 }
 
-/// What answers a request, in an envelope if it came in one; `None` closes the client's connection.
+/// Builds the response to a request, in an envelope if the request came in one. `None` closes the client's
+/// connection.
 pub(crate) fn respond(request: &NodeRequest, frame: Option<Vec<u8>>) -> NodeResponse {
     let frame = match &request.envelope {
         None => frame,
-        // The broker that forwarded the request closes its client's connection then.
+        // On `UNSUPPORTED_VERSION` the forwarding broker closes its client's connection.
         Some(outer) => seal_response(outer, frame.as_deref().ok_or(ErrorCode::UNSUPPORTED_VERSION)),
     };
     NodeResponse { shard: request.shard, request: request.request, frame }
 }
 
-/// Puts a response frame into an envelope: the frame of its own response to `context`, the request that brought the
-/// envelope. `Err` is why there is no response.
+/// Wraps a response frame, or an error, in the response frame of the Envelope request with this `context`.
 #[must_use]
 pub fn seal_response(context: &RequestContext, response: Result<&[u8], ErrorCode>) -> Option<Vec<u8>> {
     let envelope = match response {
@@ -114,9 +115,9 @@ pub fn seal_response(context: &RequestContext, response: Result<&[u8], ErrorCode
     Some(writer.into_vec())
 }
 
-/// The response frame for the client, out of the body of an envelope's response.
+/// Extracts the client's response frame from the body of an Envelope response.
 ///
-/// Errors: the code of the envelope, or `UNKNOWN_SERVER_ERROR` for an envelope that cannot be read.
+/// Errors: the envelope's error code, or `UNKNOWN_SERVER_ERROR` if it cannot be decoded.
 pub fn open_response(body: &Bytes, version: i16) -> Result<Vec<u8>, ErrorCode> {
     let envelope = EnvelopeResponse::decode(&mut Reader::shared(body).trusted(), version)
         .map_err(|_| ErrorCode::UNKNOWN_SERVER_ERROR)?;

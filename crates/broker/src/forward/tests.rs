@@ -20,7 +20,7 @@ fn request<M: Message>(api_key: ApiKey, sequence: u64, connection: ConnectionId,
         api_key,
         api_version,
         correlation_id: i32::try_from(sequence).unwrap() + 100,
-        client_id: Some("somebody".into()),
+        client_id: Some("client".into()),
         client_address: IpAddr::V4(Ipv4Addr::new(10, 0, 0, 7)),
         listener: "PLAINTEXT".into(),
     };
@@ -38,8 +38,9 @@ fn of_client(sequence: u64) -> NodeRequest {
     request(ApiKey::DeleteTopics, sequence, connection, &DeleteTopicsRequest::default())
 }
 
-/// What the controller makes of an envelope: the request in it, and a response with this body.
-fn answer(outgoing: &Outgoing, body: &[u8]) -> (RequestContext, Bytes) {
+/// Acts as the controller: returns the context of the enveloped request, and an Envelope response with this
+/// inner body.
+fn controller_response(outgoing: &Outgoing, body: &[u8]) -> (RequestContext, Bytes) {
     let request = EnvelopeRequest::decode(&mut Reader::new(&outgoing.body), outgoing.api_version).unwrap();
     let (context, _) = envelope::open(&request, &"CONTROLLER".into()).unwrap();
     let mut inner = Writer::new();
@@ -51,7 +52,7 @@ fn answer(outgoing: &Outgoing, body: &[u8]) -> (RequestContext, Bytes) {
     (context, response)
 }
 
-/// The body of the envelope's response.
+/// Returns the body of an Envelope response.
 fn seal_response(response: Result<&[u8], ErrorCode>) -> Bytes {
     let context = of_client(0).context;
     let context = RequestContext { api_key: ApiKey::Envelope, api_version: 0, ..context };
@@ -63,38 +64,45 @@ fn seal_response(response: Result<&[u8], ErrorCode>) -> Bytes {
 }
 
 #[test]
-fn a_clients_request_travels_in_an_envelope_and_its_response_comes_back_as_it_was() {
+fn client_request_is_enveloped_and_response_is_unchanged() {
     let mut forwarder = Forwarder::new();
     assert!(forwarder.forward(of_client(5), at(1000)).is_none());
     let outgoing = forwarder.poll_outgoing(at(1)).unwrap();
     assert_eq!((outgoing.api_key, outgoing.deadline), (ApiKey::Envelope, at(1000)));
     assert!(forwarder.poll_outgoing(at(1)).is_none());
-    let (inner, response) = answer(&outgoing, b"body");
-    let asked = of_client(5).context;
+    let (inner, response) = controller_response(&outgoing, b"body");
+    let original = of_client(5).context;
     assert_eq!(
         (inner.api_key, inner.api_version, inner.correlation_id, inner.client_id, inner.client_address),
-        (asked.api_key, asked.api_version, asked.correlation_id, asked.client_id, asked.client_address)
+        (
+            original.api_key,
+            original.api_version,
+            original.correlation_id,
+            original.client_id,
+            original.client_address
+        )
     );
-    let forwarded = forwarder.answered(outgoing.id, &response, at(2)).unwrap();
+    let forwarded = forwarder.on_response(outgoing.id, &response, at(2)).unwrap();
     let frame = forwarded.result.unwrap();
     let mut reader = Reader::new(&frame[4..]);
-    let correlation_id = frame::decode_response_head(&mut reader, asked.api_key, asked.api_version).unwrap();
+    let correlation_id =
+        frame::decode_response_head(&mut reader, original.api_key, original.api_version).unwrap();
     assert_eq!(correlation_id, 105);
     assert_eq!(&frame[4 + reader.position()..], b"body");
     assert_eq!(i32::from_be_bytes(frame[..4].try_into().unwrap()), i32::try_from(frame.len() - 4).unwrap());
 }
 
 #[test]
-fn requests_go_out_again_in_their_order_until_a_controller_takes_them() {
+fn requests_are_retried_in_order_until_controller_accepts_them() {
     let mut forwarder = Forwarder::new();
     for sequence in 0..3 {
         assert!(forwarder.forward(of_client(sequence), at(1000)).is_none());
     }
     let first = forwarder.poll_outgoing(at(1)).unwrap();
     let second = forwarder.poll_outgoing(at(1)).unwrap();
-    forwarder.failed(first.id, at(2));
+    forwarder.on_failure(first.id, at(2));
     let not_controller = seal_response(Err(ErrorCode::NOT_CONTROLLER));
-    assert!(forwarder.answered(second.id, &not_controller, at(3)).is_none());
+    assert!(forwarder.on_response(second.id, &not_controller, at(3)).is_none());
     assert!(forwarder.poll_outgoing(at(4)).is_none());
     assert_eq!(forwarder.poll_deadline(), at(3) + RETRY_BACKOFF);
     forwarder.controller_changed();
@@ -104,7 +112,7 @@ fn requests_go_out_again_in_their_order_until_a_controller_takes_them() {
 }
 
 #[test]
-fn whoever_waits_too_long_is_told_and_a_late_answer_is_dropped() {
+fn expired_request_times_out_and_late_response_is_dropped() {
     let mut forwarder = Forwarder::new();
     assert!(forwarder.forward(of_client(0), at(10)).is_none());
     let outgoing = forwarder.poll_outgoing(at(1)).unwrap();
@@ -112,13 +120,13 @@ fn whoever_waits_too_long_is_told_and_a_late_answer_is_dropped() {
     assert_eq!(forwarder.poll_deadline(), at(10));
     let expired = forwarder.poll_expired(at(10)).unwrap();
     assert_eq!(expired.result.unwrap_err(), ErrorCode::REQUEST_TIMED_OUT);
-    let (_, response) = answer(&outgoing, b"");
-    assert!(forwarder.answered(outgoing.id, &response, at(11)).is_none());
+    let (_, response) = controller_response(&outgoing, b"");
+    assert!(forwarder.on_response(outgoing.id, &response, at(11)).is_none());
     assert_eq!(forwarder.poll_deadline(), Monotonic::NEVER);
 }
 
 #[test]
-fn what_is_wrong_with_an_envelope_is_not_the_clients_fault() {
+fn envelope_errors_reach_client_as_unknown_server_error() {
     let mut forwarder = Forwarder::new();
     for (id, body) in
         [seal_response(Err(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)), Bytes::from_static(b"?")]
@@ -128,13 +136,13 @@ fn what_is_wrong_with_an_envelope_is_not_the_clients_fault() {
         assert!(forwarder.forward(of_client(0), at(10)).is_none());
         let outgoing = forwarder.poll_outgoing(at(1)).unwrap();
         assert_eq!(outgoing.id, id as u64);
-        let forwarded = forwarder.answered(outgoing.id, &body, at(2)).unwrap();
+        let forwarded = forwarder.on_response(outgoing.id, &body, at(2)).unwrap();
         assert_eq!(forwarded.result.unwrap_err(), ErrorCode::UNKNOWN_SERVER_ERROR);
     }
 }
 
 #[test]
-fn a_brokers_own_requests_travel_as_they_are() {
+fn inter_node_requests_are_sent_without_envelope() {
     let own = ConnectionId::own(ShardId(0));
     let mut forwarder = Forwarder::new();
     let body = AllocateProducerIdsRequest { broker_id: 1, broker_epoch: 7 };
@@ -147,37 +155,38 @@ fn a_brokers_own_requests_travel_as_they_are() {
     };
     let outgoing = forwarder.poll_outgoing(at(1)).unwrap();
     assert_eq!(outgoing.api_key, ApiKey::AllocateProducerIds);
-    assert!(forwarder.answered(outgoing.id, &respond(41), at(1)).is_none());
+    assert!(forwarder.on_response(outgoing.id, &respond(41), at(1)).is_none());
     let outgoing = forwarder.poll_outgoing(at(100)).unwrap();
-    let forwarded = forwarder.answered(outgoing.id, &respond(0), at(101)).unwrap();
+    let forwarded = forwarder.on_response(outgoing.id, &respond(0), at(101)).unwrap();
     assert!(forwarded.result.is_ok());
-    // Topics that the broker creates for a client go as the client's.
+    // A client API is sent in an envelope even if the broker itself calls it, as for automatic topic
+    // creation.
     let create = request(ApiKey::DeleteTopics, 2, own, &DeleteTopicsRequest::default());
     assert!(forwarder.forward(create, at(1000)).is_none());
     assert_eq!(forwarder.poll_outgoing(at(200)).unwrap().api_key, ApiKey::Envelope);
 }
 
 #[test]
-fn envelopes_that_cannot_be_read_are_refused() {
+fn malformed_envelopes_are_rejected() {
     let good = envelope::seal(&of_client(0));
-    let code = |spoil: fn(&mut EnvelopeRequest)| {
-        let mut spoiled = good.clone();
-        spoil(&mut spoiled);
-        envelope::open(&spoiled, &"CONTROLLER".into()).map(|_| ()).map_err(|code| code.0)
+    let code = |corrupt: fn(&mut EnvelopeRequest)| {
+        let mut corrupted = good.clone();
+        corrupt(&mut corrupted);
+        envelope::open(&corrupted, &"CONTROLLER".into()).map(|_| ()).map_err(|code| code.0)
     };
     assert_eq!(code(|_| {}), Ok(()));
     assert_eq!(code(|envelope| envelope.request_principal = None), Err(97));
     assert_eq!(code(|envelope| envelope.request_principal = Some(Bytes::from_static(&[0, 9]))), Err(97));
     assert_eq!(code(|envelope| envelope.client_host_address = Bytes::from_static(&[1, 2, 3])), Err(42));
     assert_eq!(code(|envelope| envelope.request_data = Bytes::from_static(&[0, 20])), Err(42));
-    // Fetch is no API to be forwarded.
+    // Fetch is not forwardable.
     let fetch = || {
         let mut writer = Writer::new();
         let start = frame::begin_request(&mut writer, ApiKey::Fetch, 12, 1, None);
         frame::end_frame(&mut writer, start, 0).unwrap();
         Bytes::from(writer.into_vec()).slice(4..)
     };
-    let mut spoiled = good.clone();
-    spoiled.request_data = fetch();
-    assert_eq!(envelope::open(&spoiled, &"CONTROLLER".into()).unwrap_err().0, 42);
+    let mut corrupted = good.clone();
+    corrupted.request_data = fetch();
+    assert_eq!(envelope::open(&corrupted, &"CONTROLLER".into()).unwrap_err().0, 42);
 }

@@ -1,18 +1,18 @@
-//! From a directory to a running control plane.
+//! Node startup: from log directories to a running control plane.
 //!
 //! ```text
 //! lock and check the log directories ─► format them if need be ─► open the metadata log ─► replay ─► lead
 //!   ─► first records of a new cluster ─► register the controller and the broker (fenced)
 //! ```
-//! Nothing here waits for the metadata log to be on the disk: the node's first effects are the jobs that sync it, and
-//! nothing is committed before they are done.
+//! Startup does not wait for the metadata log to reach the disk. The node's first effects are the jobs that
+//! sync it, and nothing is committed before they finish.
 
 mod directories;
 mod error;
-mod former_life;
 mod identity;
 mod interrupted_moves;
-mod unknown;
+mod previous_incarnation;
+mod version_check;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -28,91 +28,93 @@ use ottla_replication::quorum::VoterEndpoint;
 use ottla_storage::io::Disk;
 
 use self::directories::open_directories;
-use self::former_life::{FormerLife, common_epoch};
-use super::control_plane::ControlPlane;
+use self::previous_incarnation::{PreviousIncarnation, common_epoch};
+use super::control_plane::QuorumController;
+use super::controller_channel::{ControllerChannel, RegistrationInfo, UnscannedDirectories};
 use super::lifecycle::LifecycleConfig;
-use super::member::{IdleDirectories, Introduction, Member};
 use super::{Node, registration};
 use crate::budget::ProcessMemory;
 use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
 use crate::message::BootedLogDir;
 
-pub(crate) use self::directories::why_stray;
+pub(crate) use self::directories::stray_reason;
 pub(super) use self::directories::{Directories, Inventory};
 pub(super) use self::directories::{inventory_or_offline, take_inventory};
 pub use self::error::BootError;
-pub(crate) use self::identity::mend_topic_id;
-pub use self::interrupted_moves::settle_interrupted_moves;
+pub(crate) use self::identity::repair_topic_id;
+pub use self::interrupted_moves::recover_interrupted_moves;
 
-/// What a node is started with.
+/// Startup parameters of a node.
 #[derive(Clone, Debug)]
 pub struct NodeSetup {
-    /// What the configuration file and the command line say.
+    /// The configuration from the file and the command line.
     pub static_config: Arc<StaticConfig>,
-    /// `advertised.listeners`, with the host names and the ports that clients shall use: neither empty nor 0.
+    /// `advertised.listeners`, resolved to the host names and ports that clients use: no empty host and no
+    /// port 0.
     pub advertised_listeners: Vec<Listener>,
-    /// The controller's listeners, likewise. Not empty.
+    /// The controller listeners, resolved in the same way. Not empty.
     pub controller_listeners: Vec<Listener>,
-    /// How many shards will report `ShardReady` and `ShardStopped`.
+    /// Number of shards that will report `ShardReady` and `ShardStopped`.
     pub shard_count: u16,
     /// The memory of the process, which limits the size of the metadata.
     pub process_memory: ProcessMemory,
-    /// What to do about log directories that are not formatted.
+    /// Policy for unformatted log directories.
     pub auto_format: AutoFormat,
 }
 
-/// What to do about log directories that are not formatted.
+/// Policy for log directories that are not formatted at startup.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum AutoFormat {
-    /// Refuse to start, as Kafka does.
+    /// Fail to start, as Kafka does.
     #[default]
     Never,
-    /// Format them: for the cluster that the other directories belong to, else for this one, else for a new one.
+    /// Format them. The cluster id is that of the other directories, else `cluster_id`, else a random one.
     Always {
-        /// The cluster's id, if it shall not be made up.
+        /// The cluster id to use; `None` generates one.
         cluster_id: Option<String>,
     },
 }
 
-/// A started control plane, and what the shards need to open their logs.
+/// A started control plane, and the input that the shards need to open their logs.
 #[derive(Debug)]
 pub struct Booted {
-    /// The control plane. Its first effects are waiting.
+    /// The control plane, with its first effects queued.
     pub node: Node,
-    /// The cluster's state as the metadata log has it: this broker is registered and still fenced. It may be shown to
-    /// nobody outside of the process before [`NodeEffect::Ready`](super::NodeEffect::Ready).
+    /// The initial metadata image, in which this broker is registered and still fenced. It must not be
+    /// exposed outside the process before [`NodeEffect::Ready`](super::NodeEffect::Ready).
     pub image: Arc<MetadataImage>,
-    /// The cluster's id, as in `meta.properties`.
+    /// The cluster id from `meta.properties`.
     pub cluster_id: String,
-    /// This broker's epoch: the offset of its registration.
+    /// The broker epoch: the offset of this broker's registration record.
     pub broker_epoch: i64,
-    /// Level of `kraft.version`, which is no part of the image: ApiVersions shows it beside the other finalized features
-    /// if it is not 0.
+    /// Level of `kraft.version`, which is not part of the image. ApiVersions lists it with the other
+    /// finalized features unless it is 0.
     pub kraft_version: KRaftLevel,
-    /// The levels of loggers, for whoever shows them.
+    /// The logger levels, shared with the shards, which describe them.
     pub log_levels: Arc<LogLevels>,
     /// Every log directory, in the order of `log.dirs`.
     pub log_dirs: Vec<BootedLogDir>,
-    /// The node has other controllers, or none of its own: `broker_epoch` and `log_dirs` are not known yet. The shards open
-    /// their logs after [`NodeEffect::StartShards`](super::NodeEffect::StartShards).
-    pub is_member: bool,
+    /// `true` if the node starts in cluster mode. `broker_epoch` and `log_dirs` are then not known yet, and
+    /// the shards open their logs after [`NodeEffect::StartShards`](super::NodeEffect::StartShards).
+    pub is_cluster_mode: bool,
 }
 
 impl Node {
     /// Starts a control plane.
     ///
-    /// Locks and checks the log directories (formatting them if `setup` allows it), opens the metadata log and takes part in
-    /// its quorum. The only voter leads at once: it registers this controller and broker, whose logs may be opened. Any other
-    /// node has [`NodeEffect::StartShards`](super::NodeEffect::StartShards) among its later effects. `seed` makes the ids that it
-    /// makes up its own.
+    /// Locks and validates the log directories (formatting them if `setup` allows it), opens the metadata log
+    /// and joins its quorum. In single-node mode the node leads at once and registers its controller and
+    /// broker, so the logs can be opened immediately. In cluster mode it emits
+    /// [`NodeEffect::StartShards`](super::NodeEffect::StartShards) later. `seed` seeds all ids that the node
+    /// generates.
     pub fn boot(disk: Arc<dyn Disk>, setup: &NodeSetup, now: Now, seed: u64) -> Result<Booted, BootError> {
         let mut random = Random::new(seed);
         let layers = ConfigLayers::of_static(Arc::clone(&setup.static_config));
         let config = BrokerConfig::resolve(&layers)?;
         check_startup(&layers)?;
         let directories = open_directories(&disk, setup, &config, now.wall, &mut random)?;
-        let mut control = ControlPlane::open(&disk, setup, &config, &directories, now, &mut random)?;
+        let mut control = QuorumController::open(&disk, setup, &config, &directories, now, &mut random)?;
         check_startup(&control.layers(&control.committed_image()))?;
         control.start(now)?;
         let mut clean_shutdowns = Vec::new();
@@ -126,48 +128,52 @@ impl Node {
         };
         let markers = directories.online.iter().zip(&clean_shutdowns);
         let markers = markers.filter(|(directory, _)| directory.holds_replicas);
-        let stopped = common_epoch(markers.map(|(_, marker)| marker.as_ref().ok()?.as_ref()?.broker_epoch));
+        let clean_shutdown_epoch =
+            common_epoch(markers.map(|(_, marker)| marker.as_ref().ok()?.as_ref()?.broker_epoch));
         let registered = || directories.online.iter().filter(|directory| directory.holds_replicas);
         let paths: Vec<_> = registered().map(|directory| directory.dir.path()).collect();
-        // Nobody knows what became of a directory that is offline.
-        let former = if directories.offline.is_empty() {
-            FormerLife::read(&*disk, &paths, stopped)
+        // An offline directory may have lost data, so the previous incarnation cannot be trusted.
+        let previous = if directories.offline.is_empty() {
+            PreviousIncarnation::read(&*disk, &paths, clean_shutdown_epoch)
         } else {
-            FormerLife::default()
+            PreviousIncarnation::default()
         };
-        let previous_epoch = former.epoch;
+        let previous_epoch = previous.epoch;
         let log_dirs: Vec<_> = registered().map(|directory| directory.directory_id).collect();
 
         let roles = config.node.roles;
-        // Other brokers must not wait for their controller until this one has opened its logs.
-        let is_alone = control.quorum.quorum().is_leader()
+        // If other brokers exist, use cluster mode: they must not wait for their controller until this broker
+        // has opened its logs.
+        let is_single_node = control.metadata_log.quorum().is_leader()
             && roles.broker
             && roles.controller
-            && !control.knows_other_brokers(identity.node_id);
-        let introduction = Introduction {
+            && !control.has_other_brokers(identity.node_id);
+        let registration_info = RegistrationInfo {
             lifecycle: lifecycle_config(&config),
             broker: roles.broker.then(|| {
                 let mut identity = identity.clone();
-                if !is_alone {
-                    identity.incarnation_id = former.succeed(&*disk, &paths, identity.incarnation_id);
+                if !is_single_node {
+                    identity.incarnation_id =
+                        previous.next_incarnation_id(&*disk, &paths, identity.incarnation_id);
                 }
                 registration::of_broker(setup, &config, &identity, log_dirs.clone(), previous_epoch)
             }),
             controller: roles.controller.then(|| registration::of_controller(setup, &identity)),
         };
         let mut broker_epoch = -1;
-        let (introduction, member, opened, image) = if is_alone {
-            control.take_office(now)?;
+        let (registration_info, controller_channel, opened, image) = if is_single_node {
+            control.activate(now)?;
             control.register_controller(setup, &identity, now)?;
             broker_epoch =
                 control.register_broker(setup, &config, &identity, log_dirs, previous_epoch, now)?;
-            // Nobody else has a say in what became of the quorum.
-            while control.quorum.poll_event().is_some() {}
-            (Some(introduction), None, Some((directories, clean_shutdowns)), control.adopt())
+            // The only voter has just handled its own election, so the quorum's events are obsolete.
+            while control.metadata_log.poll_event().is_some() {}
+            (Some(registration_info), None, Some((directories, clean_shutdowns)), control.adopt())
         } else {
-            let idle = IdleDirectories { config: config.clone(), directories, clean_shutdowns };
-            let member = introduction.into_member(Some(idle), now.mono, random.next_u64());
-            (None, Some(member), None, control.committed_image())
+            let unscanned = UnscannedDirectories { config: config.clone(), directories, clean_shutdowns };
+            let controller_channel =
+                registration_info.into_controller_channel(Some(unscanned), now.mono, random.next_u64());
+            (None, Some(controller_channel), None, control.committed_image())
         };
         let image = Arc::new(image);
         let cluster_id = identity.cluster_id.clone();
@@ -177,8 +183,8 @@ impl Node {
             shard_count: setup.shard_count,
             process_memory: setup.process_memory,
             control,
-            introduction,
-            member,
+            registration_info,
+            controller_channel,
             metadata_dir: PathBuf::from(&config.node.metadata_log_dir),
             published: Arc::clone(&image),
             random,
@@ -201,7 +207,7 @@ impl Node {
             kraft_version,
             log_levels,
             log_dirs: booted_dirs,
-            is_member: !is_alone,
+            is_cluster_mode: !is_single_node,
         })
     }
 }
@@ -220,25 +226,25 @@ fn lifecycle_config(config: &BrokerConfig) -> LifecycleConfig {
     }
 }
 
-/// Who the node is.
+/// The ids of a running node.
 #[derive(Clone, Debug)]
 pub(super) struct Identity {
     pub(super) node_id: BrokerId,
     pub(super) cluster_id: String,
-    /// Id of this life of the process.
+    /// Id of this process lifetime.
     pub(super) incarnation_id: Uuid,
 }
 
-/// What a booted node is made of.
+/// Arguments of `Node::new`.
 pub(super) struct NodeParts {
     pub(super) disk: Arc<dyn Disk>,
     pub(super) identity: Identity,
     pub(super) shard_count: u16,
     pub(super) process_memory: ProcessMemory,
     pub(super) config: BrokerConfig,
-    pub(super) control: ControlPlane,
-    pub(super) introduction: Option<Introduction>,
-    pub(super) member: Option<Box<Member>>,
+    pub(super) control: QuorumController,
+    pub(super) registration_info: Option<RegistrationInfo>,
+    pub(super) controller_channel: Option<Box<ControllerChannel>>,
     pub(super) metadata_dir: PathBuf,
     pub(super) published: Arc<MetadataImage>,
     pub(super) random: Random,
@@ -254,12 +260,12 @@ pub(super) fn booted_log_dirs(directories: &Directories, inventories: &[Inventor
     log_dirs
 }
 
-/// A replica lies in one directory. Source: Kafka `LogManager.loadLog`.
-pub(super) fn check_each_once(log_dirs: &[BootedLogDir]) -> Result<(), BootError> {
-    let mut places: BTreeMap<&str, &BootedLogDir> = BTreeMap::new();
+/// Checks that no replica is in two log directories. Source: Kafka `LogManager.loadLog`.
+pub(super) fn check_no_duplicate_replicas(log_dirs: &[BootedLogDir]) -> Result<(), BootError> {
+    let mut locations: BTreeMap<&str, &BootedLogDir> = BTreeMap::new();
     for dir in log_dirs {
         for replica in &dir.replicas {
-            if let Some(first) = places.insert(&replica.name, dir) {
+            if let Some(first) = locations.insert(&replica.name, dir) {
                 let (first, second) = (first.path.clone(), dir.path.clone());
                 return Err(BootError::DuplicateReplica { replica: replica.name.clone(), first, second });
             }
@@ -268,7 +274,7 @@ pub(super) fn check_each_once(log_dirs: &[BootedLogDir]) -> Result<(), BootError
     Ok(())
 }
 
-/// A listener as it stands in the Voters record.
+/// Converts a listener to its form in the Voters record.
 pub(super) fn voter_endpoint(listener: &Listener) -> VoterEndpoint {
     VoterEndpoint { listener: listener.name.clone(), host: listener.host.clone(), port: listener.port }
 }

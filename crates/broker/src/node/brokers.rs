@@ -1,4 +1,5 @@
-//! The active controller looks after its brokers: it fences those that are dead or silent, and elections follow.
+//! Periodic tasks of the active controller and probes of broker listeners: crashed or unresponsive brokers
+//! are fenced, which triggers leader elections.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,168 +9,181 @@ use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
-use super::suspicion::{ProbeResult, Suspicions};
+use super::failure_detector::{FailureDetector, ProbeResult};
 use super::{Node, NodeEffect, Phase};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
 use crate::request::ConnectionId;
 
-/// How long a broker's listener may take to say that somebody is there.
+/// Timeout of one probe of a broker's listener.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Probes are numbered by their brokers, from here on: the lifecycle's channel has other messages, too.
-const PROBES: u64 = 1 << 32;
-/// What the number grows by with each endpoint of the broker.
-const NEXT_ENDPOINT: u64 = 1 << 33;
-/// Those of brokers that live are numbered from here on.
-const GREETINGS: u64 = 1 << 62;
+/// First request id of failure probes; the broker id is added. Lower ids belong to the other requests on the
+/// lifecycle channel.
+const FAILURE_PROBE_ID_BASE: u64 = 1 << 32;
+/// Amount added to a probe's request id for each endpoint index.
+const ENDPOINT_ID_STEP: u64 = 1 << 33;
+/// First request id of reachability probes, which go to live brokers.
+const REACHABILITY_PROBE_ID_BASE: u64 = 1 << 62;
 
 impl Node {
-    /// What the controller does of its own accord. Other brokers that a log of former days has registered are fenced when
-    /// their sessions end.
-    pub(super) fn upkeep(&mut self) {
-        if self.upkeep_deadline() > self.now.mono {
+    /// Runs the controller's periodic tasks if they are due. Brokers that the metadata log lists from an
+    /// earlier run are fenced when their sessions expire.
+    pub(super) fn run_periodic_tasks(&mut self) {
+        if self.periodic_tasks_deadline() > self.now.mono {
             return;
         }
         let (id, now) = (self.identity.node_id, self.now.mono);
-        if self.member.is_none() {
-            // This process need not prove to itself that it lives.
+        if self.controller_channel.is_none() {
+            // In single-node mode the local broker sends no heartbeats, so its session is renewed here.
             self.control().controller.broker_registered(id, now);
         }
         loop {
             let outcome = self.control().controller.upkeep(now);
-            let goes_on = outcome.response;
-            if self.append(outcome).is_none() || !goes_on {
+            let has_more = outcome.response;
+            if self.append(outcome).is_none() || !has_more {
                 return;
             }
         }
     }
 
-    pub(super) fn upkeep_deadline(&self) -> Monotonic {
-        let may_decide = self.member.is_some() || self.phase == Phase::Running;
+    pub(super) fn periodic_tasks_deadline(&self) -> Monotonic {
+        let may_decide = self.controller_channel.is_some() || self.phase == Phase::Running;
         let Some(control) = self.control.as_ref().filter(|control| may_decide && control.is_active()) else {
             return Monotonic::NEVER;
         };
         let mut unfenced = control.controller.image().cluster.unfenced_brokers();
-        let of_brokers = if unfenced.any(|broker| self.member.is_some() || broker.id != self.identity.node_id)
+        let of_brokers = if unfenced
+            .any(|broker| self.controller_channel.is_some() || broker.id != self.identity.node_id)
         {
             control.controller.next_upkeep()
         } else {
             control.controller.next_round()
         };
-        of_brokers.min(self.suspicions.poll_deadline())
+        of_brokers.min(self.failure_detector.poll_deadline())
     }
 
-    /// A connection through which a broker sent its heartbeats is gone.
-    pub(super) fn heartbeats_ended(&mut self, connection: ConnectionId) {
-        self.suspicions.connection_closed(connection, self.now.mono);
+    /// Handles the closing of a connection that carried a broker's heartbeats.
+    pub(super) fn on_heartbeat_connection_closed(&mut self, connection: ConnectionId) {
+        self.failure_detector.connection_closed(connection, self.now.mono);
         self.probe_brokers();
     }
 
-    /// A new controller never heard the heartbeats of the brokers that died with the last one: it tries them all.
+    /// Probes all unfenced brokers. A new active controller has no connection to the brokers that crashed
+    /// together with its predecessor, so no closed connection would reveal them.
     pub(super) fn suspect_brokers(&mut self) {
-        // What an earlier term of this controller knew of connections is out of date.
-        self.suspicions = Suspicions::default();
+        // Connections recorded in an earlier epoch are out of date.
+        self.failure_detector = FailureDetector::default();
         let (own, now) = (self.identity.node_id, self.now.mono);
         let brokers = self.control().controller.image().cluster.unfenced_brokers().map(|broker| broker.id);
         for id in brokers.filter(|id| *id != own).collect::<Vec<_>>() {
-            self.suspicions.suspect(id, now);
+            self.failure_detector.suspect(id, now);
         }
         self.probe_brokers();
     }
 
-    /// Tries the listeners of brokers that may be dead.
+    /// Sends the failure probes that are due.
     pub(super) fn probe_brokers(&mut self) {
-        while let Some(id) = self.suspicions.poll_probe(self.now.mono) {
+        while let Some(id) = self.failure_detector.poll_probe(self.now.mono) {
             if !self.probe(id, 0) {
-                self.suspicions.probed(id, ProbeResult::Unclear, self.now.mono);
+                self.failure_detector.on_probe_result(id, ProbeResult::Inconclusive, self.now.mono);
             }
         }
     }
 
-    /// Tries the brokers that have begun to serve, so that it is known later what a refusal proves. Every controller does: any may become the
-    /// active one.
-    pub(super) fn greet_brokers(&mut self) {
+    /// Probes newly unfenced brokers to learn whether this node can reach them; otherwise a refused
+    /// connection proves nothing later. Every controller does this, because any of them may become the active
+    /// one.
+    pub(super) fn probe_new_brokers(&mut self) {
         let own = self.identity.node_id;
-        let is_controller = self.introduction.as_ref().is_some_and(|own| own.controller.is_some())
-            || self.member.as_ref().is_some_and(|own| own.controller.is_some());
+        let is_controller = self.registration_info.as_ref().is_some_and(|own| own.controller.is_some())
+            || self.controller_channel.as_ref().is_some_and(|own| own.controller.is_some());
         if !is_controller {
             return;
         }
         let published = Arc::clone(&self.published);
         for broker in published.cluster.unfenced_brokers().filter(|broker| broker.id != own) {
-            if self.acquaintances.meet(broker.id, broker.epoch.0) {
-                self.try_listener(broker.id, 0, GREETINGS);
+            if self.reachable_brokers.track(broker.id, broker.epoch.0) {
+                self.send_probe(broker.id, 0, REACHABILITY_PROBE_ID_BASE);
             }
         }
     }
 
-    /// A broker has sent its heartbeat.
-    pub(super) fn heard_of(&mut self, broker: BrokerId, connection: ConnectionId) {
-        self.suspicions.heard_of(broker, connection);
-        if broker != self.identity.node_id && self.acquaintances.tries_again(broker) {
-            self.try_listener(broker, 0, GREETINGS);
+    /// Handles an accepted broker heartbeat.
+    pub(super) fn on_heartbeat(&mut self, broker: BrokerId, connection: ConnectionId) {
+        self.failure_detector.on_heartbeat(broker, connection);
+        if broker != self.identity.node_id && self.reachable_brokers.should_retry(broker) {
+            self.send_probe(broker, 0, REACHABILITY_PROBE_ID_BASE);
         }
     }
 
-    /// Tries an endpoint of a broker that may be dead. `false` if it has no more.
+    /// Probes one endpoint of a suspected broker. Returns `false` if the broker has no endpoint with that
+    /// index.
     fn probe(&mut self, id: BrokerId, endpoint: u64) -> bool {
-        self.try_listener(id, endpoint, PROBES)
+        self.send_probe(id, endpoint, FAILURE_PROBE_ID_BASE)
     }
 
-    fn try_listener(&mut self, id: BrokerId, endpoint: u64, first_number: u64) -> bool {
-        let image = if first_number == PROBES { self.control().controller.image() } else { &*self.published };
+    fn send_probe(&mut self, id: BrokerId, endpoint: u64, id_base: u64) -> bool {
+        let image = if id_base == FAILURE_PROBE_ID_BASE {
+            self.control().controller.image()
+        } else {
+            &*self.published
+        };
         let Some(to) = image.cluster.broker(id).and_then(|broker| address(broker, endpoint)) else {
             return false;
         };
         self.effects.push_back(NodeEffect::SendToPeer(PeerRequest {
             to,
             channel: PeerChannel::Lifecycle,
-            id: first_number + u64::from(id.0.unsigned_abs()) + endpoint * NEXT_ENDPOINT,
+            id: id_base + u64::from(id.0.unsigned_abs()) + endpoint * ENDPOINT_ID_STEP,
             body: PeerBody::new(ApiVersionsRequest::default()),
             timeout: PROBE_TIMEOUT,
         }));
         true
     }
 
-    /// What a broker's listener said.
-    pub(super) fn broker_probed(&mut self, response: &PeerResponse) {
-        let Ok(id) = i32::try_from(response.id % PROBES).map(BrokerId) else { return };
-        let (is_greeting, endpoint) = (response.id >= GREETINGS, response.id % GREETINGS / NEXT_ENDPOINT);
+    /// Handles the result of a probe, and fences the broker if its process is gone.
+    pub(super) fn on_probe_response(&mut self, response: &PeerResponse) {
+        let Ok(id) = i32::try_from(response.id % FAILURE_PROBE_ID_BASE).map(BrokerId) else { return };
+        let (is_reachability_probe, endpoint) = (
+            response.id >= REACHABILITY_PROBE_ID_BASE,
+            response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP,
+        );
         let is_refused = match response.result {
-            Err(PeerError::Refused | PeerError::Unreachable) if is_greeting => {
-                self.try_listener(id, endpoint + 1, GREETINGS);
+            Err(PeerError::Refused | PeerError::Unreachable) if is_reachability_probe => {
+                self.send_probe(id, endpoint + 1, REACHABILITY_PROBE_ID_BASE);
                 return;
             }
             Err(PeerError::Refused) => true,
             Err(PeerError::Unreachable | PeerError::Overloaded) => false,
             _ => {
-                self.acquaintances.reached(id);
+                self.reachable_brokers.mark_reached(id);
                 false
             }
         };
-        if is_greeting || !self.control().is_active() {
+        if is_reachability_probe || !self.control().is_active() {
             return;
         }
         let result = match is_refused {
-            // Some endpoints are only for clients elsewhere: what this node finds at such an address is not the broker.
+            // Some endpoints are meant for clients on other networks, and do not lead to the broker from
+            // here. Try the next one.
             true if self.probe(id, endpoint + 1) => return,
-            true if self.acquaintances.has_reached(id) => ProbeResult::Refused,
-            _ => ProbeResult::Unclear,
+            true if self.reachable_brokers.has_reached(id) => ProbeResult::Refused,
+            _ => ProbeResult::Inconclusive,
         };
-        if !self.suspicions.probed(id, result, self.now.mono) {
+        if !self.failure_detector.on_probe_result(id, result, self.now.mono) {
             return;
         }
-        tracing::info!(broker = %id, "the broker's process is gone");
+        tracing::info!(broker = %id, "broker process is gone (connection refused); ending its session");
         self.control().controller.end_session(id);
-        self.upkeep();
+        self.run_periodic_tasks();
     }
 }
 
-/// Whether this answers an attempt to reach a broker that may be dead.
+/// Returns `true` if `response` belongs to a probe.
 pub(super) fn is_probe(response: &PeerResponse) -> bool {
-    response.id >= PROBES
+    response.id >= FAILURE_PROBE_ID_BASE
 }
 
-/// Where a broker listens, by one of its endpoints.
+/// Returns the address of the broker's endpoint with this index.
 fn address(broker: &BrokerRegistration, endpoint: u64) -> Option<PeerAddress> {
     let endpoint = broker.endpoints.get(usize::try_from(endpoint).ok()?)?;
     Some(PeerAddress {

@@ -1,6 +1,7 @@
-//! The checkpoint files of the log directories: what the shards say of their logs, merged, and written when it is time.
+//! Offset checkpoint files of the log directories: merges the reports of all shards and writes the files
+//! periodically.
 //!
-//! A file is written only when its content has changed, and not sooner after the last time than its period says.
+//! A file is written only if its content has changed, and at most once per interval.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,11 +23,11 @@ type Entries = BTreeMap<TopicPartition, Offset>;
 #[derive(Debug)]
 struct File {
     kind: CheckpointKind,
-    /// What was written last, or read at start; `None` if it is not known.
+    /// The content last written, or read at startup; `None` if it is unknown.
     written: Option<Entries>,
-    /// It is not written again before.
+    /// Earliest time of the next write.
     due: Monotonic,
-    /// Whether the shards have said something else since.
+    /// `true` if a shard has reported since the last write.
     is_dirty: bool,
 }
 
@@ -36,43 +37,43 @@ struct Directory {
     index: usize,
     dir: Arc<LogDir>,
     files: [File; 4],
-    /// Files are being written: at most one job per directory is under way.
+    /// `true` while a write job is in progress. Each directory has at most one.
     is_writing: bool,
-    /// It failed, or a log in it did: nothing more is written to it.
+    /// `true` if the directory, or a log in it, has failed. Nothing more is written to it.
     has_failed: bool,
 }
 
-/// The checkpoint files of all log directories.
+/// Writer of the checkpoint files of all log directories.
 #[derive(Debug)]
-pub(super) struct CheckpointBook {
+pub(super) struct CheckpointWriter {
     directories: Vec<Directory>,
     by_shard: BTreeMap<ShardId, Vec<PartitionCheckpoint>>,
-    /// Until so many shards have spoken, the files say more than they do.
+    /// Number of shards that must report before any file is written; an earlier write would drop entries.
     shard_count: usize,
-    periods: Periods,
+    intervals: Intervals,
 }
 
-/// How often the files are written.
+/// Write intervals of the checkpoint files.
 #[derive(Clone, Copy, Debug)]
-struct Periods {
+struct Intervals {
     recovery_point: Duration,
     log_start_offset: Duration,
     high_watermark: Duration,
 }
 
-impl Periods {
+impl Intervals {
     fn of(&self, kind: CheckpointKind) -> Duration {
         match kind {
             CheckpointKind::RecoveryPoint => self.recovery_point,
             CheckpointKind::LogStartOffset => self.log_start_offset,
-            // Kafka has no period for the cleaner's: it writes the file after every round.
+            // Kafka has no interval for the cleaner checkpoint: it writes that file after every round.
             CheckpointKind::HighWatermark | CheckpointKind::Cleaner => self.high_watermark,
         }
     }
 }
 
-impl CheckpointBook {
-    /// The files of these directories as they stand at start.
+impl CheckpointWriter {
+    /// Creates a writer from the files' content at startup.
     pub(super) fn new(
         directories: Vec<(usize, Arc<LogDir>, StoredCheckpoints)>,
         config: &LogManagerConfig,
@@ -80,7 +81,7 @@ impl CheckpointBook {
         now: Monotonic,
     ) -> Self {
         let millis = |value: i64| Duration::from_millis(u64::try_from(value).unwrap_or(0));
-        let periods = Periods {
+        let intervals = Intervals {
             recovery_point: millis(config.recovery_point_checkpoint_interval_ms.into()),
             log_start_offset: millis(config.log_start_checkpoint_interval_ms.into()),
             high_watermark: millis(config.high_watermark_checkpoint_interval_ms),
@@ -88,7 +89,7 @@ impl CheckpointBook {
         let file = |kind, written| File {
             kind,
             written: Some(written),
-            due: now + periods.of(kind),
+            due: now + intervals.of(kind),
             is_dirty: false,
         };
         let directory = |(index, dir, stored): (usize, Arc<LogDir>, StoredCheckpoints)| Directory {
@@ -107,23 +108,23 @@ impl CheckpointBook {
             directories: directories.into_iter().map(directory).collect(),
             by_shard: BTreeMap::new(),
             shard_count,
-            periods,
+            intervals,
         }
     }
 
-    /// Takes in where the logs of a shard stand.
+    /// Replaces the entries of one shard.
     pub(super) fn update(&mut self, shard: ShardId, entries: Vec<PartitionCheckpoint>) {
         let name = |entry: &PartitionCheckpoint| (entry.log_dir, Arc::clone(&entry.topic), entry.partition);
         let names: BTreeSet<_> = entries.iter().map(name).collect();
         let was_complete = self.is_complete();
         let before = self.by_shard.insert(shard, entries).unwrap_or_default();
-        // What a replica leaves that is deleted, or not copied on, must not be taken for that of another one of its name there: it is
-        // written out at once.
-        let is_one_gone = before.iter().any(|entry| !names.contains(&name(entry)))
+        // The entry of a deleted replica or a canceled move must not be applied to a later replica of the
+        // same name, so it is removed from the files at once.
+        let has_removed_entry = before.iter().any(|entry| !names.contains(&name(entry)))
             || (!was_complete && self.is_complete() && self.has_stale_entries());
         for file in self.directories.iter_mut().flat_map(|directory| &mut directory.files) {
             file.is_dirty = true;
-            if is_one_gone {
+            if has_removed_entry {
                 file.due = Monotonic(0);
             }
         }
@@ -139,21 +140,21 @@ impl CheckpointBook {
         })
     }
 
-    /// Writes nothing more to a directory.
+    /// Stops writing to a failed directory.
     pub(super) fn fail(&mut self, log_dir: usize) {
         for directory in self.directories.iter_mut().filter(|directory| directory.index == log_dir) {
             directory.has_failed = true;
         }
     }
 
-    /// Takes note that a job has ended.
+    /// Records that a directory's write job has finished.
     pub(super) fn written(&mut self, log_dir: usize) {
         for directory in self.directories.iter_mut().filter(|directory| directory.index == log_dir) {
             directory.is_writing = false;
         }
     }
 
-    /// Nobody knows which files of a directory were written: all are, when they are due again.
+    /// Marks all files of a directory for rewriting, because a failed job leaves their content unknown.
     pub(super) fn write_again(&mut self, log_dir: usize) {
         let directories = self.directories.iter_mut().filter(|directory| directory.index == log_dir);
         for file in directories.flat_map(|directory| &mut directory.files) {
@@ -165,7 +166,7 @@ impl CheckpointBook {
         self.by_shard.len() >= self.shard_count
     }
 
-    /// When [`Self::poll`] may have something to do.
+    /// Returns the next time at which [`Self::poll`] may have a job.
     pub(super) fn deadline(&self) -> Monotonic {
         if !self.is_complete() {
             return Monotonic::NEVER;
@@ -175,7 +176,7 @@ impl CheckpointBook {
         dirty.map(|file| file.due).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// The jobs that are due.
+    /// Returns the write jobs that are due.
     pub(super) fn poll(&mut self, now: Monotonic) -> Vec<Work> {
         let mut jobs = Vec::new();
         if !self.is_complete() {
@@ -197,7 +198,7 @@ impl CheckpointBook {
         jobs
     }
 
-    /// What is left to write when the broker stops, with the directory: `None` for one that has failed.
+    /// Returns each directory with the files to write at shutdown; `None` for a failed directory.
     pub(super) fn close(&mut self, now: Monotonic) -> Vec<(usize, Arc<LogDir>, Option<Vec<CheckpointFile>>)> {
         let mut closing = Vec::new();
         for at in 0..self.directories.len() {
@@ -213,7 +214,8 @@ impl CheckpointBook {
         closing
     }
 
-    /// The new content of those files of a directory that `select` picks and whose content differs.
+    /// Returns the new content of each file that `select` accepts and that has changed, and marks it as
+    /// written.
     fn take_changed(
         &mut self,
         at: usize,
@@ -226,7 +228,7 @@ impl CheckpointBook {
             let entries = self.by_shard.values().flatten().filter(|entry| entry.log_dir == index);
             let current: Entries = entries.filter_map(|entry| file_entry(file.kind, entry)).collect();
             file.is_dirty = false;
-            file.due = now + self.periods.of(file.kind);
+            file.due = now + self.intervals.of(file.kind);
             if file.written.as_ref() != Some(&current) {
                 let entries =
                     current.iter().map(|(partition, offset)| (partition.clone(), *offset)).collect();
@@ -241,7 +243,7 @@ impl CheckpointBook {
 fn file_entry(kind: CheckpointKind, entry: &PartitionCheckpoint) -> Option<(TopicPartition, Offset)> {
     let offset = match kind {
         CheckpointKind::RecoveryPoint => entry.recovery_point,
-        // A log that begins at 0 says nothing that its first segment's name does not.
+        // An offset of 0 is omitted: the name of the first segment already implies it.
         CheckpointKind::LogStartOffset if entry.log_start_offset == Offset::ZERO => return None,
         CheckpointKind::LogStartOffset => entry.log_start_offset,
         CheckpointKind::HighWatermark => entry.high_watermark,
@@ -260,7 +262,7 @@ mod tests {
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    fn book(disk: &SimulatedDisk) -> CheckpointBook {
+    fn writer(disk: &SimulatedDisk) -> CheckpointWriter {
         let dir = |index, path| {
             let dir = LogDir::open(disk.shared(), Path::new(path)).unwrap();
             (index, Arc::new(dir), StoredCheckpoints::default())
@@ -271,7 +273,7 @@ mod tests {
             high_watermark_checkpoint_interval_ms: 5_000,
             ..config()
         };
-        CheckpointBook::new(vec![dir(0, "/a"), dir(1, "/b")], &config, 1, Monotonic(0))
+        CheckpointWriter::new(vec![dir(0, "/a"), dir(1, "/b")], &config, 1, Monotonic(0))
     }
 
     fn config() -> LogManagerConfig {
@@ -297,8 +299,8 @@ mod tests {
         }
     }
 
-    fn run(book: &mut CheckpointBook, now: Monotonic) -> usize {
-        let jobs = book.poll(now);
+    fn run(writer: &mut CheckpointWriter, now: Monotonic) -> usize {
+        let jobs = writer.poll(now);
         let count = jobs.len();
         for job in jobs {
             let super::super::job::WorkDone::Checkpoints { log_dir, result } =
@@ -307,112 +309,115 @@ mod tests {
                 panic!("not a checkpoint job")
             };
             result.unwrap();
-            book.written(log_dir);
+            writer.written(log_dir);
         }
         count
     }
 
-    fn read(book: &CheckpointBook, at: usize) -> StoredCheckpoints {
-        book.directories[at].dir.checkpoints().unwrap()
+    fn read(writer: &CheckpointWriter, at: usize) -> StoredCheckpoints {
+        writer.directories[at].dir.checkpoints().unwrap()
     }
 
     #[test]
-    fn files_hold_what_all_shards_say_of_a_directory() {
+    fn files_merge_reports_of_all_shards() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
-        assert_eq!(book.deadline(), Monotonic::NEVER);
-        book.update(ShardId(0), vec![entry(0, "x", [7, 0, 9]), entry(1, "y", [1, 1, 1])]);
-        book.update(ShardId(1), vec![entry(0, "z", [3, 2, 4])]);
-        assert_eq!(book.deadline(), Monotonic(0) + SECOND * 5);
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND * 4), 0, "not yet");
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND * 60), 2);
+        let mut writer = writer(&disk);
+        assert_eq!(writer.deadline(), Monotonic::NEVER);
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 0, 9]), entry(1, "y", [1, 1, 1])]);
+        writer.update(ShardId(1), vec![entry(0, "z", [3, 2, 4])]);
+        assert_eq!(writer.deadline(), Monotonic(0) + SECOND * 5);
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 4), 0, "no file is due yet");
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 60), 2);
         let key = |topic| TopicPartition::new(topic, 0);
-        let stored = read(&book, 0);
+        let stored = read(&writer, 0);
         assert_eq!(stored.recovery_points, [(key("x"), Offset(7)), (key("z"), Offset(3))].into());
         assert_eq!(stored.log_start_offsets, [(key("z"), Offset(2))].into());
         assert_eq!(stored.high_watermarks, [(key("x"), Offset(9)), (key("z"), Offset(4))].into());
-        assert_eq!(stored.cleaned, [(key("x"), Offset(5))].into(), "the others never were");
-        assert_eq!(read(&book, 1).high_watermarks, [(key("y"), Offset(1))].into());
-        assert_eq!(book.deadline(), Monotonic::NEVER);
+        assert_eq!(stored.cleaned, [(key("x"), Offset(5))].into(), "only x was compacted");
+        assert_eq!(read(&writer, 1).high_watermarks, [(key("y"), Offset(1))].into());
+        assert_eq!(writer.deadline(), Monotonic::NEVER);
     }
 
     #[test]
-    fn files_are_left_alone_until_every_shard_has_spoken() {
+    fn files_are_not_written_until_every_shard_has_reported() {
         let disk = SimulatedDisk::new(0);
-        let mut book = CheckpointBook { shard_count: 2, ..book(&disk) };
-        book.update(ShardId(0), vec![entry(0, "x", [7, 0, 9])]);
-        assert_eq!((run(&mut book, Monotonic(0) + SECOND * 60), book.deadline()), (0, Monotonic::NEVER));
-        book.update(ShardId(1), Vec::new());
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND * 60), 1);
+        let mut writer = CheckpointWriter { shard_count: 2, ..writer(&disk) };
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 0, 9])]);
+        assert_eq!((run(&mut writer, Monotonic(0) + SECOND * 60), writer.deadline()), (0, Monotonic::NEVER));
+        writer.update(ShardId(1), Vec::new());
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 60), 1);
     }
 
     #[test]
     fn unchanged_files_are_not_written_again() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
+        let mut writer = writer(&disk);
         let entries = vec![entry(0, "x", [7, 0, 9])];
-        book.update(ShardId(0), entries.clone());
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND * 60), 1);
+        writer.update(ShardId(0), entries.clone());
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 60), 1);
         let operations = disk.operations();
-        book.update(ShardId(0), entries);
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND * 200), 0);
+        writer.update(ShardId(0), entries);
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 200), 0);
         assert_eq!(disk.operations(), operations);
     }
 
     #[test]
-    fn what_a_deleted_partition_leaves_is_written_out_at_once() {
+    fn entry_of_deleted_partition_is_removed_at_once() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
-        book.update(ShardId(0), vec![entry(0, "x", [7, 5, 9]), entry(0, "z", [3, 2, 4])]);
-        run(&mut book, Monotonic(0) + SECOND * 60);
-        book.update(ShardId(0), vec![entry(0, "z", [4, 2, 4])]);
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND * 61), 1, "long before the file would be due");
+        let mut writer = writer(&disk);
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 5, 9]), entry(0, "z", [3, 2, 4])]);
+        run(&mut writer, Monotonic(0) + SECOND * 60);
+        writer.update(ShardId(0), vec![entry(0, "z", [4, 2, 4])]);
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND * 61), 1, "long before the file would be due");
         let key = TopicPartition::new("z", 0);
-        assert_eq!(read(&book, 0).log_start_offsets, [(key.clone(), Offset(2))].into());
-        assert_eq!(read(&book, 0).recovery_points, [(key, Offset(4))].into());
+        assert_eq!(read(&writer, 0).log_start_offsets, [(key.clone(), Offset(2))].into());
+        assert_eq!(read(&writer, 0).recovery_points, [(key, Offset(4))].into());
     }
 
     #[test]
-    fn entry_of_a_partition_deleted_before_the_first_report_is_removed_at_once() {
+    fn entry_of_partition_deleted_before_first_report_is_removed_at_once() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
-        book.directories[0].files[0].written = Some([(TopicPartition::new("x", 0), Offset(7))].into());
-        book.update(ShardId(0), Vec::new());
-        assert_eq!(run(&mut book, Monotonic(0) + SECOND), 1);
+        let mut writer = writer(&disk);
+        writer.directories[0].files[0].written = Some([(TopicPartition::new("x", 0), Offset(7))].into());
+        writer.update(ShardId(0), Vec::new());
+        assert_eq!(run(&mut writer, Monotonic(0) + SECOND), 1);
     }
 
     #[test]
-    fn what_a_copy_leaves_that_is_given_up_is_written_out_at_once() {
+    fn entry_of_canceled_move_is_removed_at_once() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
-        book.update(ShardId(0), vec![entry(0, "z", [7, 0, 9]), entry(1, "z", [3, 0, 3])]);
-        run(&mut book, Monotonic(0) + SECOND * 60);
-        book.update(ShardId(0), vec![entry(0, "z", [7, 0, 9])]);
-        run(&mut book, Monotonic(0) + SECOND * 61);
-        assert_eq!(read(&book, 1).recovery_points, BTreeMap::new());
+        let mut writer = writer(&disk);
+        writer.update(ShardId(0), vec![entry(0, "z", [7, 0, 9]), entry(1, "z", [3, 0, 3])]);
+        run(&mut writer, Monotonic(0) + SECOND * 60);
+        writer.update(ShardId(0), vec![entry(0, "z", [7, 0, 9])]);
+        run(&mut writer, Monotonic(0) + SECOND * 61);
+        assert_eq!(read(&writer, 1).recovery_points, BTreeMap::new());
     }
 
     #[test]
-    fn one_job_per_directory_is_under_way() {
+    fn directory_has_at_most_one_job_in_progress() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
-        book.update(ShardId(0), vec![entry(0, "x", [7, 0, 9])]);
-        assert_eq!(book.poll(Monotonic(0) + SECOND * 60).len(), 1);
-        book.update(ShardId(0), vec![entry(0, "x", [8, 0, 9])]);
-        assert_eq!((book.poll(Monotonic(0) + SECOND * 200).len(), book.deadline()), (0, Monotonic::NEVER));
-        book.written(0);
-        assert_eq!(book.poll(Monotonic(0) + SECOND * 200).len(), 1);
+        let mut writer = writer(&disk);
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 0, 9])]);
+        assert_eq!(writer.poll(Monotonic(0) + SECOND * 60).len(), 1);
+        writer.update(ShardId(0), vec![entry(0, "x", [8, 0, 9])]);
+        assert_eq!(
+            (writer.poll(Monotonic(0) + SECOND * 200).len(), writer.deadline()),
+            (0, Monotonic::NEVER)
+        );
+        writer.written(0);
+        assert_eq!(writer.poll(Monotonic(0) + SECOND * 200).len(), 1);
     }
 
     #[test]
-    fn a_failed_directory_is_left_alone() {
+    fn failed_directory_is_not_written() {
         let disk = SimulatedDisk::new(0);
-        let mut book = book(&disk);
-        book.update(ShardId(0), vec![entry(0, "x", [7, 0, 9]), entry(1, "y", [1, 1, 1])]);
-        book.fail(0);
-        assert_eq!(book.poll(Monotonic(0) + SECOND * 60).len(), 1);
+        let mut writer = writer(&disk);
+        writer.update(ShardId(0), vec![entry(0, "x", [7, 0, 9]), entry(1, "y", [1, 1, 1])]);
+        writer.fail(0);
+        assert_eq!(writer.poll(Monotonic(0) + SECOND * 60).len(), 1);
         let closing: Vec<_> =
-            book.close(Monotonic(0)).into_iter().map(|(at, _, files)| (at, files.is_some())).collect();
+            writer.close(Monotonic(0)).into_iter().map(|(at, _, files)| (at, files.is_some())).collect();
         assert_eq!(closing, [(0, false), (1, true)]);
     }
 }

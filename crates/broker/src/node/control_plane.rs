@@ -1,10 +1,12 @@
-//! The metadata log together with the controller: records are decided, appended, and replayed into the next state.
+//! The controller on top of the metadata log: records are decided, appended, and replayed into the next
+//! state.
 //!
-//! Two states are kept: the controller's, which has everything that was appended, and the committed one, which images
-//! are made from. A record reaches the second when the high watermark has passed it.
+//! There are two states. The controller's state contains every appended record. The committed state, from
+//! which images are built, receives a record once the high watermark has passed it.
 //!
-//! The controller is active on the leader of the quorum, where it decides. Elsewhere only the committed state goes on, with
-//! what is fetched; a new leader's controller begins with it and with all that is in the log behind it.
+//! Only the quorum leader's controller is active. Other nodes advance only the committed state, from fetched
+//! records. A new leader builds its controller from the committed state plus the uncommitted records in its
+//! log.
 
 use std::collections::VecDeque;
 use std::path::Path;
@@ -35,11 +37,11 @@ use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
 use super::boot::{BootError, Directories, Identity, NodeSetup, voter_endpoint};
 use super::format::KRAFT_VERSIONS;
 use super::registration;
-use crate::quorum_host::{Appended, LoadedBatch, QuorumError, QuorumHost, QuorumOptions, TooLarge};
+use crate::quorum_host::{Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge};
 
-/// A `bootstrap.checkpoint` holds feature levels and credentials.
+/// Maximum size in bytes of `bootstrap.checkpoint`, which holds feature levels and credentials.
 const BOOTSTRAP_SIZE_MAX: u64 = 64 << 20;
-/// How long a broker's former life cannot have lived on: longer than any session.
+/// A duration after which the session of the broker's previous incarnation has certainly expired.
 const LONGER_THAN_ANY_SESSION: Duration = Duration::from_secs(1 << 30);
 
 /// Records that were appended and are not yet committed.
@@ -59,74 +61,75 @@ impl From<LoadedBatch> for Uncommitted {
 }
 
 impl Uncommitted {
-    /// The records, each with its place.
-    fn placed(&self) -> impl Iterator<Item = (Provenance, &MetadataRecord)> {
+    /// Returns the records, each with its position in the log.
+    fn with_provenance(&self) -> impl Iterator<Item = (Provenance, &MetadataRecord)> {
         let Appended { base_offset, provenance, .. } = self.appended;
-        let place = move |at| Provenance { last_contained_offset: base_offset.plus(at), ..provenance };
-        (0..).map(place).zip(&self.records)
+        let provenance_at =
+            move |at| Provenance { last_contained_offset: base_offset.plus(at), ..provenance };
+        (0..).map(provenance_at).zip(&self.records)
     }
 }
 
-/// A record that does not fit the state before it.
+/// A metadata record that cannot be applied to the preceding state.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot replay the metadata log at offset {offset}: {reason}")]
 pub struct ReplayFailure {
     /// Offset of the record.
     offset: Offset,
-    /// What is wrong.
+    /// The cause.
     reason: DeltaError,
 }
 
-/// Why a new leader's controller cannot begin.
+/// Error from activating the controller on a new quorum leader.
 #[derive(Debug, thiserror::Error)]
-pub enum TakeOfficeError {
-    /// The log holds what this program cannot go on from.
+pub enum ActivationError {
+    /// A record in the log cannot be replayed.
     #[error(transparent)]
     Replay(#[from] ReplayFailure),
-    /// The first records of a cluster do not fit a batch.
+    /// The activation records do not fit one batch.
     #[error("cannot append to the metadata log: {0}")]
     TooLarge(String),
 }
 
-impl From<TooLarge> for TakeOfficeError {
+impl From<TooLarge> for ActivationError {
     fn from(error: TooLarge) -> Self {
         Self::TooLarge(error.to_string())
     }
 }
 
-/// What became committed.
+/// The result of a commit.
 #[derive(Debug)]
 pub(super) struct Committed {
-    /// The state behind the last committed record.
+    /// The image after the last committed record.
     pub(super) image: MetadataImage,
-    /// How it differs from the committed state before.
+    /// The differences from the previous committed image.
     pub(super) changes: MetadataChanges,
     /// Size of the committed records in bytes.
     pub(super) bytes: u64,
 }
 
-/// The metadata log with the controller on it.
+/// The metadata log, the controller and the committed state (Kafka `QuorumController` and `MetadataLoader`).
 #[derive(Debug)]
-pub(super) struct ControlPlane {
-    pub(super) quorum: QuorumHost,
-    /// Decides, if [it is active](Self::is_active); else it is what it was last.
+pub(super) struct QuorumController {
+    pub(super) metadata_log: MetadataLog,
+    /// The controller. Its state is stale unless it [is active](Self::is_active).
     pub(super) controller: Controller,
     controller_config: ControllerConfig,
     is_active: bool,
-    /// What a new cluster begins with.
+    /// The initial records of a new cluster.
     bootstrap: BootstrapMetadata,
     committed: MetadataDelta,
-    /// The committed records of a metadata transaction that is open: a new controller must know them.
+    /// The committed records of the open metadata transaction, which a new controller must replay.
     open_transaction: Vec<(Provenance, MetadataRecord)>,
-    /// The last committed record.
+    /// Position of the last committed record.
     provenance: Provenance,
     uncommitted: VecDeque<Uncommitted>,
-    /// Size in bytes of what lies behind the newest snapshot when the node starts.
-    behind_snapshot: u64,
+    /// Size in bytes of the log after the newest snapshot, at startup.
+    bytes_after_snapshot: u64,
 }
 
-impl ControlPlane {
-    /// Opens the metadata log, and replays the newest snapshot and all behind it.
+impl QuorumController {
+    /// Opens the metadata log, and replays the newest snapshot and the records after it.
     pub(super) fn open(
         disk: &Arc<dyn Disk>,
         setup: &NodeSetup,
@@ -135,33 +138,34 @@ impl ControlPlane {
         now: Now,
         random: &mut Random,
     ) -> Result<Self, BootError> {
-        let options = QuorumOptions {
+        let options = MetadataLogOptions {
             log_dir: directories.metadata.clone(),
             quorum: quorum_config(setup, config, directories),
             static_voters: static_voters(config),
             config: config.metadata_log,
             seed: random.next_u64(),
         };
-        let (mut quorum, image) = QuorumHost::open(Arc::clone(disk), options, now)?;
+        let (mut metadata_log, image) = MetadataLog::open(Arc::clone(disk), options, now)?;
         let mut loading = Loading::new(&image);
         let end = image.provenance.last_contained_offset.next();
-        quorum.load(end, |batch| loading.replay(batch))?;
+        metadata_log.load(end, |batch| loading.replay(batch))?;
         let mut uncommitted = VecDeque::new();
-        if !quorum.is_only_voter() {
-            // What lies behind the snapshot is committed when a leader says so, and may yet be cut off.
+        if !metadata_log.is_only_voter() {
+            // Records after the snapshot may still be truncated. They count as committed only once a leader
+            // reports a high watermark above them.
             loading = Loading::new(&image);
-            quorum.read_again(end, |batch| uncommitted.push_back(Uncommitted::from(batch)))?;
+            metadata_log.read_again(end, |batch| uncommitted.push_back(Uncommitted::from(batch)))?;
         }
         let controller_config = ControllerConfig {
             node_id: config.node.id,
             cluster_id: directories.cluster_id.clone(),
             static_config: Arc::clone(&setup.static_config),
-            quorum_node_ids: quorum.quorum().membership().voters().ids().collect(),
+            quorum_node_ids: metadata_log.quorum().membership().voters().ids().collect(),
         };
         let controller = Controller::new(controller_config.clone(), &loading.delta.apply(), now);
-        let Loading { delta: committed, provenance, bytes: behind_snapshot, open_transaction } = loading;
+        let Loading { delta: committed, provenance, bytes: bytes_after_snapshot, open_transaction } = loading;
         Ok(Self {
-            quorum,
+            metadata_log,
             controller,
             controller_config,
             is_active: false,
@@ -170,67 +174,70 @@ impl ControlPlane {
             open_transaction,
             provenance,
             uncommitted,
-            behind_snapshot,
+            bytes_after_snapshot,
         })
     }
 
-    /// Whether this node is the active controller.
+    /// Returns `true` if this node is the active controller.
     pub(super) fn is_active(&self) -> bool {
         self.is_active
     }
 
-    /// Whether brokers beside this node's are registered.
-    pub(super) fn knows_other_brokers(&self, own: BrokerId) -> bool {
+    /// Returns `true` if a broker other than `own` is registered.
+    pub(super) fn has_other_brokers(&self, own: BrokerId) -> bool {
         self.committed.latest().cluster.brokers.keys().any(|id| *id != own)
     }
 
-    /// Takes part in the quorum.
+    /// Starts participating in the quorum.
     pub(super) fn start(&mut self, now: Now) -> Result<(), QuorumError> {
-        self.quorum.start(now)
+        self.metadata_log.start(now)
     }
 
-    /// This node leads the quorum: its controller knows everything that is in the log, and decides from now on. It writes the
-    /// first records of a new cluster, or ends the transaction that a former controller left open.
-    pub(super) fn take_office(&mut self, now: Now) -> Result<(), TakeOfficeError> {
-        self.controller_config.quorum_node_ids = self.quorum.quorum().membership().voters().ids().collect();
-        self.controller = self.successor(now)?;
+    /// Activates the controller after this node has won an election. The controller replays the whole log,
+    /// then writes the bootstrap records of a new cluster or ends a transaction that its predecessor left
+    /// open.
+    pub(super) fn activate(&mut self, now: Now) -> Result<(), ActivationError> {
+        self.controller_config.quorum_node_ids =
+            self.metadata_log.quorum().membership().voters().ids().collect();
+        self.controller = self.rebuild_controller(now)?;
         self.is_active = true;
         self.append(self.controller.activate(&self.bootstrap), now.wall)?;
         Ok(())
     }
 
-    /// Another node leads the quorum, or nobody: what was appended and not written never was. `end` is the end of the log.
-    pub(super) fn leave_office(&mut self, end: Offset) {
+    /// Deactivates the controller and discards the records that were appended but not written. `end` is the
+    /// log end offset.
+    pub(super) fn resign(&mut self, end: Offset) {
         self.is_active = false;
-        self.cut(end);
+        self.truncate(end);
     }
 
-    /// A controller that knows everything that is in the log.
-    fn successor(&self, now: Now) -> Result<Controller, ReplayFailure> {
+    /// Builds a controller that has replayed every record in the log.
+    fn rebuild_controller(&self, now: Now) -> Result<Controller, ReplayFailure> {
         let mut controller = Controller::new(self.controller_config.clone(), &self.committed.apply(), now);
         let committed = self.open_transaction.iter().map(|(at, record)| (*at, record));
-        for (at, record) in committed.chain(self.uncommitted.iter().flat_map(Uncommitted::placed)) {
+        for (at, record) in committed.chain(self.uncommitted.iter().flat_map(Uncommitted::with_provenance)) {
             let offset = at.last_contained_offset;
             controller.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
         }
         controller.begin_sessions(now.mono);
-        if let Some((predecessor, heard_at)) = self.quorum.quorum().last_heard() {
-            controller.count_silence(predecessor, heard_at, now.mono);
+        if let Some((predecessor, last_contact)) = self.metadata_log.quorum().last_heard() {
+            controller.count_silence(predecessor, last_contact, now.mono);
         }
         Ok(controller)
     }
 
-    /// The leader's next batch is in the log.
+    /// Records a batch that was fetched from the leader and appended to the log.
     pub(super) fn fetched(&mut self, batch: LoadedBatch) {
         self.uncommitted.push_back(batch.into());
     }
 
-    /// What lies behind `end` is gone from the log, or never got there.
-    pub(super) fn cut(&mut self, end: Offset) {
+    /// Discards the uncommitted records at or above `end`, which were truncated or never written.
+    pub(super) fn truncate(&mut self, end: Offset) {
         self.uncommitted.retain(|uncommitted| uncommitted.appended.provenance.last_contained_offset < end);
     }
 
-    /// The log begins anew with this state.
+    /// Replaces the committed state with the image of a fetched snapshot.
     pub(super) fn reload(&mut self, image: MetadataImage, published: &MetadataImage) -> Committed {
         self.uncommitted.clear();
         self.open_transaction.clear();
@@ -240,13 +247,14 @@ impl ControlPlane {
         Committed { image, changes, bytes: 0 }
     }
 
-    /// The layers of this node's configuration under an image.
+    /// Returns this node's config layers with the dynamic configs of `image`.
     pub(super) fn layers(&self, image: &MetadataImage) -> ConfigLayers {
         let ControllerConfig { static_config, node_id, .. } = &self.controller_config;
         ConfigLayers::new(Arc::clone(static_config), &image.configs, *node_id)
     }
 
-    /// Registers this life of the controller, where the metadata version knows registrations.
+    /// Registers this incarnation of the controller, if the metadata version supports controller
+    /// registration.
     pub(super) fn register_controller(
         &mut self,
         setup: &NodeSetup,
@@ -261,7 +269,7 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// Registers this life of the broker, fenced. Its epoch.
+    /// Registers this incarnation of the broker as fenced. Returns the broker epoch.
     pub(super) fn register_broker(
         &mut self,
         setup: &NodeSetup,
@@ -273,10 +281,11 @@ impl ControlPlane {
     ) -> Result<i64, BootError> {
         let request = registration::of_broker(setup, config, identity, log_dirs, previous_epoch);
         self.check_features()?;
-        // Whoever registered this id before is gone: we hold the lock on its directories.
-        let asked = Now { mono: now.mono + LONGER_THAN_ANY_SESSION, ..now };
-        let outcome = with_context(asked, 0, *BrokerRegistrationRequest::VERSIONS.end(), |context| {
-            self.controller.register_broker(&request, self.quorum.next_offset(), context)
+        // The previous incarnation is gone, because this process holds the locks on its directories. Register
+        // at a time when its session has expired.
+        let after_session = Now { mono: now.mono + LONGER_THAN_ANY_SESSION, ..now };
+        let outcome = with_context(after_session, 0, *BrokerRegistrationRequest::VERSIONS.end(), |context| {
+            self.controller.register_broker(&request, self.metadata_log.next_offset(), context)
         });
         let (response, _) = self.append(outcome, now.wall)?;
         let code = ErrorCode::from(response.error_code);
@@ -299,15 +308,15 @@ impl ControlPlane {
         Ok(())
     }
 
-    /// The state with everything that was appended. From here on it counts as committed: it will be, before anything
-    /// that is appended later.
+    /// Returns the image of all appended records and treats them as committed from now on. They will be
+    /// committed before any later record.
     pub(super) fn adopt(&mut self) -> MetadataImage {
         let mut image = self.controller.image().clone();
         if let Some(last) = self.uncommitted.back() {
             self.provenance = last.appended.provenance;
         }
         image.provenance = self.provenance;
-        self.behind_snapshot +=
+        self.bytes_after_snapshot +=
             self.uncommitted.iter().map(|uncommitted| uncommitted.appended.size).sum::<u64>();
         self.uncommitted.clear();
         self.open_transaction.clear();
@@ -315,75 +324,77 @@ impl ControlPlane {
         image
     }
 
-    /// The state that is known to be committed.
+    /// Returns the image of the committed state.
     pub(super) fn committed_image(&self) -> MetadataImage {
         let mut image = self.committed.apply();
         image.provenance = self.provenance;
         image
     }
 
-    /// Size in bytes of what lies behind the newest snapshot when the node starts: it counts towards the next one, so
-    /// that a node which is started often does not let its log grow without end.
-    pub(super) fn behind_snapshot(&self) -> u64 {
-        self.behind_snapshot
+    /// Returns the size in bytes of the log after the newest snapshot, at startup. It counts toward the next
+    /// snapshot, so that frequent restarts do not let the log grow without bound.
+    pub(super) fn bytes_after_snapshot(&self) -> u64 {
+        self.bytes_after_snapshot
     }
 
-    /// Appends the records of a decision and replays them into the controller. The response, and the offset below which
-    /// all must be committed before it may leave: everything that the decision may have seen.
+    /// Appends the records of a decision and replays them into the controller. Returns the response and the
+    /// offset that the high watermark must reach before the response is sent, which covers every record that
+    /// the decision may have seen.
     ///
-    /// Errors: the records must not be torn apart, and do not fit one batch. Nothing is appended then.
+    /// Errors: the records are atomic and do not fit one batch. Nothing is appended then.
     pub(super) fn append<R>(&mut self, outcome: Outcome<R>, now: Timestamp) -> Result<(R, Offset), TooLarge> {
         let Outcome { records, response, atomic } = outcome;
         if !records.is_empty() {
             let version = self.controller.metadata_version();
-            let sizes = if atomic { vec![records.len()] } else { QuorumHost::pieces(&records, version) };
+            let sizes =
+                if atomic { vec![records.len()] } else { MetadataLog::batch_lengths(&records, version) };
             let mut rest = records;
             for size in sizes {
                 let after = rest.split_off(size);
-                self.append_piece(std::mem::replace(&mut rest, after), now)?;
+                self.append_batch(std::mem::replace(&mut rest, after), now)?;
             }
         }
-        Ok((response, self.quorum.next_offset()))
+        Ok((response, self.metadata_log.next_offset()))
     }
 
-    fn append_piece(&mut self, records: Vec<MetadataRecord>, now: Timestamp) -> Result<(), TooLarge> {
-        let appended = self.quorum.append(&records, self.controller.metadata_version(), now)?;
+    fn append_batch(&mut self, records: Vec<MetadataRecord>, now: Timestamp) -> Result<(), TooLarge> {
+        let appended = self.metadata_log.append(&records, self.controller.metadata_version(), now)?;
         let uncommitted = Uncommitted { records, appended };
-        for (at, record) in uncommitted.placed() {
+        for (at, record) in uncommitted.with_provenance() {
             let replayed = self.controller.replay(at, record);
             replayed.unwrap_or_else(|error| {
-                panic!("the controller's own record at {at:?} does not fit: {error}")
+                panic!("cannot replay the controller's own record at {at:?}: {error}")
             });
         }
         self.uncommitted.push_back(uncommitted);
         Ok(())
     }
 
-    /// Writes what was appended to the log, as far as it may be now.
+    /// Writes pending records to the log, unless an earlier batch is still unsynced.
     ///
-    /// Errors: the disk failed. If it is full, or the like, what was not written is taken back, as if it had never been decided: the
-    /// log goes on when there is room again.
+    /// Errors: the write failed. After a transient error, such as a full disk, the unwritten records are
+    /// rolled back as if they had never been decided, and later appends can succeed.
     pub(super) fn write(&mut self, now: Now) -> Result<(), StorageError> {
-        let written = self.quorum.maybe_write(now);
+        let written = self.metadata_log.maybe_write(now);
         if written.as_ref().is_err_and(StorageError::is_passing) {
-            self.quorum.discard_pending(now);
-            self.cut(self.quorum.next_offset());
-            self.controller = self.successor(now).expect("the controller has replayed it all before");
+            self.metadata_log.discard_pending(now);
+            self.truncate(self.metadata_log.next_offset());
+            self.controller = self.rebuild_controller(now).expect("these records were replayed before");
         }
         written
     }
 
-    /// Takes over into the committed state what the high watermark has passed since the last call.
+    /// Applies to the committed state the records that the high watermark has passed since the last call.
     ///
-    /// Errors: a record of another leader that does not fit.
+    /// Errors: a record written by another leader cannot be replayed.
     pub(super) fn commit(&mut self) -> Result<Option<Committed>, ReplayFailure> {
-        let high_watermark = self.quorum.high_watermark();
+        let high_watermark = self.metadata_log.high_watermark();
         let mut bytes = 0;
         while let Some(next) = self
             .uncommitted
             .pop_front_if(|next| next.appended.provenance.last_contained_offset < high_watermark)
         {
-            for (at, record) in next.placed() {
+            for (at, record) in next.with_provenance() {
                 let offset = at.last_contained_offset;
                 self.committed.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
                 if self.committed.in_transaction() {
@@ -405,13 +416,13 @@ impl ControlPlane {
         Ok(Some(Committed { image, changes, bytes }))
     }
 
-    /// Whether a metadata transaction is open in the committed state: no snapshot may be taken then.
+    /// Returns `true` if the committed state has an open metadata transaction, which rules out a snapshot.
     pub(super) fn in_transaction(&self) -> bool {
         self.committed.in_transaction()
     }
 }
 
-/// Calls `decide` with the context of a request that comes through this broker. Everybody may do everything.
+/// Calls `decide` with the context of a forwarded request that has full access and no quota.
 pub(super) fn with_context<R>(
     now: Now,
     seed: u64,
@@ -429,11 +440,11 @@ pub(super) fn with_context<R>(
     })
 }
 
-/// The log on its way into the state at start.
+/// State that is being replayed from the log at startup.
 struct Loading {
     delta: MetadataDelta,
     provenance: Provenance,
-    /// The records of a transaction that has not ended.
+    /// The records of the open transaction.
     open_transaction: Vec<(Provenance, MetadataRecord)>,
     bytes: u64,
 }
@@ -502,7 +513,7 @@ fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directo
     }
 }
 
-/// The listener by which controllers reach each other.
+/// Returns the name of the listener that controllers use to reach each other.
 fn controller_listener(config: &BrokerConfig) -> String {
     config.node.controller_listener_names.first().cloned().unwrap_or_default()
 }
@@ -516,7 +527,7 @@ fn static_voters(config: &BrokerConfig) -> VoterSet {
             host: voter.host.clone(),
             port: voter.port,
         }],
-        // What a static voter supports is not known.
+        // The supported versions of a static voter are unknown.
         kraft_versions: (0, 0),
     };
     config.quorum.voters.iter().map(voter).collect()

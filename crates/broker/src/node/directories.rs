@@ -1,4 +1,4 @@
-//! What the broker tells its controller of log directories: which have failed, which are cordoned, and where replicas lie.
+//! Reports to the controller about log directories: failures, cordoned directories and replica placement.
 //!
 //! Source: KIP-858, KIP-1066; Kafka `BrokerLifecycleManager`, `AssignmentsManager`, `Partition.makeLeader`.
 
@@ -18,10 +18,10 @@ use ottla_storage::broker_life::BrokerLife;
 use ottla_storage::{StorageError, broker_life};
 
 use super::control_plane::with_context;
-use super::{Node, NodeEffect, NodeFailure, Phase, Wish};
+use super::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
-/// Stands for all directories.
+/// The value of `cordoned.log.dirs` that matches every directory.
 const ALL: &str = "*";
 
 impl Node {
@@ -44,54 +44,57 @@ impl Node {
         };
         handle.has_failed = true;
         let path = handle.path.clone();
-        self.forget_life();
+        self.remove_incarnation_files();
         // Source: Kafka `LogManager.handleLogDirFailure`.
-        let has_room_for_replicas =
+        let has_online_log_dir =
             self.log_dirs.iter().any(|handle| handle.holds_replicas && !handle.has_failed);
-        if path == self.metadata_dir || !has_room_for_replicas {
+        if path == self.metadata_dir || !has_online_log_dir {
             return Err(NodeFailure::Directory(path));
         }
-        // Before the broker serves, its first heartbeat says so.
+        // An earlier failure is reported by the first heartbeat.
         if self.phase == Phase::Running {
-            self.tell_of_directories();
+            self.report_directories();
         }
         Ok(())
     }
 
-    /// Leaves word in the log directories that this life of the broker uses them, unless one has failed.
-    pub(super) fn note_life(&self) {
+    /// Records this incarnation in every log directory, unless a directory has failed.
+    pub(super) fn write_incarnation_files(&self) {
         if self.log_dirs.iter().any(|handle| handle.has_failed) {
-            return self.forget_life();
+            return self.remove_incarnation_files();
         }
-        let life = BrokerLife { broker_epoch: self.broker_epoch, successor: None };
-        if let Err(error) =
-            self.log_dirs.iter().try_for_each(|handle| broker_life::note(&*self.disk, &handle.path, life))
+        let incarnation = BrokerLife { broker_epoch: self.broker_epoch, successor: None };
+        if let Err(error) = self
+            .log_dirs
+            .iter()
+            .try_for_each(|handle| broker_life::note(&*self.disk, &handle.path, incarnation))
         {
-            tracing::warn!(%error, "after a kill, the controller will not trust this broker's replicas");
-            // No later process must take this one for one that never opened its logs.
-            self.forget_life();
+            tracing::warn!(%error, "failed to write the incarnation file; after a crash the controller will not trust this broker's replicas");
+            // A stale file would make a later process believe that this incarnation never opened its logs.
+            self.remove_incarnation_files();
         }
     }
 
-    /// Something may have got lost: if this life of the broker does not end cleanly, the next one must not say that it has everything.
-    pub(super) fn forget_life(&self) {
+    /// Removes the incarnation files because data may have been lost. After an unclean shutdown, the next
+    /// incarnation must not claim to have every record.
+    pub(super) fn remove_incarnation_files(&self) {
         for handle in &self.log_dirs {
-            // A disk that takes nothing more must be mounted anew, and that alone is enough.
+            // A disk that rejects the removal must be remounted, which also invalidates the file.
             if let Err(error) = broker_life::forget(&*self.disk, &handle.path) {
-                tracing::debug!(%error, "the mark of this broker's life stays");
+                tracing::debug!(%error, "failed to remove the incarnation file");
             }
         }
     }
 
-    /// Tells the controller which directories have failed and which are cordoned.
-    pub(super) fn tell_of_directories(&mut self) {
+    /// Reports the failed and the cordoned directories to the controller.
+    pub(super) fn report_directories(&mut self) {
         let (now, cordoned, failed) = (self.now.mono, self.cordoned_log_dirs(), self.failed_log_dirs());
-        match &mut self.member {
+        match &mut self.controller_channel {
             None => {
-                self.heartbeat(Wish::Unfenced);
+                self.heartbeat(DesiredBrokerState::Unfenced);
             }
-            Some(member) => {
-                let Some(broker) = &mut member.broker else { return };
+            Some(channel) => {
+                let Some(broker) = &mut channel.broker else { return };
                 broker.set_cordoned_dirs(cordoned, now);
                 for directory in failed {
                     broker.directory_failed(directory, now);
@@ -100,13 +103,14 @@ impl Node {
         }
     }
 
-    /// Ids of the directories that were registered and have failed.
+    /// Returns the ids of the registered directories that have failed.
     pub(super) fn failed_log_dirs(&self) -> Vec<Uuid> {
         let failed = self.log_dirs.iter().filter(|handle| handle.has_failed);
         failed.map(|handle| handle.directory_id.0).collect()
     }
 
-    /// Ids of the directories that shall get no new replicas; `None` if there are none, and the controller knows.
+    /// Returns the ids of the directories that must not get new replicas, or `None` if there are none and the
+    /// controller has none on record.
     pub(super) fn cordoned_log_dirs(&self) -> Option<Vec<Uuid>> {
         let control = self.control.as_ref()?;
         let value = broker_def(CORDONED_LOG_DIRS).and_then(|def| control.layers(&self.published).value(def));
@@ -120,7 +124,7 @@ impl Node {
         (was_cordoned || !cordoned.is_empty()).then_some(cordoned)
     }
 
-    /// Tells the controller where replicas lie. What it knows already makes no record.
+    /// Reports the directories of replicas to the controller. Unchanged assignments produce no record.
     pub(super) fn assign_replicas(&mut self, replicas: &[(PartitionId, DirectoryId)]) {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
@@ -141,21 +145,22 @@ impl Node {
             directories: directories.into_iter().map(directory).collect(),
         };
         if !self.control().is_active() {
-            self.ask_controller(None, &request);
+            self.send_to_controller(None, &request);
             return;
         }
         let outcome = self.control().controller.assign_replicas_to_dirs(&request);
         if let Some((response, _)) = self.append(outcome)
             && response.error_code != 0
         {
-            // Metadata versions before directories had ids know no assignment.
-            tracing::debug!(code = response.error_code, "directories of replicas are not taken over");
+            // Metadata versions without directory ids do not support assignments.
+            tracing::debug!(code = response.error_code, "AssignReplicasToDirs rejected");
         }
     }
 
-    /// Tells the controller that leaders have recovered from their unclean election.
+    /// Reports to the controller that leaders have recovered from an unclean election.
     ///
-    /// Kafka's leaders say so with the next change of their ISR, which a partition with one replica never has.
+    /// Kafka's leaders report this with their next ISR change, which never happens for a partition with one
+    /// replica.
     pub(super) fn leaders_recovered(&mut self, partitions: &[PartitionId]) {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
@@ -163,8 +168,8 @@ impl Node {
         let (id, epoch) = (self.identity.node_id, self.broker_epoch);
         let mut topics: BTreeMap<TopicId, Vec<AlteredPartition>> = BTreeMap::new();
         for partition in partitions {
-            let asked = self.recovered(*partition);
-            topics.entry(partition.topic_id).or_default().extend(asked);
+            let entry = self.recovered(*partition);
+            topics.entry(partition.topic_id).or_default().extend(entry);
         }
         let topic = |(id, partitions): (TopicId, _)| AlteredTopic { topic_id: id.0, partitions };
         let request = AlterPartitionRequest {
@@ -173,7 +178,7 @@ impl Node {
             topics: topics.into_iter().map(topic).collect(),
         };
         if !self.control().is_active() {
-            self.ask_controller(None, &request);
+            self.send_to_controller(None, &request);
             return;
         }
         let (now, version) = (self.now, *AlterPartitionRequest::VERSIONS.end());
@@ -184,23 +189,24 @@ impl Node {
         self.append(outcome);
     }
 
-    /// The newest state that this node knows.
+    /// Returns the controller's image if it is active, and otherwise the published one.
     fn latest_image(&self) -> &MetadataImage {
         let active = self.control.as_ref().filter(|control| control.is_active());
         active.map_or(&*self.published, |control| control.controller.image())
     }
 
-    /// The partition as its leader, which is this broker, has it after its recovery; `None` if that is known already.
+    /// Returns the AlterPartition entry that marks the partition as recovered, or `None` unless this broker
+    /// is its recovering leader.
     fn recovered(&mut self, id: PartitionId) -> Option<AlteredPartition> {
         let node_id = self.identity.node_id;
         let partition = self.latest_image().topics.partition(id)?;
-        let is_news =
+        let is_recovering =
             partition.leader == node_id && partition.leader_recovery_state == LeaderRecoveryState::Recovering;
-        let member = |id: &BrokerId| BrokerState { broker_id: id.0, ..Default::default() };
-        is_news.then(|| AlteredPartition {
+        let broker_state = |id: &BrokerId| BrokerState { broker_id: id.0, ..Default::default() };
+        is_recovering.then(|| AlteredPartition {
             partition_index: id.partition,
             leader_epoch: partition.leader_epoch.0,
-            new_isr_with_epochs: partition.isr.iter().map(member).collect(),
+            new_isr_with_epochs: partition.isr.iter().map(broker_state).collect(),
             leader_recovery_state: LeaderRecoveryState::Recovered.value(),
             partition_epoch: partition.partition_epoch,
             ..Default::default()

@@ -1,8 +1,8 @@
-//! Formatting of log directories, as `kafka-storage format` does it, and what `kafka-storage info` prints.
+//! Formatting and inspection of log directories, as by `kafka-storage format` and `kafka-storage info`.
 //!
-//! Every directory gets `bootstrap.checkpoint` and then `meta.properties`, whose presence says that the directory is
-//! formatted. The metadata directory of a dynamic quorum with initial voters gets the snapshot
-//! `__cluster_metadata-0/00000000000000000000-0000000000.checkpoint` in between, which names them.
+//! Every directory gets `bootstrap.checkpoint` and then `meta.properties`, whose presence marks the directory
+//! as formatted. In between, the metadata directory of a dynamic quorum with initial voters gets the snapshot
+//! `__cluster_metadata-0/00000000000000000000-0000000000.checkpoint`, which lists them.
 //! Source: Kafka `StorageTool`, `Formatter`; KIP-853.
 
 mod info;
@@ -36,23 +36,23 @@ pub use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};
 /// Lowest and highest kraft.version that this program supports, inclusive.
 pub(crate) const KRAFT_VERSIONS: (i16, i16) = (0, KRAFT_VERSION_LATEST);
 
-/// Who the first voters of a new cluster's quorum are.
+/// The initial voters of a new cluster's quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InitialQuorum {
-    /// Those of `controller.quorum.voters`: a static quorum, kraft.version 0.
+    /// The voters of `controller.quorum.voters`: a static quorum, kraft.version 0.
     Static,
-    /// This node alone, listening here: a dynamic quorum (`--standalone`).
+    /// This node alone, at the given endpoint: a dynamic quorum (`--standalone`).
     Standalone(VoterEndpoint),
-    /// These, the same on every node: a dynamic quorum (`--initial-controllers`).
+    /// The given voters, which must be the same on every node: a dynamic quorum (`--initial-controllers`).
     Controllers(Vec<(ReplicaKey, VoterEndpoint)>),
-    /// A dynamic quorum that this node does not know yet (`--no-initial-controllers`).
+    /// A dynamic quorum whose voters this node discovers later (`--no-initial-controllers`).
     Unknown,
 }
 
-/// How log directories are formatted.
+/// Options of [`format()`].
 #[derive(Clone, Debug)]
 pub struct FormatOptions {
-    /// The cluster's id; `None` makes a new one.
+    /// The cluster id; `None` generates one.
     pub cluster_id: Option<String>,
     /// `node.id`.
     pub node_id: BrokerId,
@@ -62,20 +62,20 @@ pub struct FormatOptions {
     pub metadata_log_dir: PathBuf,
     /// Level of `metadata.version` (`--release-version`).
     pub metadata_version: MetadataVersion,
-    /// Levels of other features than by default (`--feature`); `metadata.version` is not among them.
+    /// Feature levels that override the defaults (`--feature`). Must not contain `metadata.version`.
     pub features: BTreeMap<String, i16>,
-    /// The first voters.
+    /// The initial voters.
     pub quorum: InitialQuorum,
-    /// SCRAM credentials that the cluster begins with (`--add-scram`).
+    /// The cluster's initial SCRAM credentials (`--add-scram`).
     pub scram_credentials: Vec<UserScramCredentialRecord>,
-    /// Leave directories alone that are formatted already, in place of refusing (`--ignore-formatted`).
+    /// Skips directories that are already formatted instead of failing (`--ignore-formatted`).
     pub ignore_formatted: bool,
 }
 
-/// Why directories are not formatted.
+/// Error from formatting log directories.
 #[derive(Debug, thiserror::Error)]
 pub enum FormatError {
-    /// A directory is formatted already.
+    /// A directory is already formatted.
     #[error(
         "Log directory {path} is already formatted. Use --ignore-formatted to ignore this directory and format the others.",
         path = .0.display()
@@ -86,9 +86,9 @@ pub enum FormatError {
     OtherCluster {
         /// The directory's `meta.properties`.
         path: PathBuf,
-        /// The cluster that is asked for.
+        /// The requested cluster id.
         expected: String,
-        /// The cluster that it belongs to.
+        /// The stored cluster id.
         found: String,
     },
     /// A directory belongs to another node.
@@ -101,32 +101,32 @@ pub enum FormatError {
     OtherNode {
         /// The directory's `meta.properties`.
         path: PathBuf,
-        /// The node that is asked for.
+        /// The requested node id.
         expected: BrokerId,
-        /// The node that it belongs to.
+        /// The stored node id.
         found: BrokerId,
     },
-    /// `metadata.version` among the features.
+    /// `features` contains `metadata.version`.
     #[error("Use --release-version instead of --feature metadata.version=X to avoid ambiguity.")]
     MetadataVersionAsFeature,
-    /// A level of `kraft.version` that does not go with the quorum.
-    #[error("Cannot set kraft.version to {level} {why}")]
+    /// The level of `kraft.version` conflicts with the kind of quorum.
+    #[error("Cannot set kraft.version to {level} {reason}")]
     KRaftVersion {
-        /// The level.
+        /// The requested level.
         level: i16,
-        /// Why not.
-        why: &'static str,
+        /// The rest of Kafka's message, which explains the conflict.
+        reason: &'static str,
     },
-    /// Credentials in a metadata log that cannot hold them.
+    /// SCRAM credentials were given, but the metadata version does not support them.
     #[error("SCRAM is only supported in metadata.version 3.5-IV2 or later.")]
     NoScram,
-    /// Levels of other features that do not go together.
+    /// The feature levels are unknown or conflict with each other.
     #[error(transparent)]
     Features(#[from] BootstrapError),
     /// A directory cannot be used.
     #[error(transparent)]
     LogDir(#[from] LogDirError),
-    /// The directories do not agree.
+    /// The `meta.properties` files are inconsistent.
     #[error(transparent)]
     MetaProperties(#[from] MetaPropertiesError),
     /// The disk failed.
@@ -134,16 +134,16 @@ pub enum FormatError {
     Storage(#[from] StorageError),
 }
 
-/// What a formatted directory is for.
+/// The role of a formatted directory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DirectoryKind {
-    /// Topics' replicas only.
+    /// Topic replicas only.
     Data,
     /// The metadata log of a static quorum.
     Metadata,
-    /// The metadata log of a dynamic quorum in which this node has no vote yet.
+    /// The metadata log of a dynamic quorum in which this node is not yet a voter.
     DynamicMetadata,
-    /// The metadata log of a dynamic quorum in which this node votes.
+    /// The metadata log of a dynamic quorum in which this node is a voter.
     DynamicMetadataVoter,
 }
 
@@ -158,10 +158,10 @@ impl fmt::Display for DirectoryKind {
     }
 }
 
-/// What was formatted. Displays the lines that `kafka-storage format` prints.
+/// The result of formatting. Its `Display` output is that of `kafka-storage format`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Formatted {
-    /// The cluster's id.
+    /// The cluster id.
     pub cluster_id: String,
     /// Level of `metadata.version`.
     pub metadata_version: MetadataVersion,
@@ -186,16 +186,17 @@ impl fmt::Display for Formatted {
     }
 }
 
-/// What a new cluster begins with unless it is told otherwise.
+/// Returns the default metadata version of a new cluster.
 #[must_use]
 pub fn newest_metadata_version() -> MetadataVersion {
     MetadataVersion::LATEST_PRODUCTION
 }
 
-/// Formats the directories that are not formatted yet. Waits for the disk.
+/// Formats the directories that are not formatted yet. Blocks on disk I/O.
 ///
-/// Errors: a directory is formatted already and `ignore_formatted` is not set, belongs to another cluster or node, is
-/// in use by another process, or the features contradict each other. Then nothing was written, unless the disk failed.
+/// Errors: a directory is already formatted and `ignore_formatted` is not set, belongs to another cluster or
+/// node, or is locked by another process; or the features conflict. Nothing is written in these cases. A disk
+/// error can leave some directories formatted.
 pub fn format(
     disk: &Arc<dyn Disk>,
     options: &FormatOptions,
@@ -210,7 +211,7 @@ pub fn format(
     format_dirs(&mut dirs.iter_mut().collect::<Vec<_>>(), options, now, &mut Random::new(seed))
 }
 
-/// Creates a directory, and what is missing above it, so that a power cut does not take it away with all in it.
+/// Creates a directory and its missing parents, and syncs them so that they survive a power loss.
 pub(crate) fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), StorageError> {
     let is_missing = |dir: &&Path| disk.list(dir).is_err_and(|error| error.is_not_found());
     let missing: Vec<&Path> = path.ancestors().take_while(is_missing).collect();
@@ -222,14 +223,15 @@ pub(crate) fn create_durably(disk: &dyn Disk, path: &Path) -> Result<(), Storage
     Ok(())
 }
 
-/// The directories to format, the metadata directory first: as long as it is not formatted, nothing is.
+/// Returns the directories to format. The metadata directory comes first, so that no other is formatted
+/// without it.
 pub(crate) fn all_dirs(options: &FormatOptions) -> impl Iterator<Item = &Path> {
     let metadata = options.metadata_log_dir.as_path();
     let others = options.log_dirs.iter().map(PathBuf::as_path).filter(move |path| *path != metadata);
     std::iter::once(metadata).chain(others)
 }
 
-/// Formats those of the directories, which are locked by us, that are not formatted yet.
+/// Formats the unformatted directories among `dirs`, which the caller has locked.
 pub(crate) fn format_dirs(
     dirs: &mut [&mut LogDir],
     options: &FormatOptions,
@@ -262,7 +264,8 @@ pub(crate) fn format_dirs(
     Ok(Formatted { cluster_id, metadata_version: options.metadata_version, directories })
 }
 
-/// The cluster id of the options or else of the directories that are formatted, after checking that none contradicts.
+/// Returns the cluster id from the options, or else from the formatted directories, after checking that they
+/// all agree.
 fn agreed_cluster_id(dirs: &[&mut LogDir], options: &FormatOptions) -> Result<Option<String>, FormatError> {
     let mut agreed = options.cluster_id.clone();
     for dir in dirs {
@@ -306,17 +309,17 @@ fn kraft_version(options: &FormatOptions) -> Result<KRaftVersion, FormatError> {
     let level = match options.features.get(KRAFT_VERSION) {
         None => i16::from(is_dynamic),
         Some(0) if is_dynamic => {
-            let why = "if controller.quorum.voters is empty and one of the flags --standalone, --initial-controllers, \
+            let reason = "if controller.quorum.voters is empty and one of the flags --standalone, --initial-controllers, \
                        or --no-initial-controllers is used. For dynamic controllers support, try removing the \
                        --feature flag for kraft.version.";
-            return Err(FormatError::KRaftVersion { level: 0, why });
+            return Err(FormatError::KRaftVersion { level: 0, reason });
         }
         Some(level) if *level != 0 && !is_dynamic => {
-            let why = "unless controller.quorum.voters is empty and one of the flags --standalone, \
+            let reason = "unless controller.quorum.voters is empty and one of the flags --standalone, \
                        --initial-controllers, or --no-initial-controllers is used. For dynamic controllers support, \
                        try using one of --standalone, --initial-controllers, or --no-initial-controllers and removing \
                        controller.quorum.voters.";
-            return Err(FormatError::KRaftVersion { level: *level, why });
+            return Err(FormatError::KRaftVersion { level: *level, reason });
         }
         Some(level) => *level,
     };
@@ -326,7 +329,7 @@ fn kraft_version(options: &FormatOptions) -> Result<KRaftVersion, FormatError> {
 
 fn metadata_kind(options: &FormatOptions) -> DirectoryKind {
     match &options.quorum {
-        // Without known voters the directory is no different from a static quorum's.
+        // Without initial voters the directory is the same as that of a static quorum.
         InitialQuorum::Static | InitialQuorum::Unknown => DirectoryKind::Metadata,
         InitialQuorum::Standalone(_) => DirectoryKind::DynamicMetadataVoter,
         InitialQuorum::Controllers(_) if own_directory_id(options).is_some() => {
@@ -336,7 +339,7 @@ fn metadata_kind(options: &FormatOptions) -> DirectoryKind {
     }
 }
 
-/// The id of the metadata directory, if the options name it.
+/// Returns the id of the metadata directory if `--initial-controllers` lists it.
 fn own_directory_id(options: &FormatOptions) -> Option<DirectoryId> {
     let InitialQuorum::Controllers(controllers) = &options.quorum else { return None };
     controllers.iter().find(|(key, _)| key.id == options.node_id)?.0.directory_id

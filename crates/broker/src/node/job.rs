@@ -1,4 +1,4 @@
-//! Work of the control plane that waits for the disk.
+//! Blocking disk jobs of the control plane.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -13,29 +13,29 @@ use ottla_storage::{StorageError, broker_life};
 use crate::message::JobQueue;
 use crate::quorum_host::{QuorumJob, QuorumJobDone};
 
-/// Work that waits for the disk: run it on another thread.
+/// A blocking disk job. The host runs it on another thread.
 #[derive(Debug)]
 pub struct NodeJob(pub(super) Work);
 
-/// What a [`NodeJob`] came to: hand it to the node that made the job.
+/// The result of a [`NodeJob`], to be passed back to the node that created the job.
 #[derive(Debug)]
 pub struct NodeJobDone(pub(super) WorkDone);
 
 #[derive(Debug)]
 pub(super) enum Work {
     Quorum(QuorumJob),
-    /// Replace checkpoint files of a log directory.
+    /// Replaces checkpoint files of a log directory.
     Checkpoints {
         log_dir: usize,
         dir: Arc<LogDir>,
         files: Vec<CheckpointFile>,
     },
-    /// Close a log directory.
+    /// Closes a log directory.
     Close(CloseLogDir),
-    /// Remove replica folders that were on their way out when the broker stopped.
-    RemoveFolders {
+    /// Removes replica directories whose deletion was pending when the broker stopped.
+    RemoveDirs {
         disk: Arc<dyn Disk>,
-        folders: Vec<PathBuf>,
+        dirs: Vec<PathBuf>,
     },
 }
 
@@ -44,7 +44,7 @@ pub(super) enum WorkDone {
     Quorum(QuorumJobDone),
     Checkpoints { log_dir: usize, result: Result<(), StorageError> },
     Closed { log_dir: usize, result: Result<(), StorageError> },
-    FoldersRemoved(Result<(), StorageError>),
+    DirsRemoved(Result<(), StorageError>),
 }
 
 /// The content of one checkpoint file.
@@ -54,31 +54,31 @@ pub(super) struct CheckpointFile {
     pub(super) entries: Vec<(TopicPartition, Offset)>,
 }
 
-/// The last that happens to a log directory: the metadata log in it is synced, the checkpoint files are written, and the
-/// clean shutdown marker says that all is well.
+/// The final job on a log directory: syncs the metadata log, writes the checkpoint files, and then writes the
+/// clean shutdown marker.
 #[derive(Debug)]
 pub(super) struct CloseLogDir {
     pub(super) log_dir: usize,
     pub(super) dir: Arc<LogDir>,
     pub(super) metadata_log: Option<FlushTicket>,
     pub(super) files: Vec<CheckpointFile>,
-    /// The broker's epoch, for the marker; `None` if a log in the directory was not closed cleanly.
+    /// The broker epoch for the marker; `None` if a log in the directory was not closed cleanly.
     pub(super) clean_shutdown: Option<i64>,
 }
 
 impl NodeJob {
-    /// The threads that it should run on.
+    /// Returns the thread pool for this job.
     #[must_use]
     pub fn queue(&self) -> JobQueue<'_> {
         match &self.0 {
             Work::Quorum(QuorumJob::Persist(_) | QuorumJob::Sync(..)) => JobQueue::Metadata,
-            Work::Quorum(_) | Work::RemoveFolders { .. } => JobQueue::General,
+            Work::Quorum(_) | Work::RemoveDirs { .. } => JobQueue::General,
             Work::Checkpoints { dir, .. } => JobQueue::Sync(dir.path()),
             Work::Close(close) => JobQueue::Bulk(close.dir.path()),
         }
     }
 
-    /// Does the work. Waits for the disk.
+    /// Runs the job. Blocks on disk I/O.
     #[must_use]
     pub fn run(self) -> NodeJobDone {
         NodeJobDone(match self.0 {
@@ -87,9 +87,9 @@ impl NodeJob {
                 WorkDone::Checkpoints { log_dir, result: write_files(&dir, &files) }
             }
             Work::Close(close) => WorkDone::Closed { log_dir: close.log_dir, result: close.run() },
-            Work::RemoveFolders { disk, folders } => {
-                let result = folders.iter().try_for_each(|folder| disk.remove_dir_all(folder).map(drop));
-                WorkDone::FoldersRemoved(result)
+            Work::RemoveDirs { disk, dirs } => {
+                let result = dirs.iter().try_for_each(|path| disk.remove_dir_all(path).map(drop));
+                WorkDone::DirsRemoved(result)
             }
         })
     }
@@ -99,7 +99,8 @@ impl CloseLogDir {
     fn run(self) -> Result<(), StorageError> {
         let dir = Arc::clone(&self.dir);
         self.sync_and_mark().inspect_err(|_| {
-            // What the disk has not taken is lost: if it does not take this either, it must be mounted anew.
+            // Data may have been lost, so remove the incarnation file. If that fails too, the disk must be
+            // remounted, which also invalidates the file.
             let _ = broker_life::forget(&**dir.disk(), dir.path());
         })
     }

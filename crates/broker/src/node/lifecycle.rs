@@ -1,12 +1,11 @@
-//! How a broker lives with a controller that may be another node's: it registers, tells again and again that it lives,
-//! asks to be unfenced, and asks for leave before it stops.
+//! The broker lifecycle state machine: registration, heartbeats, unfencing and controlled shutdown.
 //!
 //! ```text
-//! Starting ──registered, has read its registration──► Recovering ──logs are open, unfenced──► Running
-//!     Running ──asked to stop──► PendingControlledShutdown ──leads nothing, and all others know──► ShuttingDown
+//! Starting ──registered, caught up──► Recovering ──logs are open, unfenced──► Running
+//!     Running ──stop requested──► PendingControlledShutdown ──leaderships moved──► ShuttingDown
 //! ```
-//! One message is under way at a time. The machine knows neither the way to the active controller nor how messages are
-//! sent. Source: Kafka `BrokerLifecycleManager`.
+//! At most one request is in flight. The caller finds the active controller and sends the requests. Source:
+//! Kafka `BrokerLifecycleManager`.
 
 #[cfg(test)]
 mod tests;
@@ -25,32 +24,31 @@ use ottla_protocol::types::{Offset, Uuid};
 
 use crate::log_throttle::LogThrottle;
 
-/// While the broker waits for a change of its state, it asks this often.
+/// Heartbeat interval while the broker waits for a state change.
 const EAGER_INTERVAL: Duration = Duration::from_millis(10);
-/// While it waits for leave to stop. Kafka asks so soon once, and then at its usual interval.
+/// Heartbeat interval during controlled shutdown. Kafka uses it once and then returns to its normal interval.
 const SHUTDOWN_INTERVAL: Duration = Duration::from_millis(50);
-/// First wait after a failure; it doubles up to [`BACKOFF_MAX`].
+/// Backoff after the first failure; it doubles up to [`BACKOFF_MAX`].
 const BACKOFF_MIN: Duration = Duration::from_millis(100);
-/// Longest wait after a failure, before jitter. It bounds how late a broker notices that its controller is
-/// back.
+/// Maximum backoff, before jitter. It bounds how late a broker notices that its controller is back.
 const BACKOFF_MAX: Duration = Duration::from_millis(500);
 
-/// How far the broker has come (Kafka `BrokerState`).
+/// Lifecycle state of a broker (Kafka `BrokerState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum LifecycleState {
-    /// It is not registered, or has not read its own registration in the metadata log.
+    /// The broker is not registered, or has not read its own registration from the metadata log.
     Starting,
-    /// It knows the cluster's state, and opens its logs.
+    /// The broker has caught up with the metadata log and is opening its logs.
     Recovering,
-    /// It is unfenced and serves.
+    /// The broker has been unfenced and serves clients.
     Running,
-    /// It serves while the controller moves its leaderships elsewhere.
+    /// The broker still serves clients while the controller moves its leaderships away.
     PendingControlledShutdown,
-    /// The controller expects nothing more of it.
+    /// The broker sends no more requests to the controller.
     ShuttingDown,
 }
 
-/// Periods of the lifecycle.
+/// Intervals and timeouts of the lifecycle.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LifecycleConfig {
     /// `broker.heartbeat.interval.ms`.
@@ -67,83 +65,85 @@ pub struct LifecycleConfig {
     pub directory_failure_timeout: Duration,
 }
 
-/// What the broker has to say to the active controller.
+/// A request from the broker to the active controller.
 #[derive(Clone, Debug, PartialEq)]
 pub enum LifecycleRequest {
-    /// Register this life of the broker.
+    /// Registers this incarnation of the broker.
     Register(BrokerRegistrationRequest),
-    /// It lives, and wants to be this.
+    /// Renews the session and reports the desired state.
     Heartbeat(BrokerHeartbeatRequest),
 }
 
-/// What the active controller said.
+/// The active controller's response to a [`LifecycleRequest`].
 #[derive(Clone, Debug, PartialEq)]
 pub enum LifecycleResponse {
-    /// To a registration.
+    /// The response to a registration.
     Registered(BrokerRegistrationResponse),
-    /// To a heartbeat.
+    /// The response to a heartbeat.
     Heartbeat(BrokerHeartbeatResponse),
 }
 
-/// Something that the broker must know of its own life.
+/// A lifecycle transition that the broker must act on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LifecycleEvent {
-    /// It is registered with this epoch.
+    /// The broker is registered.
     Registered {
-        /// Offset of the registration.
+        /// The broker epoch: the offset of the registration record.
         broker_epoch: i64,
     },
-    /// It has read the metadata log up to its registration: its logs may be opened.
+    /// The broker has read the metadata log up to its registration and may open its logs.
     CaughtUp,
-    /// It is unfenced for the first time: it may serve.
+    /// The broker is unfenced for the first time and may serve clients.
     Unfenced,
-    /// The controller has fenced it, because it was not heard of in time, and it asks to be unfenced.
+    /// The controller has fenced the broker because its session expired. The next heartbeats request
+    /// unfencing.
     Fenced,
-    /// It may stop.
+    /// The broker may shut down.
     ShutDown,
-    /// No controller has registered it in time.
+    /// The initial registration timed out; holds the last error.
     RegistrationTimedOut(ErrorCode),
-    /// No controller has acknowledged a failed directory in time: the broker must shut down, so that the
-    /// partitions in it get new leaders.
+    /// No controller has acknowledged a failed directory in time. The broker must shut down, so that the
+    /// partitions in that directory get new leaders.
     DirectoryFailureTimedOut,
 }
 
-/// One broker's life, as its controller shall see it.
+/// The lifecycle state machine of one broker.
 #[derive(Debug)]
 pub struct Lifecycle {
     config: LifecycleConfig,
     state: LifecycleState,
     registration: BrokerRegistrationRequest,
-    /// `None` until registered, and when it shall register again.
+    /// `None` while a registration is needed.
     broker_epoch: Option<i64>,
     is_ready: bool,
     is_fenced: bool,
-    /// Directories that failed, and whether the controller knows.
+    /// The failed directories, each with `true` once the controller has acknowledged it.
     offline_dirs: BTreeMap<Uuid, bool>,
     /// Deadlines by which the controller must acknowledge failed directories.
     failure_deadlines: BTreeMap<Uuid, Monotonic>,
     cordoned_dirs: Option<Vec<Uuid>>,
-    /// Directories in the heartbeat that is under way.
+    /// The failed directories in the in-flight heartbeat.
     reported_dirs: BTreeSet<Uuid>,
-    is_under_way: bool,
-    /// When to speak next. What is urgent while a message is under way follows right behind it.
+    is_in_flight: bool,
+    /// Time of the next request. If `is_urgent` is set, it follows the in-flight request immediately instead.
     next_at: Monotonic,
     is_urgent: bool,
-    /// When the last request was sent. The controller starts a session no earlier.
+    /// Send time of the last request. The controller starts a session no earlier.
     sent_at: Monotonic,
     session_expires_at: Monotonic,
     failures: u32,
-    /// Since when no controller has been reached; `None` after an answer.
-    out_of_reach_since: Option<Monotonic>,
+    /// Start of the current run of unreachable attempts; `None` after a response.
+    unreachable_since: Option<Monotonic>,
     last_error: ErrorCode,
-    /// When to give up the first registration; `NEVER` once it succeeded.
-    give_up_at: Monotonic,
+    /// Deadline of the initial registration; `NEVER` once it has succeeded.
+    registration_deadline: Monotonic,
     random: Random,
     rejection_log: LogThrottle,
 }
 
 impl Lifecycle {
-    /// A broker that registers at once. `registration` says who it is; the epoch of its former life is in it.
+    /// Creates the lifecycle of a starting broker, whose `registration` is due at once. The request carries
+    /// the epoch of the previous incarnation.
     #[must_use]
     pub fn new(
         config: LifecycleConfig,
@@ -162,21 +162,21 @@ impl Lifecycle {
             failure_deadlines: BTreeMap::new(),
             cordoned_dirs: None,
             reported_dirs: BTreeSet::new(),
-            is_under_way: false,
+            is_in_flight: false,
             next_at: now,
             is_urgent: false,
             sent_at: now,
             session_expires_at: Monotonic::NEVER,
             failures: 0,
-            out_of_reach_since: None,
+            unreachable_since: None,
             last_error: ErrorCode::REQUEST_TIMED_OUT,
-            give_up_at: now + config.registration_timeout,
+            registration_deadline: now + config.registration_timeout,
             random: Random::new(seed),
             rejection_log: LogThrottle::default(),
         }
     }
 
-    /// A broker that serves already, registered with this epoch: it was its own controller's only one until now.
+    /// Moves to `Running` with `broker_epoch`, for a broker that has been serving in single-node mode.
     #[must_use]
     pub fn of_serving_broker(self, broker_epoch: i64) -> Self {
         Self {
@@ -185,78 +185,79 @@ impl Lifecycle {
             is_ready: true,
             is_fenced: false,
             session_expires_at: self.sent_at + self.config.session_timeout,
-            give_up_at: Monotonic::NEVER,
+            registration_deadline: Monotonic::NEVER,
             ..self
         }
     }
 
-    /// How far the broker has come.
+    /// Returns the current state.
     #[must_use]
     pub fn state(&self) -> LifecycleState {
         self.state
     }
 
-    /// The epoch of this life, once it is registered.
+    /// Returns the broker epoch, once the broker is registered.
     #[must_use]
     pub fn broker_epoch(&self) -> Option<i64> {
         self.broker_epoch
     }
 
-    /// Whether the controller's last word was that the broker is fenced.
+    /// Returns `true` unless the last heartbeat response reported the broker as unfenced.
     #[must_use]
     pub fn is_fenced(&self) -> bool {
         self.is_fenced
     }
 
-    /// The earliest time at which the controller may fence this broker and elect other leaders, by this
-    /// broker's `broker.session.timeout.ms`. Never, until the broker is unfenced for the first time.
+    /// Returns the earliest time at which the controller may fence this broker and elect other leaders,
+    /// according to this broker's `broker.session.timeout.ms`. `NEVER` until the broker is first unfenced.
     #[must_use]
     pub fn session_expires_at(&self) -> Monotonic {
         self.session_expires_at
     }
 
-    /// Its logs are open: it asks to be unfenced.
+    /// Records that the logs are open, so that heartbeats request unfencing.
     pub fn ready_to_unfence(&mut self, now: Monotonic) {
         self.is_ready = true;
-        self.hasten(now);
+        self.expedite(now);
     }
 
-    /// A directory failed: the controller must know before it chooses leaders.
+    /// Records a failed directory. The controller must learn of it before it elects leaders.
     pub fn directory_failed(&mut self, directory: Uuid, now: Monotonic) {
         self.offline_dirs.entry(directory).or_insert_with(|| {
             self.failure_deadlines.insert(directory, now + self.config.directory_failure_timeout);
             false
         });
-        self.hasten(now);
+        self.expedite(now);
     }
 
-    /// The directories that shall get no new replicas; `None` where the metadata version does not know of any.
+    /// Sets the directories that must not get new replicas; `None` if the metadata version does not support
+    /// cordoning.
     pub fn set_cordoned_dirs(&mut self, directories: Option<Vec<Uuid>>, now: Monotonic) {
         if self.cordoned_dirs != directories {
             self.cordoned_dirs = directories;
-            self.hasten(now);
+            self.expedite(now);
         }
     }
 
-    /// Whether the controller knows of all directories that failed.
+    /// Returns `true` if the controller has acknowledged every failed directory.
     #[must_use]
-    pub fn knows_all_failures(&self) -> bool {
+    pub fn are_failures_acknowledged(&self) -> bool {
         self.offline_dirs.values().all(|is_known| *is_known)
     }
 
-    /// Whether a directory is left that has not failed.
+    /// Returns `true` if at least one registered directory has not failed.
     #[must_use]
     pub fn has_online_directory(&self) -> bool {
         self.registration.log_dirs.iter().any(|directory| !self.offline_dirs.contains_key(directory))
     }
 
-    /// The broker shall stop. If it runs and controlled shutdown is enabled, the controller moves its
-    /// leaderships away first; else it may stop at once.
+    /// Begins the shutdown. A running broker with controlled shutdown enabled first waits for the controller
+    /// to move its leaderships. Otherwise [`LifecycleEvent::ShutDown`] is returned at once.
     pub fn begin_shutdown(&mut self, now: Monotonic) -> Option<LifecycleEvent> {
         match self.state {
             LifecycleState::Running if self.config.is_controlled_shutdown_enabled => {
                 self.state = LifecycleState::PendingControlledShutdown;
-                self.hasten(now);
+                self.expedite(now);
                 None
             }
             LifecycleState::PendingControlledShutdown => None,
@@ -264,33 +265,35 @@ impl Lifecycle {
         }
     }
 
-    /// The metadata log has no registration of this life any more, or another controller took office without it:
-    /// register again, with the same incarnation. Source: Kafka `BrokerRegistrationTracker`.
+    /// Registers again with the same incarnation id, because the registration in the metadata log is missing
+    /// or out of date. Source: Kafka `BrokerRegistrationTracker`.
     pub fn register_again(&mut self, now: Monotonic) {
         self.broker_epoch = None;
-        self.hasten(now);
+        self.expedite(now);
     }
 
-    /// Another controller is active: what the former one did not answer goes to the new one at once, which wants to know
-    /// who lives.
+    /// Handles a change of the active controller: resets the backoff and sends the next request at once,
+    /// because the new controller does not know yet which brokers are alive.
     pub fn controller_changed(&mut self, now: Monotonic) {
         self.failures = 0;
-        self.out_of_reach_since = None;
-        self.hasten(now);
+        self.unreachable_since = None;
+        self.expedite(now);
     }
 
-    /// The controller waits for word of how far this broker has read the metadata log: another one wants to stop.
-    pub fn speak_now(&mut self, now: Monotonic) {
-        self.hasten(now);
+    /// Sends a heartbeat at once. Another broker's controlled shutdown waits for this broker's metadata
+    /// offset.
+    pub fn heartbeat_now(&mut self, now: Monotonic) {
+        self.expedite(now);
     }
 
-    /// The message that is due, if one is. `metadata_offset` is the last offset of the metadata log that the broker has
-    /// taken over. [`Self::answered`] or [`Self::failed`] must follow.
+    /// Returns the request that is due, if any. `metadata_offset` is the last offset of the metadata log that
+    /// the broker has applied. The caller must report the result to [`Self::on_response`] or
+    /// [`Self::on_failure`].
     pub fn poll_request(&mut self, metadata_offset: Offset, now: Monotonic) -> Option<LifecycleRequest> {
-        if self.is_under_way || self.next_at > now || self.state == LifecycleState::ShuttingDown {
+        if self.is_in_flight || self.next_at > now || self.state == LifecycleState::ShuttingDown {
             return None;
         }
-        self.is_under_way = true;
+        self.is_in_flight = true;
         self.sent_at = now;
         self.is_urgent = false;
         let Some(broker_epoch) = self.broker_epoch else {
@@ -301,63 +304,65 @@ impl Lifecycle {
             broker_id: self.registration.broker_id,
             broker_epoch,
             current_metadata_offset: metadata_offset.0,
-            // An election must not give it what lies in a directory that failed.
-            want_fence: !self.is_ready || (self.is_fenced && !self.knows_all_failures()),
+            // Stay fenced until the controller knows the failed directories, so that it elects no replica in
+            // them.
+            want_fence: !self.is_ready || (self.is_fenced && !self.are_failures_acknowledged()),
             want_shut_down: self.state == LifecycleState::PendingControlledShutdown,
             offline_log_dirs: self.reported_dirs.iter().copied().collect(),
             cordoned_log_dirs: self.cordoned_dirs.clone(),
         }))
     }
 
-    /// Whether the controller has been out of reach for so long, as far as the broker has tried.
+    /// Returns `true` if every attempt to reach the controller has failed for at least `time`.
     #[must_use]
-    pub fn is_out_of_reach_for(&self, time: Duration, now: Monotonic) -> bool {
-        self.out_of_reach_since.is_some_and(|since| now.since(since) >= time)
+    pub fn is_unreachable_for(&self, time: Duration, now: Monotonic) -> bool {
+        self.unreachable_since.is_some_and(|since| now.since(since) >= time)
     }
 
-    /// The active controller has answered.
-    pub fn answered(&mut self, response: &LifecycleResponse, now: Monotonic) -> Option<LifecycleEvent> {
-        self.is_under_way = false;
-        self.out_of_reach_since = None;
+    /// Handles the response to the in-flight request.
+    pub fn on_response(&mut self, response: &LifecycleResponse, now: Monotonic) -> Option<LifecycleEvent> {
+        self.is_in_flight = false;
+        self.unreachable_since = None;
         match response {
-            LifecycleResponse::Registered(response) => self.registered(response, now),
-            LifecycleResponse::Heartbeat(response) => self.heartbeat_answered(response, now),
+            LifecycleResponse::Registered(response) => self.on_registration_response(response, now),
+            LifecycleResponse::Heartbeat(response) => self.on_heartbeat_response(response, now),
         }
     }
 
-    /// The message came to nobody, or nobody answered.
-    pub fn failed(&mut self, now: Monotonic) {
-        self.is_under_way = false;
-        self.out_of_reach_since.get_or_insert(now);
+    /// Handles an in-flight request that could not be sent or got no response.
+    pub fn on_failure(&mut self, now: Monotonic) {
+        self.is_in_flight = false;
+        self.unreachable_since.get_or_insert(now);
         self.back_off(ErrorCode::NETWORK_EXCEPTION, now);
     }
 
-    /// The broker cannot speak for now: that is no fault of the controller, which has as long as ever to register it.
-    pub fn keeps_silent(&mut self, now: Monotonic) {
-        if self.give_up_at != Monotonic::NEVER {
-            self.give_up_at = now + self.config.registration_timeout;
+    /// Restarts the registration timeout. Called while the broker suppresses its own requests, because that
+    /// time must not count against the controller.
+    pub fn extend_registration_deadline(&mut self, now: Monotonic) {
+        if self.registration_deadline != Monotonic::NEVER {
+            self.registration_deadline = now + self.config.registration_timeout;
         }
     }
 
-    /// The time has come that [`Self::poll_deadline`] gave.
+    /// Handles expired deadlines. Call it at the time returned by [`Self::poll_deadline`].
     pub fn tick(&mut self, now: Monotonic) -> Option<LifecycleEvent> {
         if self.failure_deadline() <= now {
             self.failure_deadlines.clear();
             return Some(LifecycleEvent::DirectoryFailureTimedOut);
         }
-        if self.give_up_at > now {
+        if self.registration_deadline > now {
             return None;
         }
-        self.give_up_at = Monotonic::NEVER;
+        self.registration_deadline = Monotonic::NEVER;
         self.state = LifecycleState::ShuttingDown;
         Some(LifecycleEvent::RegistrationTimedOut(self.last_error))
     }
 
-    /// When to call [`Self::tick`] and [`Self::poll_request`] at the latest.
+    /// Returns the latest time at which to call [`Self::tick`] and [`Self::poll_request`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
-        let timeout = self.give_up_at.min(self.failure_deadline());
-        if self.is_under_way || self.state == LifecycleState::ShuttingDown {
+        let timeout = self.registration_deadline.min(self.failure_deadline());
+        if self.is_in_flight || self.state == LifecycleState::ShuttingDown {
             return timeout;
         }
         self.next_at.min(timeout)
@@ -367,7 +372,7 @@ impl Lifecycle {
         self.failure_deadlines.values().copied().min().unwrap_or(Monotonic::NEVER)
     }
 
-    fn registered(
+    fn on_registration_response(
         &mut self,
         response: &BrokerRegistrationResponse,
         now: Monotonic,
@@ -382,20 +387,20 @@ impl Lifecycle {
                     "cluster id mismatch: the controller belongs to another cluster (INCONSISTENT_CLUSTER_ID)"
                 ),
                 (Some(suppressed), _) => {
-                    tracing::info!(%code, suppressed, "the controller does not register this broker yet");
+                    tracing::info!(%code, suppressed, "broker registration rejected; retrying");
                 }
             }
             self.back_off(code, now);
             return None;
         }
         self.failures = 0;
-        self.give_up_at = Monotonic::NEVER;
+        self.registration_deadline = Monotonic::NEVER;
         self.broker_epoch = Some(response.broker_epoch);
         self.next_at = now;
         Some(LifecycleEvent::Registered { broker_epoch: response.broker_epoch })
     }
 
-    fn heartbeat_answered(
+    fn on_heartbeat_response(
         &mut self,
         response: &BrokerHeartbeatResponse,
         now: Monotonic,
@@ -403,10 +408,10 @@ impl Lifecycle {
         let code = ErrorCode::from(response.error_code);
         if code != ErrorCode::NONE {
             if let Some(suppressed) = self.rejection_log.allow(now) {
-                tracing::warn!(%code, suppressed, "the controller refuses a heartbeat");
+                tracing::warn!(%code, suppressed, "broker heartbeat rejected");
             }
             if matches!(code, ErrorCode::STALE_BROKER_EPOCH | ErrorCode::BROKER_ID_NOT_REGISTERED) {
-                // Somebody has unregistered this broker, or a controller knows only its former life.
+                // The broker was unregistered, or the controller knows only its previous incarnation.
                 self.broker_epoch = None;
             }
             self.back_off(code, now);
@@ -415,8 +420,8 @@ impl Lifecycle {
         self.failures = 0;
         for directory in std::mem::take(&mut self.reported_dirs) {
             self.failure_deadlines.remove(&directory);
-            let is_news = self.offline_dirs.insert(directory, true) == Some(false);
-            self.is_urgent |= self.is_ready && is_news;
+            let is_new = self.offline_dirs.insert(directory, true) == Some(false);
+            self.is_urgent |= self.is_ready && is_new;
         }
         let was_fenced = std::mem::replace(&mut self.is_fenced, response.is_fenced);
         if !response.is_fenced {
@@ -429,7 +434,8 @@ impl Lifecycle {
         event
     }
 
-    /// What a heartbeat's answer means in this state, and how long to wait until the next heartbeat.
+    /// Applies a heartbeat response to the state. Returns the resulting event and the delay until the next
+    /// heartbeat.
     fn advance(
         &mut self,
         response: &BrokerHeartbeatResponse,
@@ -449,7 +455,7 @@ impl Lifecycle {
                 self.state = LifecycleState::Running;
                 (Some(LifecycleEvent::Unfenced), interval)
             }
-            // It is not unfenced before it has read what the cluster became meanwhile.
+            // The controller unfences the broker once it has caught up with the latest metadata.
             LifecycleState::Recovering if self.is_ready => (None, EAGER_INTERVAL.min(interval)),
             LifecycleState::Recovering => (None, interval),
             LifecycleState::Running if response.is_fenced => {
@@ -466,13 +472,14 @@ impl Lifecycle {
 
     fn shut_down(&mut self) -> LifecycleEvent {
         self.state = LifecycleState::ShuttingDown;
-        self.give_up_at = Monotonic::NEVER;
+        self.registration_deadline = Monotonic::NEVER;
         LifecycleEvent::ShutDown
     }
 
-    /// The next message leaves now, or right behind the one that is under way.
-    fn hasten(&mut self, now: Monotonic) {
-        if self.is_under_way {
+    /// Makes the next request due now, or as soon as the in-flight request completes. Does not shorten a
+    /// backoff.
+    fn expedite(&mut self, now: Monotonic) {
+        if self.is_in_flight {
             self.is_urgent = true;
         } else if self.failures == 0 {
             self.next_at = self.next_at.min(now);
@@ -487,7 +494,7 @@ impl Lifecycle {
             .min(BACKOFF_MAX)
             .min(self.config.session_timeout);
         self.failures = self.failures.saturating_add(1);
-        // A fifth more or less, so that the brokers of a cluster do not all speak at once.
+        // Add ±20 % jitter, so that the brokers of a cluster do not all retry at once.
         let percent = 80 + u32::try_from(self.random.below(41)).unwrap_or(0);
         self.next_at = now + wait * percent / 100;
     }

@@ -1,4 +1,4 @@
-//! What the control plane is told, and what it wants done.
+//! Inputs, effects and fatal errors of the control plane.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,21 +11,21 @@ use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 
 use super::boot::BootError;
-use super::control_plane::{ReplayFailure, TakeOfficeError};
+use super::control_plane::{ActivationError, ReplayFailure};
 use super::job::{NodeJob, NodeJobDone};
 use crate::message::{BootedLogDir, NodeMessage, NodeResponse, ProducerIdBlock};
 use crate::peer::{PeerRequest, PeerResponse};
 use crate::quorum_host::{MetadataReadError, QuorumError};
 use crate::request::ShardId;
 
-/// A fact for the control plane.
+/// An input to the control plane.
 #[derive(Debug)]
 pub enum NodeInput {
     /// A message from a shard.
     FromShard(NodeMessage),
-    /// What a [`NodeEffect::Run`] came to.
+    /// The result of a [`NodeEffect::Run`].
     JobDone(NodeJobDone),
-    /// What a [`NodeEffect::SendToPeer`] came to.
+    /// The result of a [`NodeEffect::SendToPeer`].
     PeerResponse(PeerResponse),
     /// A shard's thread or a sync of the metadata log has been blocked for too long, or no longer is. Meanwhile
     /// the broker sends no heartbeats, so that the controller fences it and moves its leaderships.
@@ -33,96 +33,96 @@ pub enum NodeInput {
         /// `false` if the node has recovered.
         is_stalled: bool,
     },
-    /// The broker shall stop cleanly.
+    /// Requests a clean shutdown.
     Stop,
-    /// The time that [`Node::poll_deadline`](super::Node::poll_deadline) gave has come.
+    /// The time returned by [`Node::poll_deadline`](super::Node::poll_deadline) has been reached.
     Tick,
 }
 
-/// Something that the host must do for the control plane, in the order given.
+/// An action that the host must perform for the control plane, in the order returned.
 #[derive(Debug)]
 pub enum NodeEffect {
-    /// Work that waits for the disk: run it on another thread, and bring what it came to as [`NodeInput::JobDone`].
-    /// Several may be under way at once; none waits for another.
+    /// Run the job on another thread, and pass its result back as [`NodeInput::JobDone`]. Jobs may run
+    /// concurrently; none depends on another.
     Run(NodeJob),
-    /// Send a request to another node, and bring what it came to as [`NodeInput::PeerResponse`].
+    /// Send a request to another node, and pass the result back as [`NodeInput::PeerResponse`].
     SendToPeer(PeerRequest),
-    /// The cluster's state is known, of which this node is one of several: open the shards, which report
-    /// [`NodeMessage::ShardReady`]. Every image that is published later is for them, too.
+    /// Start the shards, which then report [`NodeMessage::ShardReady`]. Emitted in cluster mode, once the
+    /// broker has caught up with the metadata log. The shards must receive every later image.
     StartShards(Box<BrokerStart>),
-    /// Hand the image to every shard. Comes before the `Respond` of the request that caused it.
+    /// Pass the image to every shard. Precedes the `Respond` of the request that caused the change.
     Publish {
-        /// The cluster's state, committed.
+        /// The committed metadata.
         image: Arc<MetadataImage>,
-        /// How it differs from the image published before.
+        /// The differences from the previously published image.
         changes: Arc<MetadataChanges>,
     },
-    /// Hand the response to its shard.
+    /// Pass the response to its shard.
     Respond(NodeResponse),
-    /// Hand a block of producer ids to a shard, or the reason why there is none.
+    /// Pass a block of producer ids, or an error, to a shard.
     ProducerIds {
-        /// The shard that asked.
+        /// The requesting shard.
         shard: ShardId,
         /// The block.
         block: Result<ProducerIdBlock, ErrorCode>,
     },
-    /// Tell every shard that a log directory has failed, which the control plane was the first to find.
+    /// Notify every shard of a log directory failure that the control plane has detected.
     LogDirFailed {
         /// Index in `log.dirs`.
         log_dir: usize,
     },
-    /// Pass [`ShardInput::SessionExpiresAt`](crate::shard::ShardInput::SessionExpiresAt) to every shard.
+    /// Pass `ShardInput::SessionExpiresAt` to every shard.
     SessionExpiresAt(Monotonic),
-    /// Levels of loggers have changed: let this filter of events, in the words of `RUST_LOG`, take effect.
+    /// Logger levels have changed: install this log filter, which has the syntax of `RUST_LOG`.
     SetLogFilter(String),
-    /// The broker is registered, unfenced, and all of it is on the disk: serve clients.
+    /// The broker is registered and unfenced, and those records are on disk: accept clients.
     Ready,
-    /// Tell every shard to write its last `Checkpoints`, close its logs and report `ShardStopped`.
+    /// Make every shard send its final `Checkpoints`, close its logs and report `ShardStopped`.
     StopShards,
-    /// The metadata log is closed and the clean-shutdown files are written: end the process.
+    /// The metadata log is closed and the clean shutdown markers are written: exit the process.
     Stopped,
-    /// The metadata log failed: end the process at once, without a clean shutdown.
+    /// The control plane has failed: exit the process at once, without a clean shutdown.
     Fatal(NodeFailure),
 }
 
-/// What the shards of a broker begin with.
+/// The initial state of a broker's shards.
 #[derive(Clone, Debug)]
 pub struct BrokerStart {
-    /// The cluster's state: this broker is registered and still fenced.
+    /// The metadata image, in which this broker is registered and still fenced.
     pub image: Arc<MetadataImage>,
     /// Every log directory, in the order of `log.dirs`.
     pub log_dirs: Vec<BootedLogDir>,
 }
 
-/// Why the control plane cannot go on.
+/// A fatal error of the control plane.
 #[derive(Debug, thiserror::Error)]
 pub enum NodeFailure {
-    /// The disk of the metadata log failed. A failed sync is never tried again.
+    /// I/O on the metadata log failed. A failed sync is never retried.
     #[error("the metadata log failed: {0}")]
     MetadataLog(#[from] StorageError),
-    /// The log or a snapshot of it cannot be read.
+    /// The metadata log or one of its snapshots cannot be read.
     #[error("the metadata log failed: {0}")]
     Read(MetadataReadError),
     /// The log directories cannot be used.
     #[error(transparent)]
     LogDirs(#[from] Box<BootError>),
-    /// The quorum lost what was committed.
+    /// The quorum has lost committed records.
     #[error("the metadata quorum is broken: {0}")]
     Quorum(#[from] Fault),
-    /// The log holds what this program cannot go on from.
+    /// A committed record cannot be replayed.
     #[error(transparent)]
     Replay(#[from] ReplayFailure),
-    /// The controller cannot begin.
-    #[error("the controller cannot begin: {0}")]
-    TakeOffice(#[from] TakeOfficeError),
-    /// No controller has registered the broker in time.
-    #[error("no controller has registered this broker: {0}")]
+    /// The controller cannot be activated.
+    #[error("cannot activate the controller: {0}")]
+    Activation(#[from] ActivationError),
+    /// The initial broker registration timed out.
+    #[error("broker registration timed out: {0}")]
     NotRegistered(ErrorCode),
-    /// Something failed in the directory of the metadata log.
+    /// The directory of the metadata log, or the last online log directory, has failed.
     #[error("the metadata log directory {path} failed", path = .0.display())]
     Directory(PathBuf),
     /// The broker could not be unfenced.
-    #[error("the controller keeps this broker fenced: {0}")]
+    #[error("failed to unfence this broker: {0}")]
     Fenced(ErrorCode),
 }
 

@@ -1,4 +1,4 @@
-//! What a node says of itself when it registers with the active controller.
+//! Registration requests of brokers and controllers.
 
 use ottla_metadata::config::{BrokerConfig, Listener};
 use ottla_metadata::features::{VersionRange, supported_features};
@@ -9,7 +9,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 
 use super::boot::{Identity, NodeSetup};
 
-/// This life of the controller.
+/// Builds the registration of this controller incarnation.
 pub(super) fn of_controller(setup: &NodeSetup, identity: &Identity) -> ControllerRegistrationRequest {
     let listener = |listener: &Listener| controller_registration_request::Listener {
         name: listener.name.clone(),
@@ -31,7 +31,8 @@ pub(super) fn of_controller(setup: &NodeSetup, identity: &Identity) -> Controlle
     }
 }
 
-/// This life of the broker. `previous_epoch` is that of its former life, if that ended cleanly.
+/// Builds the registration of this broker incarnation. `previous_epoch` is the epoch of the previous
+/// incarnation, if that lost no data.
 pub(super) fn of_broker(
     setup: &NodeSetup,
     config: &BrokerConfig,
@@ -52,31 +53,31 @@ pub(super) fn of_broker(
     }
 }
 
-/// A new node that wants an id.
+/// A new node that is about to claim a node id.
 #[derive(Clone, Debug)]
-pub struct Claimant<'a> {
-    /// The cluster.
+pub struct JoiningNode<'a> {
+    /// The cluster id.
     pub cluster_id: &'a str,
-    /// The id.
+    /// The node id to claim.
     pub node_id: BrokerId,
-    /// Anything that nobody else has.
+    /// A unique incarnation id.
     pub incarnation: Uuid,
-    /// The node's log directories, by which its next registration is known as its own.
+    /// The ids of the node's log directories, by which the controller recognizes its next registration.
     pub directories: Vec<DirectoryId>,
-    /// Where it will listen.
+    /// The node's advertised listeners.
     pub listeners: &'a [Listener],
 }
 
-/// The registration that claims an id, to be sent to the active controller before the node starts.
+/// Builds the registration that claims a node id. It is sent to the active controller before the node starts.
 #[must_use]
-pub fn claim(claimant: &Claimant<'_>) -> BrokerRegistrationRequest {
+pub fn claim(node: &JoiningNode<'_>) -> BrokerRegistrationRequest {
     BrokerRegistrationRequest {
-        broker_id: claimant.node_id.0,
-        cluster_id: claimant.cluster_id.to_owned(),
-        incarnation_id: claimant.incarnation,
-        listeners: claimant.listeners.iter().map(listener).collect(),
+        broker_id: node.node_id.0,
+        cluster_id: node.cluster_id.to_owned(),
+        incarnation_id: node.incarnation,
+        listeners: node.listeners.iter().map(listener).collect(),
         features: supported_features().into_iter().map(feature).collect(),
-        log_dirs: claimant.directories.iter().map(|id| id.0).collect(),
+        log_dirs: node.directories.iter().map(|id| id.0).collect(),
         previous_broker_epoch: -1,
         ..BrokerRegistrationRequest::default()
     }

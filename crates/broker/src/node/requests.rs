@@ -1,13 +1,14 @@
-//! Requests of clients that the control plane answers: decoded, decided, and answered when their records are committed.
+//! Request handlers of the control plane. A request is decoded and decided, and its response is sent once its
+//! records are committed.
 
 mod acls;
 mod cluster;
 mod configs;
+mod error_response;
 mod features;
 mod limits;
 mod quorum;
 mod reassignments;
-mod refusal;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -35,11 +36,11 @@ use super::control_plane::with_context;
 use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::forward::envelope;
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
-use crate::quorum_host::QuorumHost;
+use crate::quorum_host::MetadataLog;
 use crate::request::ShardId;
 use crate::security::scram;
 
-/// How long a request without a timeout of its own waits for its records to be committed.
+/// Commit timeout of a request that has no timeout field.
 pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_millis(TIMEOUT_DEFAULT_MS as u64);
 const TIMEOUT_DEFAULT_MS: i32 = 30_000;
 
@@ -47,54 +48,55 @@ const TIMEOUT_DEFAULT_MS: i32 = 30_000;
 /// limits its wait in the controller's queue, so a short timeout does not fail a change that is being made.
 const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
-/// An answer that waits for records to be committed.
+/// A response that is delayed until records are committed.
 #[derive(Debug)]
-pub(super) struct Waiting {
-    /// Everything below must be committed.
+pub(super) struct DelayedResponse {
+    /// The offset that the high watermark must reach.
     pub(super) end_offset: Offset,
-    /// When to give up.
+    /// The time at which the request times out.
     pub(super) deadline: Monotonic,
-    answer: Answer,
+    completion: Completion,
 }
 
 #[derive(Debug)]
-enum Answer {
+enum Completion {
     Respond { request: NodeRequest, frame: Vec<u8> },
     ProducerIds { shard: ShardId, block: Result<ProducerIdBlock, ErrorCode> },
     Ready,
 }
 
-impl Waiting {
-    /// The broker serves.
+impl DelayedResponse {
+    /// Creates a delayed [`NodeEffect::Ready`].
     pub(super) fn ready(end_offset: Offset) -> Self {
-        Self { end_offset, deadline: Monotonic::NEVER, answer: Answer::Ready }
+        Self { end_offset, deadline: Monotonic::NEVER, completion: Completion::Ready }
     }
 
-    /// A shard gets producer ids.
+    /// Creates a delayed [`NodeEffect::ProducerIds`].
     pub(super) fn producer_ids(
         end_offset: Offset,
         deadline: Monotonic,
         shard: ShardId,
         block: Result<ProducerIdBlock, ErrorCode>,
     ) -> Self {
-        Self { end_offset, deadline, answer: Answer::ProducerIds { shard, block } }
+        Self { end_offset, deadline, completion: Completion::ProducerIds { shard, block } }
     }
 
-    /// The answer.
+    /// Returns the effect to emit once the records are committed.
     pub(super) fn into_effect(self) -> NodeEffect {
-        match self.answer {
-            Answer::Respond { request, frame } => respond(&request, Some(frame)),
-            Answer::ProducerIds { shard, block } => NodeEffect::ProducerIds { shard, block },
-            Answer::Ready => NodeEffect::Ready,
+        match self.completion {
+            Completion::Respond { request, frame } => respond(&request, Some(frame)),
+            Completion::ProducerIds { shard, block } => NodeEffect::ProducerIds { shard, block },
+            Completion::Ready => NodeEffect::Ready,
         }
     }
 
-    /// What becomes of it when this node is the active controller no more: nobody knows whether the records will be committed. Clients are
-    /// never told of controllers: the request of one goes to the next, from here or from the broker that has sent it.
-    pub(super) fn handed_over(self, is_of_node: bool) -> Result<NodeEffect, Box<NodeRequest>> {
-        match self.answer {
-            Answer::Respond { request, .. } if request.envelope.is_some() => {
-                let outer = request.envelope.as_ref().expect("it has one");
+    /// Completes the request after this node has resigned as the active controller, when it is unknown
+    /// whether the records will commit. Clients must not see `NOT_CONTROLLER`, so their requests are retried
+    /// at the next controller: by the forwarding broker, or by this node if `Err` returns the request.
+    pub(super) fn on_resign(self, is_on_controller_listener: bool) -> Result<NodeEffect, Box<NodeRequest>> {
+        match self.completion {
+            Completion::Respond { request, .. } if request.envelope.is_some() => {
+                let outer = request.envelope.as_ref().expect("checked by the match guard");
                 let frame = envelope::seal_response(outer, Err(ErrorCode::NOT_CONTROLLER));
                 Ok(NodeEffect::Respond(NodeResponse {
                     shard: request.shard,
@@ -102,53 +104,53 @@ impl Waiting {
                     frame,
                 }))
             }
-            Answer::Respond { request, .. } if !is_of_node => Err(Box::new(request)),
-            _ => Ok(self.into_refusal(ErrorCode::NOT_CONTROLLER)),
+            Completion::Respond { request, .. } if !is_on_controller_listener => Err(Box::new(request)),
+            _ => Ok(self.into_error(ErrorCode::NOT_CONTROLLER)),
         }
     }
 
-    /// The listener that a request has come through.
+    /// Returns the listener on which the request arrived.
     pub(super) fn listener(&self) -> Option<&str> {
-        match &self.answer {
-            Answer::Respond { request, .. } => Some(&request.context.listener),
-            Answer::ProducerIds { .. } | Answer::Ready => None,
+        match &self.completion {
+            Completion::Respond { request, .. } => Some(&request.context.listener),
+            Completion::ProducerIds { .. } | Completion::Ready => None,
         }
     }
 
-    /// The answer when the records were not committed: they never will be, or it takes too long and they still may.
-    pub(super) fn into_refusal(self, code: ErrorCode) -> NodeEffect {
-        match self.answer {
-            Answer::Respond { request, .. } => {
-                let frame = refusal::frame(&request, code);
+    /// Returns the effect that fails the request with `code`. After a timeout the records may still commit.
+    pub(super) fn into_error(self, code: ErrorCode) -> NodeEffect {
+        match self.completion {
+            Completion::Respond { request, .. } => {
+                let frame = error_response::frame(&request, code);
                 respond(&request, frame)
             }
-            Answer::ProducerIds { shard, .. } => NodeEffect::ProducerIds { shard, block: Err(code) },
-            Answer::Ready => NodeEffect::Fatal(NodeFailure::Fenced(code)),
+            Completion::ProducerIds { shard, .. } => NodeEffect::ProducerIds { shard, block: Err(code) },
+            Completion::Ready => NodeEffect::Fatal(NodeFailure::Fenced(code)),
         }
     }
 }
 
-/// Hands the response to whoever asked; `None` closes the connection of the client.
+/// Returns the effect that sends `frame` to the requester. `None` closes the client's connection.
 fn respond(request: &NodeRequest, frame: Option<Vec<u8>>) -> NodeEffect {
     NodeEffect::Respond(envelope::respond(request, frame))
 }
 
-/// Hands the answer of the active controller, another node, to whoever asked.
+/// Returns the effect that relays the result of a forwarded request to the requester.
 pub(super) fn forwarded(request: &NodeRequest, result: Result<Vec<u8>, ErrorCode>) -> NodeEffect {
     let frame = match result {
         Ok(frame) => Some(frame),
         Err(ErrorCode::UNSUPPORTED_VERSION) => None,
-        Err(code) => refusal::frame(request, code),
+        Err(code) => error_response::frame(request, code),
     };
     respond(request, frame)
 }
 
-/// What every node answers from the committed state.
-fn is_answered_anywhere(api: ApiKey) -> bool {
+/// Returns `true` if every node serves the API from its committed state.
+fn is_served_by_any_node(api: ApiKey) -> bool {
     matches!(api, ApiKey::DescribeAcls | ApiKey::DescribeClientQuotas | ApiKey::DescribeCluster)
 }
 
-/// A whole response frame; `None` if it is too large for one.
+/// Encodes a complete response frame. Returns `None` if the response is too large for a frame.
 fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec<u8>> {
     let context = &request.context;
     let mut writer = Writer::new();
@@ -160,11 +162,11 @@ fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec
 }
 
 impl Node {
-    /// The APIs that the control plane answers on such a listener: hand their requests over as
-    /// [`NodeMessage::Request`](super::NodeInput).
+    /// Returns `true` if the control plane serves `api` on this kind of listener. Shards pass such requests
+    /// on as [`NodeMessage::Request`](super::NodeInput).
     #[must_use]
     pub fn serves(api: ApiKey, listener: Listener) -> bool {
-        if listener == Listener::Controller && (QuorumHost::answers(api) || Self::serves_nodes(api)) {
+        if listener == Listener::Controller && (MetadataLog::answers(api) || Self::serves_nodes(api)) {
             return true;
         }
         matches!(
@@ -191,7 +193,8 @@ impl Node {
         )
     }
 
-    /// What other nodes ask of the active controller, and administrators of any: who it is.
+    /// Returns `true` for the APIs that other nodes call on the active controller, and for DescribeCluster,
+    /// which every controller serves.
     fn serves_nodes(api: ApiKey) -> bool {
         matches!(
             api,
@@ -208,21 +211,22 @@ impl Node {
 
     pub(super) fn request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let api = request.context.api_key;
-        let is_of_node = self.controller_listeners.iter().any(|name| **name == *request.context.listener);
+        let is_on_controller_listener =
+            self.controller_listeners.iter().any(|name| **name == *request.context.listener);
         let Some(control) = &mut self.control else {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
         if limits::is_too_large(&request, &mut self.rejection_log, self.now.mono) {
-            let frame = refusal::frame(&request, ErrorCode::POLICY_VIOLATION);
+            let frame = error_response::frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         }
-        if is_of_node && QuorumHost::answers(api) {
-            control.quorum.know_controllers(self.published.cluster.controllers.keys().copied());
-            return Ok(control.quorum.request(request, self.now)?);
+        if is_on_controller_listener && MetadataLog::answers(api) {
+            control.metadata_log.know_controllers(self.published.cluster.controllers.keys().copied());
+            return Ok(control.metadata_log.request(request, self.now)?);
         }
-        if self.member.is_none() && self.phase != Phase::Running {
+        if self.controller_channel.is_none() && self.phase != Phase::Running {
             // The broker is about to close its connections.
             self.effects.push_back(respond(&request, None));
             return Ok(());
@@ -231,13 +235,14 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         }
-        let is_asked_itself = request.envelope.is_none() && !is_of_node;
+        let is_from_client = request.envelope.is_none() && !is_on_controller_listener;
         let is_active = control.is_active();
-        let is_answered_here =
-            is_active || is_answered_anywhere(api) || (is_asked_itself && self.answers_alone(&request));
-        if !is_answered_here {
-            if is_of_node {
-                let frame = refusal::frame(&request, ErrorCode::NOT_CONTROLLER);
+        let is_served_here = is_active
+            || is_served_by_any_node(api)
+            || (is_from_client && self.responds_without_controller(&request));
+        if !is_served_here {
+            if is_on_controller_listener {
+                let frame = error_response::frame(&request, ErrorCode::NOT_CONTROLLER);
                 self.effects.push_back(respond(&request, frame));
             } else {
                 self.forward(request);
@@ -271,13 +276,13 @@ impl Node {
             }
             ApiKey::UpdateFeatures => self.update_features(request),
             ApiKey::AlterConfigs => {
-                let local = self.local_configs(is_asked_itself);
+                let local = self.local_configs(is_from_client);
                 self.decide(request, |controller, request, context| {
                     configs::alter_configs(controller, &local, request, context)
                 })
             }
             ApiKey::IncrementalAlterConfigs => {
-                let local = self.local_configs(is_asked_itself);
+                let local = self.local_configs(is_from_client);
                 let decided = self.decide(request, |controller, request, context| {
                     configs::incremental_alter_configs(controller, &local, request, context)
                 });
@@ -311,7 +316,7 @@ impl Node {
             }
             ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
                 let now = self.now;
-                Ok(self.control().quorum.request(request, now)?)
+                Ok(self.control().metadata_log.request(request, now)?)
             }
             ApiKey::DescribeCluster => {
                 self.describe_controllers(&request);
@@ -329,8 +334,8 @@ impl Node {
         }
     }
 
-    /// Whether this broker responds to a client's request without the active controller.
-    fn answers_alone(&mut self, request: &NodeRequest) -> bool {
+    /// Returns `true` if this broker responds to the client's request without the active controller.
+    fn responds_without_controller(&mut self, request: &NodeRequest) -> bool {
         let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
         match request.context.api_key {
             ApiKey::IncrementalAlterConfigs => IncrementalAlterConfigsRequest::decode(&mut reader, version)
@@ -341,16 +346,17 @@ impl Node {
         }
     }
 
-    fn local_configs(&mut self, is_asked_itself: bool) -> configs::Local {
+    fn local_configs(&mut self, is_from_client: bool) -> configs::Local {
         let (node_id, log_levels) = (self.identity.node_id, Arc::clone(&self.log_levels));
         let published = Arc::clone(&self.published);
         let control = self.control();
         let is_active = control.is_active();
         let layers = control.layers(if is_active { control.controller.image() } else { &published });
-        configs::Local { node_id, is_asked_itself, is_active, layers, log_levels }
+        configs::Local { node_id, is_from_client, is_active, layers, log_levels }
     }
 
-    /// Another broker forwards a client's request: it is answered as if the client had asked here.
+    /// Unwraps a request that another broker has forwarded, and handles it as if the client had sent it to
+    /// this node.
     fn open_envelope(&mut self, request: &NodeRequest) -> Result<(), NodeFailure> {
         let version = request.context.api_version;
         let Ok(sealed) = EnvelopeRequest::decode(&mut Reader::shared(&request.body), version) else {
@@ -362,8 +368,8 @@ impl Node {
                 let envelope = Some(Box::new(request.context.clone()));
                 self.request(NodeRequest { context, body, envelope, ..request.clone() })
             }
-            refused => {
-                let code = refused.err().unwrap_or(ErrorCode::INVALID_REQUEST);
+            rejected => {
+                let code = rejected.err().unwrap_or(ErrorCode::INVALID_REQUEST);
                 let frame = envelope::seal_response(&request.context, Err(code));
                 self.effects.push_back(respond(request, frame));
                 Ok(())
@@ -386,10 +392,10 @@ impl Node {
         });
     }
 
-    /// Answers at once.
-    fn read<R: Request>(&mut self, request: &NodeRequest, answer: impl FnOnce(&R) -> R::Response) {
+    /// Responds at once to a read-only request.
+    fn read<R: Request>(&mut self, request: &NodeRequest, handler: impl FnOnce(&R) -> R::Response) {
         let decoded = R::decode(&mut Reader::new(&request.body), request.context.api_version);
-        let frame = decoded.ok().and_then(|body| response_frame(request, &answer(&body)));
+        let frame = decoded.ok().and_then(|body| response_frame(request, &handler(&body)));
         self.effects.push_back(respond(request, frame));
     }
 
@@ -401,9 +407,9 @@ impl Node {
         self.decide_within(request, |_| TIMEOUT_DEFAULT_MS, decide)
     }
 
-    /// Decides a request, appends what comes of it, and answers when that is committed, or too late: after the timeout
-    /// in milliseconds that the request names. With a timeout of 0 or less it times out without any effect,
-    /// as in Kafka's `QuorumController`.
+    /// Decides a request, appends its records, and responds when they are committed or after `timeout_ms`.
+    /// With a timeout of 0 or less the request times out without any effect, as in Kafka's
+    /// `QuorumController`.
     fn decide_within<R: Request>(
         &mut self,
         request: NodeRequest,
@@ -411,13 +417,13 @@ impl Node {
         decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
     ) -> Result<(), NodeFailure> {
         let version = request.context.api_version;
-        // A body that cannot be read closes the connection, as in Kafka.
+        // A body that cannot be decoded closes the connection, as in Kafka.
         let Ok(body) = R::decode(&mut Reader::new(&request.body), version) else {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
         let Ok(timeout_ms @ 1..) = u64::try_from(timeout_ms(&body)) else {
-            let frame = refusal::frame(&request, ErrorCode::REQUEST_TIMED_OUT);
+            let frame = error_response::frame(&request, ErrorCode::REQUEST_TIMED_OUT);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
@@ -426,7 +432,7 @@ impl Node {
         let outcome = with_context(now, seed, version, |context| decide(controller, &body, context));
         let is_allowed = self.size_limit.allows(&outcome.records, &self.published);
         let Some((response, end_offset)) = is_allowed.then(|| self.append(outcome)).flatten() else {
-            let frame = refusal::frame(&request, ErrorCode::POLICY_VIOLATION);
+            let frame = error_response::frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
@@ -435,8 +441,8 @@ impl Node {
             return Ok(());
         };
         let timeout = Duration::from_millis(timeout_ms).max(COMMIT_TIMEOUT_MIN);
-        let answer = Answer::Respond { request, frame };
-        self.wait(Waiting { end_offset, deadline: now.mono + timeout, answer });
+        let completion = Completion::Respond { request, frame };
+        self.respond_after_commit(DelayedResponse { end_offset, deadline: now.mono + timeout, completion });
         Ok(())
     }
 }

@@ -1,4 +1,4 @@
-//! When snapshots of the metadata log are taken, and when old ones go.
+//! Scheduling of metadata snapshots and of their retention.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use ottla_protocol::time::Monotonic;
 
 use super::{Node, NodeFailure};
 
-/// When the next snapshot is due.
+/// State that determines when the next snapshot and the next retention check are due.
 #[derive(Debug)]
 pub(super) struct SnapshotSchedule {
     pub(super) config: MetadataLogConfig,
     pub(super) bytes_since: u64,
     pub(super) last: Monotonic,
-    /// When the oldest snapshot may be too old.
+    /// The time at which the oldest snapshot may exceed `metadata.max.retention.ms`.
     pub(super) clean_at: Monotonic,
 }
 
@@ -29,7 +29,8 @@ impl Node {
         by_time.min(self.snapshots.clean_at)
     }
 
-    /// Takes a snapshot after so many bytes, or so long after the last one if there is anything new.
+    /// Takes a snapshot if enough bytes were committed since the last one, or if the interval has passed and
+    /// there are new records.
     pub(super) fn maybe_snapshot(&mut self) {
         let bytes_max = u64::try_from(self.snapshots.config.snapshot_bytes_between).unwrap_or(u64::MAX);
         let interval =
@@ -42,27 +43,29 @@ impl Node {
             return;
         }
         let image = Arc::clone(&self.published);
-        if image.provenance.last_contained_offset.next() > self.control().quorum.high_watermark() {
-            // After a start the image may hold more than is known to be committed: it is as soon as somebody leads.
+        if image.provenance.last_contained_offset.next() > self.control().metadata_log.high_watermark() {
+            // After startup the image may contain records that are not known to be committed until a leader
+            // is elected.
             self.snapshots.last = now.mono;
             return;
         }
-        // If one is being written, or covers as much, there is nothing to do before as much again has been appended.
-        self.control().quorum.maybe_snapshot(&image, now.wall);
+        // Reset the counters even if no snapshot is started, because one is in progress or already covers
+        // this offset.
+        self.control().metadata_log.maybe_snapshot(&image, now.wall);
         self.snapshots.bytes_since = 0;
         self.snapshots.last = now.mono;
     }
 
     pub(super) fn clean(&mut self) -> Result<(), NodeFailure> {
         let now = self.now;
-        self.control().quorum.clean(now)?;
+        self.control().metadata_log.clean(now)?;
         self.schedule_cleaning();
         Ok(())
     }
 
     pub(super) fn schedule_cleaning(&mut self) {
         let now = self.now;
-        let at = self.control().quorum.clean_at();
+        let at = self.control().metadata_log.clean_at();
         self.snapshots.clean_at = at.map_or(Monotonic::NEVER, |at| {
             let wait = u64::try_from(at.0.saturating_sub(now.wall.0)).unwrap_or(0);
             now.mono + Duration::from_millis(wait)

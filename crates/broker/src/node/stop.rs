@@ -1,29 +1,30 @@
-//! How the control plane ends: the shards first, then the last records, then the log directories.
+//! Shutdown of the control plane: stops the shards, commits the last records, then closes the log
+//! directories.
 
 use std::sync::Arc;
 use std::time::Duration;
 
 use ottla_storage::log::FlushTicket;
 
+use super::controller_channel::UnscannedDirectories;
 use super::job::{CloseLogDir, Work};
-use super::member::IdleDirectories;
-use super::{Node, NodeEffect, NodeFailure, Phase, Wish};
+use super::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
 
-/// How long a controller may take to give this broker's leaderships to others. Kafka waits for five minutes, which is longer
-/// than most supervisors do.
-const LEAVE_TIME_MAX: Duration = Duration::from_secs(25);
-/// Without an active controller there is nobody to wait for: the whole cluster stops.
-const LEADERLESS_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long the quorum may take to elect another leader.
-const HANDOVER_TIME_MAX: Duration = Duration::from_secs(3);
+/// Timeout of controlled shutdown. Kafka waits for five minutes, which is longer than most supervisors do.
+const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
+/// Maximum wait for a controlled shutdown without an active controller, as when the whole cluster stops.
+const LEADERLESS_TIMEOUT: Duration = Duration::from_secs(2);
+/// Maximum wait for the quorum to elect another leader.
+const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl Node {
-    /// Asks the controller for leave if that is another node, then stops the shards.
+    /// Begins the shutdown: a controlled shutdown first if the node is in cluster mode, then the shards are
+    /// stopped.
     pub(super) fn stop(&mut self) {
         match self.phase {
             Phase::Starting | Phase::Running => {
-                if self.asks_for_leave() {
-                    self.phase = Phase::Departing(self.now.mono + LEAVE_TIME_MAX);
+                if self.begin_controlled_shutdown() {
+                    self.phase = Phase::ControlledShutdown(self.now.mono + CONTROLLED_SHUTDOWN_TIMEOUT);
                 } else {
                     self.stop_shards();
                 }
@@ -35,7 +36,7 @@ impl Node {
     }
 
     pub(super) fn stop_shards(&mut self) {
-        if matches!(self.phase, Phase::Starting | Phase::Running | Phase::Departing(_)) {
+        if matches!(self.phase, Phase::Starting | Phase::Running | Phase::ControlledShutdown(_)) {
             if self.shard_count == 0 {
                 self.leave_quorum();
                 return;
@@ -45,67 +46,72 @@ impl Node {
         }
     }
 
-    /// Closes the log directories once the shards have stopped and nothing is under way.
+    /// Advances the shutdown, and closes the log directories once the shards have stopped and no work is in
+    /// progress.
     pub(super) fn maybe_close(&mut self) -> Result<(), NodeFailure> {
         let now = self.now.mono;
-        if let Phase::Departing(until) = self.phase
-            && (until <= now || self.is_leaderless_for(LEADERLESS_TIME_MAX))
+        if let Phase::ControlledShutdown(until) = self.phase
+            && (until <= now || self.is_leaderless_for(LEADERLESS_TIMEOUT))
         {
-            tracing::warn!("no controller gives this broker leave: it stops without");
+            tracing::warn!("controlled shutdown timed out or no controller is known; shutting down anyway");
             self.stop_shards();
         }
         if self.phase == Phase::StoppingShards
             && self.shards_stopped.len() >= self.shard_count
-            && self.is_quiet()
+            && self.is_idle()
         {
-            if self.member.is_none() {
-                self.leave_office();
+            if self.controller_channel.is_none() {
+                self.fence_local_broker();
             }
             self.leave_quorum();
-            // It may lead no more: nothing is decided here from now on.
-            self.settle()?;
+            // The node may have resigned; the controller must not decide anything after that.
+            self.drain_quorum_events()?;
         }
-        if let Phase::LeavingOffice(until) = self.phase
-            && (self.member.is_none()
+        if let Phase::Resigning(until) = self.phase
+            && (self.controller_channel.is_none()
                 || until <= now
-                || self.control().quorum.quorum().is_shutdown_complete())
-            && self.is_quiet()
+                || self.control().metadata_log.quorum().is_shutdown_complete())
+            && self.is_idle()
         {
             self.close()?;
         }
         Ok(())
     }
 
-    /// Lets another node lead the quorum.
+    /// Resigns the quorum leadership, if this node has it, so that another node can lead.
     fn leave_quorum(&mut self) {
-        self.phase = Phase::LeavingOffice(self.now.mono + HANDOVER_TIME_MAX);
+        self.phase = Phase::Resigning(self.now.mono + RESIGN_TIMEOUT);
         let now = self.now;
-        if self.member.is_some()
-            && let Err(error) = self.control().quorum.shut_down(now)
+        if self.controller_channel.is_some()
+            && let Err(error) = self.control().metadata_log.shut_down(now)
         {
             self.fail(error.into());
         }
     }
 
-    /// Whether nothing is under way, and nothing waits to be.
-    fn is_quiet(&mut self) -> bool {
-        self.jobs == 0 && self.waiting.is_empty() && !self.control().quorum.has_unsynced()
+    /// Returns `true` if there are no jobs, delayed responses or unsynced records.
+    fn is_idle(&mut self) -> bool {
+        self.jobs == 0 && self.delayed.is_empty() && !self.control().metadata_log.has_unsynced()
     }
 
     fn close(&mut self) -> Result<(), NodeFailure> {
         let control = self.control.take().expect("the metadata log is open");
-        let mut metadata_log = Some(control.quorum.close()?);
-        if let Some(idle) = self.member.as_mut().and_then(|member| member.idle.take()) {
-            return self.close_idle(idle, metadata_log);
+        let mut metadata_log = Some(control.metadata_log.close()?);
+        if let Some(unscanned) = self
+            .controller_channel
+            .as_mut()
+            .and_then(|controller_channel| controller_channel.unscanned.take())
+        {
+            return self.close_unscanned(unscanned, metadata_log);
         }
         if !self.is_stop_clean {
-            self.forget_life();
+            self.remove_incarnation_files();
         }
         let closing = self.checkpoints.close(self.now.mono);
         self.phase = Phase::Closing(closing.len());
         for (log_dir, dir, files) in closing {
             let is_metadata = dir.path() == self.metadata_dir;
-            // Checkpoints that a shard sent before it failed to close its logs say more than is true.
+            // The checkpoints of a shard that then failed to close its logs may claim more than is on disk.
             let files = files.filter(|_| self.is_stop_clean);
             let clean_shutdown = files.is_some().then_some(self.broker_epoch);
             let metadata_log = if is_metadata { metadata_log.take() } else { None };
@@ -115,13 +121,13 @@ impl Node {
         Ok(())
     }
 
-    /// Closes directories that no broker has looked into: they are as clean as they were.
-    fn close_idle(
+    /// Closes directories whose logs were never opened, and restores their clean shutdown markers.
+    fn close_unscanned(
         &mut self,
-        idle: IdleDirectories,
+        unscanned: UnscannedDirectories,
         mut metadata_log: Option<FlushTicket>,
     ) -> Result<(), NodeFailure> {
-        let IdleDirectories { directories, clean_shutdowns, .. } = idle;
+        let UnscannedDirectories { directories, clean_shutdowns, .. } = unscanned;
         self.phase = Phase::Closing(directories.online.len());
         for (directory, marker) in directories.online.into_iter().zip(clean_shutdowns) {
             let is_metadata = directory.dir.path() == self.metadata_dir;
@@ -136,12 +142,12 @@ impl Node {
         Ok(())
     }
 
-    /// The last records of this life: the broker gives its leaderships up and is fenced, so that the next one (of this
-    /// program, or of Apache Kafka) need not wait for its session to end.
-    fn leave_office(&mut self) {
-        // The first heartbeat gives the leaderships up, the second one finds none.
+    /// Appends the last records in single-node mode: the broker gives up its leaderships and is fenced, so
+    /// that its next incarnation (Ottla or Apache Kafka) need not wait for the session to expire.
+    fn fence_local_broker(&mut self) {
+        // The first heartbeat gives up the leaderships, and the second fences the broker.
         for _ in 0..2 {
-            match self.heartbeat(Wish::ShutDown) {
+            match self.heartbeat(DesiredBrokerState::ShutDown) {
                 Some((response, _)) if !response.should_shut_down => {}
                 _ => break,
             }

@@ -31,21 +31,21 @@ use super::*;
 use crate::message::{NodeMessage, NodeRequest, PartitionCheckpoint};
 use crate::request::{ConnectionId, RequestContext, RequestId};
 
-/// A node on a simulated disk, with a host that does everything at once.
+/// A node on a simulated disk, with a host that performs effects immediately.
 struct Harness {
     disk: SimulatedDisk,
     now: Now,
     node: Node,
-    booted: Facts,
+    booted: BootInfo,
     next_sequence: u64,
-    /// Everything that came out beside jobs.
+    /// All emitted effects except jobs.
     effects: Vec<NodeEffect>,
     /// Jobs that the host has not run.
     jobs: Vec<NodeJob>,
 }
 
-/// What boot gave beside the node.
-struct Facts {
+/// The fields of [`Booted`] other than the node.
+struct BootInfo {
     image: Arc<MetadataImage>,
     cluster_id: String,
     broker_epoch: i64,
@@ -97,14 +97,20 @@ impl Harness {
             disk: disk.clone(),
             now: start_time(),
             node,
-            booted: Facts { image, cluster_id, broker_epoch, kraft_version: kraft_version.get(), log_dirs },
+            booted: BootInfo {
+                image,
+                cluster_id,
+                broker_epoch,
+                kraft_version: kraft_version.get(),
+                log_dirs,
+            },
             next_sequence: 0,
             effects: Vec::new(),
             jobs: Vec::new(),
         })
     }
 
-    /// A node that serves.
+    /// Boots a node and runs it until it is ready.
     fn start(disk: &SimulatedDisk, setup: &NodeSetup, seed: u64) -> Self {
         let mut harness = Self::boot_with(disk, setup, seed).unwrap();
         harness.shards_ready();
@@ -115,15 +121,15 @@ impl Harness {
 
     fn shards_ready(&mut self) {
         for shard in 0..2 {
-            self.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(shard) }));
+            self.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(shard) }));
         }
     }
 
-    fn tell(&mut self, input: NodeInput) {
+    fn handle(&mut self, input: NodeInput) {
         self.node.handle(input, self.now);
     }
 
-    /// Takes the effects; jobs stay to be run.
+    /// Collects the effects without running jobs.
     fn poll(&mut self) {
         while let Some(effect) = self.node.poll_effect() {
             match effect {
@@ -133,23 +139,23 @@ impl Harness {
         }
     }
 
-    /// Runs jobs until there is nothing more to do.
+    /// Runs jobs until none is left.
     fn run(&mut self) {
         self.poll();
         while !self.jobs.is_empty() {
             let done = self.jobs.remove(0).run();
-            self.tell(NodeInput::JobDone(done));
+            self.handle(NodeInput::JobDone(done));
             self.poll();
         }
     }
 
-    /// Lets time pass, ticking as the node asks for.
+    /// Advances the clock, ticking at each of the node's deadlines.
     fn pass(&mut self, duration: Duration) {
         let end = self.now.mono + duration;
         while self.node.poll_deadline() <= end {
             let at = self.node.poll_deadline().max(self.now.mono);
             self.set_time(at);
-            self.tell(NodeInput::Tick);
+            self.handle(NodeInput::Tick);
             self.run();
         }
         self.set_time(end);
@@ -160,7 +166,7 @@ impl Harness {
         self.now = Now { wall: Timestamp(self.now.wall.0 + passed), mono };
     }
 
-    /// Sends a request; its response comes among the effects.
+    /// Sends a request. Its response appears in `effects`.
     fn send<R: Request>(&mut self, request: &R, version: i16) -> RequestId {
         let id = RequestId { connection: ConnectionId(7), sequence: self.next_sequence };
         self.next_sequence += 1;
@@ -173,7 +179,7 @@ impl Harness {
             listener: "PLAINTEXT".into(),
         };
         let body = Bytes::from(request.to_vec(version));
-        self.tell(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
+        self.handle(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
             shard: ShardId(1),
             request: id,
             context,
@@ -183,7 +189,7 @@ impl Harness {
         id
     }
 
-    /// The response to a request, if it has come.
+    /// Returns the response to a request, if it has been sent.
     fn response<R: Request>(&self, id: RequestId, version: i16) -> Option<R::Response> {
         let frame = self.effects.iter().find_map(|effect| match effect {
             NodeEffect::Respond(response) if response.request == id => Some(response.frame.as_ref()),
@@ -204,7 +210,7 @@ impl Harness {
     fn call<R: Request>(&mut self, request: &R, version: i16) -> R::Response {
         let id = self.send(request, version);
         self.run();
-        self.response::<R>(id, version).expect("the request is answered")
+        self.response::<R>(id, version).expect("the request gets a response")
     }
 
     fn create_topic(&mut self, name: &str, partitions: i32) -> CreateTopicsResponse {
@@ -214,11 +220,11 @@ impl Harness {
     }
 
     fn stop(mut self) -> SimulatedDisk {
-        self.tell(NodeInput::Stop);
+        self.handle(NodeInput::Stop);
         self.poll();
         assert!(matches!(self.effects.pop(), Some(NodeEffect::StopShards)));
         for shard in 0..2 {
-            self.tell(NodeInput::FromShard(NodeMessage::ShardStopped {
+            self.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
                 shard: ShardId(shard),
                 is_clean: true,
             }));
@@ -245,7 +251,7 @@ fn create_topics(topics: &[(&str, i32)]) -> CreateTopicsRequest {
     CreateTopicsRequest { topics, timeout_ms: 30_000, validate_only: false }
 }
 
-/// The image without what differs between lives of a node: registrations, leaderships, and where the log ends.
+/// Returns the image without the parts that change on a restart: registrations and provenance.
 fn lasting(image: &MetadataImage) -> MetadataImage {
     let mut image = image.clone();
     image.provenance = Provenance::default();

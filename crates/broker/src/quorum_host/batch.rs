@@ -1,4 +1,4 @@
-//! Batches of the metadata log: records to bytes and back.
+//! Encoding and decoding of metadata log batches.
 
 use std::path::{Path, PathBuf};
 
@@ -11,34 +11,34 @@ use ottla_protocol::wire::DecodeError;
 use ottla_replication::quorum::{ControlRecord, KRaftVersion};
 use ottla_storage::StorageError;
 
-/// No batch of the metadata log is larger. Source: Kafka `KafkaRaftClient.MAX_BATCH_SIZE_BYTES`.
+/// Maximum size of a metadata batch in bytes. Source: Kafka `KafkaRaftClient.MAX_BATCH_SIZE_BYTES`.
 pub(crate) const BATCH_SIZE_MAX: usize = 8 * 1024 * 1024;
-/// No batch holds more records. Source: Kafka `QuorumController.DEFAULT_MAX_RECORDS_PER_BATCH`.
+/// Maximum number of records in a batch. Source: Kafka `QuorumController.DEFAULT_MAX_RECORDS_PER_BATCH`.
 pub(crate) const BATCH_RECORDS_MAX: usize = 10_000;
-/// Room that a record takes beside its value: lengths, deltas, and counts.
+/// Maximum size of a record without its value, in bytes: lengths, deltas and counts.
 const RECORD_OVERHEAD_MAX: usize = 32;
 
-/// Bytes of the metadata log, or of a snapshot of it, that cannot be understood.
+/// Error from reading the metadata log or one of its snapshots.
 #[derive(Debug, thiserror::Error)]
 pub enum MetadataReadError {
-    /// They are damaged.
-    #[error("{path} is damaged at offset {offset}: {reason}", path = path.display())]
-    Damaged {
+    /// The data is corrupt.
+    #[error("{path} is corrupt at offset {offset}: {reason}", path = path.display())]
+    Corrupt {
         /// The file.
         path: PathBuf,
-        /// Base offset of the batch, or of where it should be.
+        /// Base offset of the batch, or the offset at which one was expected.
         offset: Offset,
-        /// What is wrong.
+        /// The cause.
         reason: String,
     },
-    /// A record that this program does not know: a newer one wrote it.
+    /// An unknown record, written by a newer version.
     #[error("{path} holds a record at offset {offset} that this version does not know: {reason}", path = path.display())]
     Newer {
         /// The file.
         path: PathBuf,
         /// Offset of the record.
         offset: Offset,
-        /// What is not known.
+        /// The decoding error.
         reason: DecodeError,
     },
     /// The disk failed.
@@ -47,14 +47,14 @@ pub enum MetadataReadError {
 }
 
 impl MetadataReadError {
-    /// Whether the bytes are sound, and of a newer version.
+    /// Returns `true` if the data is intact but from a newer version.
     pub(crate) const fn is_newer(&self) -> bool {
         matches!(self, Self::Newer { .. })
     }
 }
 
-/// One batch of data records, whose values are given; keys are null. Offsets and epoch are the log's to set. The caller
-/// keeps it below [`BATCH_SIZE_MAX`].
+/// Builds a data batch from record values, with null keys. The log assigns offsets and epoch. The caller must
+/// keep the size below [`BATCH_SIZE_MAX`].
 pub(crate) fn data_batch<'a>(values: impl Iterator<Item = &'a Bytes>, now: Timestamp) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     for value in values {
@@ -63,13 +63,13 @@ pub(crate) fn data_batch<'a>(values: impl Iterator<Item = &'a Bytes>, now: Times
     batch.build()
 }
 
-/// An upper bound of the records' size in a batch, in bytes.
+/// Returns an upper bound of the records' size in a batch, in bytes.
 pub(crate) fn size_of(values: &[Bytes]) -> usize {
     values.iter().map(|value| value.len() + RECORD_OVERHEAD_MAX).sum()
 }
 
-/// Cuts a run of values into batches of at most `size_max` bytes and [`BATCH_RECORDS_MAX`] records. A value that is too
-/// large by itself comes alone.
+/// Splits values into batches of at most `size_max` bytes and [`BATCH_RECORDS_MAX`] records. An oversized
+/// value gets its own batch.
 pub(crate) fn chunks(values: &[Bytes], size_max: usize) -> impl Iterator<Item = &[Bytes]> {
     let mut rest = values;
     std::iter::from_fn(move || {
@@ -85,7 +85,7 @@ pub(crate) fn chunks(values: &[Bytes], size_max: usize) -> impl Iterator<Item = 
     })
 }
 
-/// What a batch of the metadata log holds.
+/// The decoded records of a metadata batch.
 #[derive(Debug, PartialEq)]
 pub(crate) enum BatchContent {
     Control(Vec<ControlRecord>),
@@ -93,25 +93,25 @@ pub(crate) enum BatchContent {
     Data(Vec<(Offset, MetadataRecord)>),
 }
 
-/// Reads a batch, after checking its CRC. `path` is for the error.
+/// Verifies a batch's CRC and decodes its records. `path` is used in errors.
 pub(crate) fn content(batch: &BatchView<'_>, path: &Path) -> Result<BatchContent, MetadataReadError> {
     let header = batch.header();
     let base_offset = header.base_offset;
-    let damaged =
-        |reason: String| MetadataReadError::Damaged { path: path.into(), offset: base_offset, reason };
+    let corrupt =
+        |reason: String| MetadataReadError::Corrupt { path: path.into(), offset: base_offset, reason };
     batch.verify_crc().map_err(|error| {
-        damaged(format!("crc {:#010x} does not match computed {:#010x}", error.stored, error.computed))
+        corrupt(format!("crc {:#010x} does not match computed {:#010x}", error.stored, error.computed))
     })?;
-    let bytes = batch.uncompressed_records(2 * BATCH_SIZE_MAX).map_err(|error| damaged(error.to_string()))?;
+    let bytes = batch.uncompressed_records(2 * BATCH_SIZE_MAX).map_err(|error| corrupt(error.to_string()))?;
     let is_control = header.attributes.is_control();
     let mut control = Vec::new();
     let mut data = Vec::new();
     for record in records(&bytes, header.record_count) {
-        let record = record.map_err(|error| damaged(error.to_string()))?;
+        let record = record.map_err(|error| corrupt(error.to_string()))?;
         let value = record.value.unwrap_or_default();
         if is_control {
-            let record = ControlRecord::from_bytes(record.key, value).map_err(damaged)?;
-            check_kraft_version(&record).map_err(damaged)?;
+            let record = ControlRecord::from_bytes(record.key, value).map_err(corrupt)?;
+            check_kraft_version(&record).map_err(corrupt)?;
             control.push(record);
         } else {
             let offset = base_offset.plus(i64::from(record.offset_delta));
@@ -122,7 +122,7 @@ pub(crate) fn content(batch: &BatchView<'_>, path: &Path) -> Result<BatchContent
     Ok(if is_control { BatchContent::Control(control) } else { BatchContent::Data(data) })
 }
 
-/// A level of kraft.version that this program does not know is one that it must not vote under.
+/// Rejects an unknown level of kraft.version, under which this node must not vote.
 fn check_kraft_version(record: &ControlRecord) -> Result<(), String> {
     match record {
         ControlRecord::KRaftVersion(record) if KRaftVersion::from_level(record.kraft_version).is_none() => {
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[test]
-    fn control_records_are_told_from_data_and_an_unknown_kraft_version_from_a_known_one() {
+    fn control_batch_is_decoded_and_unknown_kraft_version_is_rejected() {
         let batch = |version: KRaftVersionRecord| {
             let records = [ControlRecord::KRaftVersion(version)];
             let bytes = control_batch(Offset::ZERO, LeaderEpoch(3), &records, Timestamp(1));
@@ -155,11 +155,11 @@ mod tests {
         let (records, found) = batch(KRaftVersion::Reconfigurable.to_record());
         assert_eq!(found.unwrap(), BatchContent::Control(records.to_vec()));
         let (_, found) = batch(KRaftVersionRecord { version: 0, kraft_version: 7 });
-        assert!(matches!(found, Err(MetadataReadError::Damaged { .. })));
+        assert!(matches!(found, Err(MetadataReadError::Corrupt { .. })));
     }
 
     #[test]
-    fn a_record_of_the_future_is_told_from_damage() {
+    fn newer_record_is_distinguished_from_corruption() {
         let record = MetadataRecord::FeatureLevel(FeatureLevelRecord {
             name: "metadata.version".into(),
             feature_level: 30,
@@ -171,17 +171,17 @@ mod tests {
         assert!(matches!(read(&batch), Err(MetadataReadError::Newer { offset: Offset(1), .. })));
         let mut flipped = batch;
         *flipped.last_mut().unwrap() ^= 1;
-        assert!(matches!(read(&flipped), Err(MetadataReadError::Damaged { offset: Offset(0), .. })));
+        assert!(matches!(read(&flipped), Err(MetadataReadError::Corrupt { offset: Offset(0), .. })));
     }
 
     #[test]
-    fn runs_are_cut_by_size_and_count() {
+    fn values_are_split_by_size_and_count() {
         let values: Vec<_> = (0..25_000).map(|_| Bytes::from_static(b"x")).collect();
         let counts: Vec<_> = chunks(&values, usize::MAX).map(<[_]>::len).collect();
         assert_eq!(counts, [10_000, 10_000, 5_000]);
         let values = vec![Bytes::from(vec![0; 100]); 5];
         assert_eq!(chunks(&values, 300).map(<[_]>::len).collect::<Vec<_>>(), [2, 2, 1]);
-        assert_eq!(chunks(&values, 10).count(), 5, "too large ones come alone");
+        assert_eq!(chunks(&values, 10).count(), 5, "an oversized value gets its own batch");
         assert_eq!(chunks(&[], 10).count(), 0);
     }
 }

@@ -1,5 +1,5 @@
-//! What a replica that does not lead does to its log: it appends what it fetched, cuts what the leader has not, and
-//! starts anew from a snapshot.
+//! Log operations of a follower or observer: appending fetched batches, truncating, and restarting from a
+//! fetched snapshot.
 
 use std::io::IoSlice;
 use std::path::PathBuf;
@@ -19,18 +19,18 @@ use ottla_storage::log::Unlink;
 
 use super::open::snapshot_image;
 use super::snapshots::{SNAPSHOT_SIZE_MAX, SnapshotWritten};
-use super::{QuorumError, QuorumEvent, QuorumHost, QuorumJob};
+use super::{MetadataLog, QuorumError, QuorumEvent, QuorumJob};
 
-/// A snapshot that is fetched from the leader, piece by piece.
+/// A snapshot that is being fetched from the leader in chunks.
 #[derive(Debug)]
 pub(super) struct Receiving {
     name: SnapshotName,
-    /// No two have the same: one that is given up may still be read by its task.
+    /// Path of the temporary file. It is unique, because a task may still be reading an abandoned one.
     part: PathBuf,
     file: Arc<dyn DiskFile>,
 }
 
-/// A snapshot whose last piece was written: run it on another thread.
+/// A blocking task that completes a snapshot whose last chunk was written.
 #[derive(Debug)]
 pub(crate) struct ReceivedTask {
     disk: Arc<dyn Disk>,
@@ -40,16 +40,16 @@ pub(crate) struct ReceivedTask {
     file: Arc<dyn DiskFile>,
 }
 
-/// A fetched snapshot that is on the disk under its name.
+/// A fetched snapshot that is on disk under its final name.
 #[derive(Debug)]
 pub(crate) struct Received {
     name: SnapshotName,
-    /// `None` if the bytes are no snapshot: nothing of it is left.
+    /// `None` if the snapshot was invalid and has been deleted.
     content: Option<(SnapshotWritten, Box<Snapshot>)>,
 }
 
 impl ReceivedTask {
-    /// Syncs the file, reads it back and gives it its name. Waits for the disk.
+    /// Syncs the file, decodes it and renames it. Blocks on disk I/O.
     pub(crate) fn run(self) -> Result<Received, StorageError> {
         let Self { disk, dir, name, part, file } = self;
         file.sync_data()?;
@@ -58,7 +58,7 @@ impl ReceivedTask {
         let snapshot = match snapshot::decode(&bytes) {
             Ok(snapshot) => snapshot,
             Err(error) => {
-                tracing::warn!(%name, %error, "a fetched snapshot cannot be read");
+                tracing::warn!(%name, %error, "fetched snapshot is invalid; deleting it");
                 disk.remove_file(&part)?;
                 return Ok(Received { name, content: None });
             }
@@ -70,44 +70,45 @@ impl ReceivedTask {
     }
 }
 
-/// As Kafka's: it reads offset and epoch of these names, too, when it starts in the directory. Source: Kafka `Snapshots.createTempFile`.
+/// Returns the name of a temporary snapshot file in Kafka's format, because Kafka parses the offset and epoch
+/// of these files too when it starts in the directory. Source: Kafka `Snapshots.createTempFile`.
 fn part_name(name: SnapshotName, number: u64) -> String {
     let name = name.to_string();
-    let place = name.trim_end_matches(CHECKPOINT_SUFFIX);
-    format!("{place}-{number}{CHECKPOINT_SUFFIX}{PART_SUFFIX}")
+    let stem = name.trim_end_matches(CHECKPOINT_SUFFIX);
+    format!("{stem}-{number}{CHECKPOINT_SUFFIX}{PART_SUFFIX}")
 }
 
 fn file_name(name: OffsetAndEpoch) -> SnapshotName {
     SnapshotName { offset: name.offset, epoch: name.epoch.0 }
 }
 
-/// The control records of a snapshot.
+/// Returns the control records of a snapshot.
 pub(super) fn membership_of(snapshot: &Snapshot) -> Vec<ControlRecord> {
     let Some(voters) = &snapshot.voters else { return Vec::new() };
     let version = snapshot.kraft_version.and_then(KRaftVersion::from_level).unwrap_or(KRaftVersion::Static);
     vec![ControlRecord::KRaftVersion(version.to_record()), ControlRecord::Voters(voters.clone())]
 }
 
-impl QuorumHost {
+impl MetadataLog {
     pub(super) fn append_fetched(
         &mut self,
         base_offset: Offset,
         bytes: &Bytes,
         now: Now,
     ) -> Result<(), QuorumError> {
-        // If there was no room for all of it, the first batches may be there.
+        // After a transient error, the first batches may already be in the log.
         let end = self.log.log_end_offset();
         assert!(base_offset <= end, "fetched records at {base_offset} follow the log, which ends at {end}");
-        let is_there = |batch: &BatchView<'_>| batch.header().base_offset < end;
-        let known = batches(bytes).map_while(Result::ok).take_while(is_there);
+        let is_appended = |batch: &BatchView<'_>| batch.header().base_offset < end;
+        let known = batches(bytes).map_while(Result::ok).take_while(is_appended);
         let rest = bytes.slice(known.map(|batch| batch.bytes().len()).sum::<usize>()..);
         let context = FollowerContext { leader_epoch: self.quorum.epoch(), now };
         match self.log.append_as_follower(&rest, &context) {
             Ok(appended) => {
-                assert_eq!(appended.size, rest.len() as u64, "the quorum lets whole batches pass")
+                assert_eq!(appended.size, rest.len() as u64, "the quorum passes on only complete batches")
             }
             Err(AppendError::Storage(error)) => return Err(error.into()),
-            Err(refused) => panic!("what the quorum lets pass is refused: {refused}"),
+            Err(error) => panic!("the log rejected batches that the quorum accepted: {error}"),
         }
         self.next_offset = self.log.log_end_offset();
         for batch in batches(bytes).map_while(Result::ok) {
@@ -118,11 +119,11 @@ impl QuorumHost {
     }
 
     pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
-        tracing::info!(%offset, "the leader's log has no more: the metadata log is cut");
+        tracing::info!(%offset, "truncating the metadata log to match the leader");
         let unlink = self.log.truncate_to(offset, now.wall)?;
         self.unlink(unlink);
         self.next_offset = self.log.log_end_offset();
-        self.events.push_back(QuorumEvent::Cut(offset));
+        self.events.push_back(QuorumEvent::Truncated(offset));
         Ok(())
     }
 
@@ -138,12 +139,12 @@ impl QuorumHost {
             self.snapshots_begun += 1;
             let part = self.dir.join(part_name(name, self.snapshots_begun));
             let file = self.disk.open(&part, OpenMode::Truncate)?;
-            if let Some(given_up) = self.receiving.replace(Receiving { name, part, file }) {
-                self.disk.remove_file(&given_up.part)?;
+            if let Some(abandoned) = self.receiving.replace(Receiving { name, part, file }) {
+                self.disk.remove_file(&abandoned.part)?;
             }
         }
         let receiving = self.receiving.as_ref().filter(|receiving| receiving.name == name);
-        let file = &receiving.expect("a snapshot begins with its first piece").file;
+        let file = &receiving.expect("a snapshot begins with its first chunk").file;
         file.write_at(&[IoSlice::new(bytes)], position)?;
         if is_last && let Some(Receiving { name, part, file }) = self.receiving.take() {
             let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
@@ -152,7 +153,7 @@ impl QuorumHost {
         Ok(())
     }
 
-    /// A fetched snapshot is on the disk, or turned out to be none.
+    /// Handles a completed [`ReceivedTask`].
     pub(super) fn snapshot_received(&mut self, received: Received, now: Now) {
         let Received { name, content } = received;
         let control = content.as_ref().map(|(_, snapshot)| membership_of(snapshot));
@@ -164,7 +165,7 @@ impl QuorumHost {
         self.quorum.handle(Input::SnapshotFetched { name, control }, now);
     }
 
-    /// The log goes on at the end of a fetched snapshot, and the state with it.
+    /// Restarts the log at the end of a fetched snapshot, and reloads the image from it.
     pub(super) fn start_log_at(&mut self, name: OffsetAndEpoch, now: Now) -> Result<(), QuorumError> {
         let name = file_name(name);
         let (_, snapshot) =

@@ -1,4 +1,4 @@
-//! Work of the metadata log that waits for the disk.
+//! Blocking disk jobs of the metadata log.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,18 +11,18 @@ use ottla_storage::log::{FlushTicket, Flushed, Unlink};
 use super::follower::{Received, ReceivedTask};
 use super::snapshots::{SnapshotTask, SnapshotWritten};
 
-/// Work of the metadata log that waits for the disk.
+/// A blocking disk job of the metadata log.
 #[derive(Debug)]
 pub(crate) enum QuorumJob {
-    /// Put the vote and the epoch into `quorum-state`.
+    /// Writes the vote and the epoch to `quorum-state`.
     Persist(PersistTask),
-    /// Sync the log, up to this point at least.
+    /// Syncs the log at least up to this point.
     Sync(FlushTicket, SyncPoint),
-    /// Write a snapshot.
+    /// Writes a snapshot.
     Snapshot(Box<SnapshotTask>),
-    /// Finish a snapshot that was fetched.
+    /// Completes a fetched snapshot.
     Received(ReceivedTask),
-    /// Unlink files that nothing needs any more.
+    /// Unlinks obsolete files.
     Unlink { disk: Arc<dyn Disk>, unlink: Unlink },
 }
 
@@ -35,11 +35,11 @@ pub(crate) struct PersistTask {
     pub(super) sequence: u64,
 }
 
-/// What a [`QuorumJob`] came to.
+/// The result of a [`QuorumJob`].
 #[derive(Debug)]
 pub(crate) enum QuorumJobDone {
     Persisted(Result<u64, StorageError>),
-    /// There was no room, or the like: it must be done again.
+    /// The write failed with a transient error and must be retried.
     NotPersisted(PersistTask, StorageError),
     Synced(Result<(SyncPoint, Flushed), StorageError>),
     Snapshot(Result<SnapshotWritten, StorageError>),
@@ -48,7 +48,7 @@ pub(crate) enum QuorumJobDone {
 }
 
 impl QuorumJob {
-    /// Does the work. Waits for the disk.
+    /// Runs the job. Blocks on disk I/O.
     pub(crate) fn run(self) -> QuorumJobDone {
         match self {
             Self::Persist(task) => match replace_file(&*task.disk, &task.path, task.content.as_bytes()) {

@@ -1,4 +1,4 @@
-//! What the quorum says to other nodes, and what they say to it: its messages on their way through the host.
+//! Raft requests and responses: conversion between the quorum's messages and wire frames.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -18,34 +18,34 @@ use ottla_storage::layout::SnapshotName;
 use ottla_storage::log::ReadRequest;
 
 use super::batch::MetadataReadError;
-use super::{QuorumError, QuorumEvent, QuorumHost};
+use super::{MetadataLog, QuorumError, QuorumEvent};
 use crate::forward::envelope;
 use crate::message::NodeRequest;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
 
-/// The first version of Vote that can ask whether a vote would be given (KIP-996).
+/// The first version of Vote that supports pre-votes (KIP-996).
 const PRE_VOTE_VERSION: i16 = 2;
-/// What one response carries of the log or a snapshot at most, in bytes, whatever is asked for.
+/// Maximum number of log or snapshot bytes in one response, regardless of the requested size.
 const ATTACHMENT_SIZE_MAX: u32 = 8 << 20;
 
-/// Requests of other nodes that wait for the quorum's answer.
+/// Inbound requests that wait for the quorum's response.
 #[derive(Debug, Default)]
-pub(super) struct Asked {
-    waiting: BTreeMap<RequestId, NodeRequest>,
-    last: u64,
+pub(super) struct InboundRequests {
+    by_id: BTreeMap<RequestId, NodeRequest>,
+    last_id: u64,
 }
 
-impl Asked {
+impl InboundRequests {
     fn add(&mut self, request: NodeRequest) -> RequestId {
-        self.last += 1;
-        let id = RequestId(self.last);
-        self.waiting.insert(id, NodeRequest { body: Bytes::new(), ..request });
+        self.last_id += 1;
+        let id = RequestId(self.last_id);
+        self.by_id.insert(id, NodeRequest { body: Bytes::new(), ..request });
         id
     }
 }
 
-impl QuorumHost {
-    /// Whether the quorum answers this API on a controller's listener.
+impl MetadataLog {
+    /// Returns `true` if the quorum serves this API on a controller listener.
     pub(crate) fn answers(api: ApiKey) -> bool {
         matches!(
             api,
@@ -61,33 +61,33 @@ impl QuorumHost {
         )
     }
 
-    /// Takes a request of another node, or of an administrator.
+    /// Handles a request from another node or an administrator.
     pub(crate) fn request(&mut self, request: NodeRequest, now: Now) -> Result<(), QuorumError> {
         let context = &request.context;
         let mut reader = Reader::shared(&request.body);
         let message = Request::decode(context.api_key, &mut reader, context.api_version).ok().flatten();
-        let Some(message) = message.filter(|_| !self.stands_still()) else {
+        let Some(message) = message.filter(|_| !self.is_paused()) else {
             self.events.push_back(QuorumEvent::Respond(envelope::respond(&request, None)));
             return Ok(());
         };
         self.mismatches.check_request(context, message.cluster_id(), now.mono);
         let listener = context.listener.to_string();
-        let id = self.asked.add(request);
+        let id = self.inbound.add(request);
         self.quorum
             .handle(Input::Request { context: RequestContext { id, listener }, request: message }, now);
-        self.settle(now)
+        self.drain_effects(now)
     }
 
-    /// Takes the answer to a request of the quorum.
-    pub(crate) fn peer_answered(&mut self, response: &PeerResponse, now: Now) -> Result<(), QuorumError> {
+    /// Handles the response to one of the quorum's requests.
+    pub(crate) fn on_peer_response(&mut self, response: &PeerResponse, now: Now) -> Result<(), QuorumError> {
         let destination = self.destinations.remove(&response.id);
-        if self.stands_still() {
+        if self.is_paused() {
             return Ok(());
         }
         let result = match &response.result {
-            Ok(answer) => {
-                let mut reader = Reader::shared(&answer.body).trusted();
-                let decoded = Response::decode(answer.api_key, &mut reader, answer.version);
+            Ok(body) => {
+                let mut reader = Reader::shared(&body.body).trusted();
+                let decoded = Response::decode(body.api_key, &mut reader, body.version);
                 decoded.ok().flatten().ok_or(RequestFailure::Disconnected)
             }
             Err(PeerError::UnsupportedVersion) => Err(RequestFailure::UnsupportedVersion),
@@ -99,14 +99,14 @@ impl QuorumHost {
             self.mismatches.rejected_by(&destination, now.mono);
         }
         self.quorum.handle(Input::Response { correlation_id: CorrelationId(response.id), result }, now);
-        self.settle(now)
+        self.drain_effects(now)
     }
 
     pub(super) fn send(&mut self, to: Destination, correlation_id: CorrelationId, request: Request) {
-        let asks_for_more = matches!(&request, Request::Vote(vote) if vote.topics.iter().flat_map(|topic| &topic.partitions)
+        let is_pre_vote = matches!(&request, Request::Vote(vote) if vote.topics.iter().flat_map(|topic| &topic.partitions)
                 .any(|partition| partition.pre_vote));
         let api = request.api_key();
-        let min = if asks_for_more { PRE_VOTE_VERSION } else { api.min_version() };
+        let min = if is_pre_vote { PRE_VOTE_VERSION } else { api.min_version() };
         let to = PeerAddress { host: to.host.into(), port: to.port, listener: Arc::clone(&self.listener) };
         self.destinations.insert(correlation_id.0, to.clone());
         self.events.push_back(QuorumEvent::Send(PeerRequest {
@@ -124,7 +124,7 @@ impl QuorumHost {
         mut response: Response,
         attachment: Option<Attachment>,
     ) -> Result<(), QuorumError> {
-        let Some(request) = self.asked.waiting.remove(&id) else { return Ok(()) };
+        let Some(request) = self.inbound.by_id.remove(&id) else { return Ok(()) };
         if let Some(attachment) = attachment {
             response.attach(&self.read_attachment(attachment)?);
         }

@@ -1,4 +1,5 @@
-//! From the files of a metadata log to its state: recovery, the newest snapshot, who votes, and the batches behind it.
+//! Opening the metadata log: recovery, the newest snapshot, the voter set, and the batches after the
+//! snapshot.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -23,33 +24,33 @@ use ottla_storage::recovery::{OnDamage, OpenError};
 
 use super::batch::{self, BatchContent, MetadataReadError};
 use super::follower::membership_of;
-use super::messages::Asked;
+use super::messages::InboundRequests;
 use super::snapshots::{Snapshots, offset_and_epoch};
-use super::{Persisting, QuorumHost};
+use super::{MetadataLog, Persisting};
 
-/// A `quorum-state` file is about a hundred bytes.
+/// Maximum size of `quorum-state` in bytes. A real file has about a hundred.
 const QUORUM_STATE_SIZE_MAX: u64 = 1 << 20;
-/// How much of the log is read at once, in bytes.
+/// Size of one read of the log, in bytes.
 const READ_SIZE: u32 = 1 << 20;
 
-/// How a metadata log is opened.
+/// Options for opening the metadata log.
 #[derive(Clone, Debug)]
-pub(crate) struct QuorumOptions {
+pub(crate) struct MetadataLogOptions {
     /// `metadata.log.dir`.
     pub(crate) log_dir: PathBuf,
-    /// This node as a replica of the quorum, and its patience.
+    /// This node's replica identity and quorum timeouts.
     pub(crate) quorum: QuorumConfig,
     /// `controller.quorum.voters`; empty with a dynamic quorum.
     pub(crate) static_voters: VoterSet,
-    /// Sizes and periods.
+    /// Segment, snapshot and retention limits.
     pub(crate) config: MetadataLogConfig,
-    /// Makes the log's roll jitter and the election timeouts its own.
+    /// Seed of the segment roll jitter and the election timeouts.
     pub(crate) seed: u64,
 }
 
-/// Why a metadata log cannot be opened.
+/// Error from opening the metadata log.
 #[derive(Debug, thiserror::Error)]
-pub enum OpenQuorumError {
+pub enum OpenMetadataLogError {
     /// The log cannot be recovered.
     #[error(transparent)]
     Log(#[from] OpenError),
@@ -61,15 +62,15 @@ pub enum OpenQuorumError {
     QuorumState {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         reason: ElectionStateError,
     },
-    /// The log's beginning is gone, and no snapshot stands for it.
-    #[error("the metadata log in {dir} begins at offset {log_start_offset}, and no snapshot covers what lies below", dir = dir.display())]
+    /// The log starts above offset 0, and no snapshot covers the missing records.
+    #[error("the metadata log in {dir} begins at offset {log_start_offset}, and no snapshot covers the records before it", dir = dir.display())]
     NoSnapshot {
         /// The log's directory.
         dir: PathBuf,
-        /// Its first offset.
+        /// The log start offset.
         log_start_offset: Offset,
     },
     /// The disk failed.
@@ -77,25 +78,25 @@ pub enum OpenQuorumError {
     Storage(#[from] StorageError),
 }
 
-/// Records on their way from the log into the image: one data batch, or a control batch that holds no metadata.
+/// A decoded batch to be replayed into the image. For a control batch, `records` is empty.
 #[derive(Debug, PartialEq)]
 pub(crate) struct LoadedBatch {
     /// The records, each with its offset.
     pub(crate) records: Vec<(Offset, MetadataRecord)>,
-    /// Where the batch ends: its last record, its epoch and its append time.
+    /// Offset of the batch's last record, its epoch and its append time.
     pub(crate) provenance: Provenance,
     /// Size of the batch in bytes.
     pub(crate) size: u64,
 }
 
-impl QuorumHost {
-    /// Opens the log (recovering it, or making a new one) and loads the newest snapshot: the image that it makes, which
-    /// everything behind it in the log is to be replayed onto with [`Self::load`].
+impl MetadataLog {
+    /// Opens, recovers or creates the log, and returns it with the image of its newest snapshot. The caller
+    /// replays the remaining records with [`Self::load`].
     pub(crate) fn open(
         disk: Arc<dyn Disk>,
-        options: QuorumOptions,
+        options: MetadataLogOptions,
         now: Now,
-    ) -> Result<(Self, MetadataImage), OpenQuorumError> {
+    ) -> Result<(Self, MetadataImage), OpenMetadataLogError> {
         let dir = options.log_dir.join(CLUSTER_METADATA_DIR);
         if disk.list(&dir).is_err() {
             disk.create_dir_all(&dir)?;
@@ -107,7 +108,7 @@ impl QuorumHost {
         let mut log = open_log(&disk, &dir, &options, newest, now)?;
         start_at_snapshot(&mut log, newest, now)?;
         if log.log_start_offset() > newest.map_or(Offset::ZERO, |name| name.offset) {
-            return Err(OpenQuorumError::NoSnapshot { dir, log_start_offset: log.log_start_offset() });
+            return Err(OpenMetadataLogError::NoSnapshot { dir, log_start_offset: log.log_start_offset() });
         }
         snapshots.drop_before(log.log_start_offset())?;
 
@@ -126,7 +127,7 @@ impl QuorumHost {
         if let (Some(snapshot), Some(name)) = (&snapshot, newest) {
             load_snapshot_membership(&mut quorum, snapshot, name);
         }
-        let host = Self {
+        let metadata_log = Self {
             disk,
             dir,
             log,
@@ -139,12 +140,12 @@ impl QuorumHost {
             is_snapshotting: false,
             snapshots_begun: 0,
             persisting: Persisting::default(),
-            put_off: None,
-            sync_again_at: None,
+            deferred_effect: None,
+            sync_retry_at: None,
             snapshot_due: None,
             receiving: None,
             received: None,
-            asked: Asked::default(),
+            inbound: InboundRequests::default(),
             listener,
             request_timeout,
             destinations: Default::default(),
@@ -152,43 +153,45 @@ impl QuorumHost {
             jobs: VecDeque::new(),
             events: VecDeque::new(),
         };
-        Ok((host, image))
+        Ok((metadata_log, image))
     }
 
-    /// Reads the log from `offset` on, handing each batch to `replay` in order. Voters in the log take effect.
+    /// Reads the log from `offset` and passes each batch to `replay` in order. Voter sets in the log take
+    /// effect.
     pub(crate) fn load<E: From<MetadataReadError>>(
         &mut self,
         offset: Offset,
         mut replay: impl FnMut(LoadedBatch) -> Result<(), E>,
     ) -> Result<(), E> {
-        self.walk(offset, |host, batch, path| {
-            // The quorum is told here, before it starts; later it finds its records by itself.
+        self.for_each_batch(offset, |metadata_log, batch, path| {
+            // The quorum needs the control records only before it starts; afterwards it tracks them itself.
             let mut control = Vec::new();
-            let loaded = host.read_batch(batch, path, |offset, record| control.push((offset, record)))?;
+            let loaded =
+                metadata_log.read_batch(batch, path, |offset, record| control.push((offset, record)))?;
             for (offset, record) in &control {
-                host.quorum.load_control(*offset, record);
+                metadata_log.quorum.load_control(*offset, record);
             }
             let next = loaded.provenance.last_contained_offset.next();
             replay(loaded).map(|()| next)
         })
     }
 
-    /// Reads the log from `offset` on once more, handing each batch to `replay` in order.
+    /// Like [`Self::load`], but does not pass control records to the quorum.
     pub(crate) fn read_again(
         &mut self,
         offset: Offset,
         mut replay: impl FnMut(LoadedBatch),
     ) -> Result<(), MetadataReadError> {
-        self.walk(offset, |host, batch, path| {
-            let loaded = host.read_batch(batch, path, |_, _| {})?;
+        self.for_each_batch(offset, |metadata_log, batch, path| {
+            let loaded = metadata_log.read_batch(batch, path, |_, _| {})?;
             let next = loaded.provenance.last_contained_offset.next();
             replay(loaded);
             Ok(next)
         })
     }
 
-    /// Hands every batch from `offset` on to `visit`, with its file; it answers where the next one begins.
-    fn walk<E: From<MetadataReadError>>(
+    /// Passes every batch from `offset` on, with its file, to `visit`, which returns the next offset.
+    fn for_each_batch<E: From<MetadataReadError>>(
         &mut self,
         offset: Offset,
         mut visit: impl FnMut(&mut Self, &BatchView<'_>, &Path) -> Result<Offset, E>,
@@ -200,38 +203,38 @@ impl QuorumHost {
             let request = ReadRequest { offset, upper_bound: end, max_bytes: READ_SIZE, min_one_batch: true };
             let path = self.read_into(&request, &mut bytes)?;
             let before = offset;
-            // A batch that the chunk cuts is read whole by the next one.
+            // A partial batch at the end of the chunk is read again with the next chunk.
             for batch in batches(&bytes).map_while(Result::ok) {
                 offset = visit(self, &batch, &path)?;
             }
             if offset == before {
-                let reason = "no whole batch".to_string();
-                return Err(MetadataReadError::Damaged { path, offset, reason }.into());
+                let reason = "incomplete batch".to_string();
+                return Err(MetadataReadError::Corrupt { path, offset, reason }.into());
             }
         }
         Ok(())
     }
 
-    /// Reads batches into `bytes`, of which the last may be cut. The file that they are in.
+    /// Reads batches into `bytes`; the last may be partial. Returns the path of their segment.
     pub(super) fn read_into(
         &mut self,
         request: &ReadRequest,
         bytes: &mut Vec<u8>,
     ) -> Result<PathBuf, MetadataReadError> {
         let offset = request.offset;
-        let damaged = |reason: String| MetadataReadError::Damaged { path: self.dir.clone(), offset, reason };
+        let corrupt = |reason: String| MetadataReadError::Corrupt { path: self.dir.clone(), offset, reason };
         let region = match self.log.read(request) {
             Ok(Some(region)) => region,
-            Ok(None) => return Err(damaged("nothing is there".into())),
+            Ok(None) => return Err(corrupt("no data at this offset".into())),
             Err(ReadError::Storage(error)) => return Err(error.into()),
-            Err(error @ ReadError::OffsetOutOfRange { .. }) => return Err(damaged(error.to_string())),
+            Err(error @ ReadError::OffsetOutOfRange { .. }) => return Err(corrupt(error.to_string())),
         };
         bytes.resize(region.size as usize, 0);
         read_exact_at(&*region.file, bytes, region.position)?;
         Ok(region.file.path().to_path_buf())
     }
 
-    /// The records of a batch. Those of the quorum itself go to `control`.
+    /// Decodes a batch. Control records are passed to `control`.
     pub(super) fn read_batch(
         &self,
         batch: &BatchView<'_>,
@@ -260,10 +263,10 @@ impl QuorumHost {
 fn open_log(
     disk: &Arc<dyn Disk>,
     dir: &Path,
-    options: &QuorumOptions,
+    options: &MetadataLogOptions,
     newest: Option<SnapshotName>,
     now: Now,
-) -> Result<Log, OpenQuorumError> {
+) -> Result<Log, OpenMetadataLogError> {
     let config = LogConfig {
         segment_bytes: u32::try_from(options.config.segment_bytes).unwrap_or(u32::MAX >> 1),
         segment_ms: options.config.segment_ms,
@@ -274,7 +277,7 @@ fn open_log(
     };
     let context = OpenContext {
         topic_id: Some(TopicId::METADATA),
-        // A snapshot holds synced records only. Behind it the log is read whole anyway.
+        // A snapshot covers only synced records, and the log after it is read in full anyway.
         recovery_point: newest.map_or(Offset::ZERO, |name| name.offset),
         log_start_offset: Offset::ZERO,
         was_compacted: false,
@@ -285,12 +288,12 @@ fn open_log(
     };
     let (log, report) = Log::open(Arc::clone(disk), dir, Arc::new(config), &context)?;
     if let Some(torn) = &report.torn_tail {
-        tracing::warn!(size = torn.size, reason = %torn.reason, "cut a torn batch off the metadata log");
+        tracing::warn!(size = torn.size, reason = %torn.reason, "truncated a torn batch from the metadata log");
     }
     Ok(log)
 }
 
-/// A snapshot that lies beyond the log stands for all of it: the log goes on at its end.
+/// Restarts the log at the end of the newest snapshot if that snapshot is ahead of the log.
 /// Source: Kafka `KafkaRaftLog.truncateToLatestSnapshot`.
 fn start_at_snapshot(log: &mut Log, newest: Option<SnapshotName>, now: Now) -> Result<(), StorageError> {
     let Some(name) = newest else { return Ok(()) };
@@ -298,13 +301,13 @@ fn start_at_snapshot(log: &mut Log, newest: Option<SnapshotName>, now: Now) -> R
     let is_beyond =
         name.epoch > latest_epoch || (name.epoch == latest_epoch && name.offset > log.log_end_offset());
     if is_beyond {
-        // The files are under their `.deleted` names and go when the log is opened again.
+        // The files now have `.deleted` names, and are removed the next time the log is opened.
         let _ = log.truncate_fully_and_start_at(name.offset, None, now.wall)?;
     }
     Ok(())
 }
 
-/// What the quorum knows of the log that was opened.
+/// Returns the quorum's view of the opened log.
 fn log_state(log: &Log, snapshots: &Snapshots) -> LogState {
     let epochs = log.leader_epochs().iter();
     let epochs = epochs.map(|entry| EpochStart { epoch: entry.epoch, start_offset: entry.start_offset });
@@ -315,19 +318,20 @@ fn log_state(log: &Log, snapshots: &Snapshots) -> LogState {
 fn read_quorum_state(
     disk: &dyn Disk,
     dir: &Path,
-) -> Result<(Option<ElectionState>, Vec<BrokerId>), OpenQuorumError> {
+) -> Result<(Option<ElectionState>, Vec<BrokerId>), OpenMetadataLogError> {
     let path = dir.join(QUORUM_STATE);
     let Some(bytes) = read_file(disk, &path, QUORUM_STATE_SIZE_MAX)? else { return Ok((None, Vec::new())) };
     let text = String::from_utf8_lossy(&bytes);
     match ElectionState::from_json(&text) {
         Ok((state, voters)) => Ok((Some(state), voters)),
-        Err(reason) => Err(OpenQuorumError::QuorumState { path, reason }),
+        Err(reason) => Err(OpenMetadataLogError::QuorumState { path, reason }),
     }
 }
 
-/// The voters while no record says who they are: the configured ones; or, where none are, those of the last run with
-/// static voters, if this node was alone. So a directory of a static quorum of one opens without its configuration.
-fn static_voters(options: &QuorumOptions, current_voters: &[BrokerId]) -> VoterSet {
+/// Returns the voters that apply until a Voters record exists: the configured ones, or this node if none are
+/// configured and it was the only static voter of the last run. A single-voter static quorum therefore opens
+/// without its config.
+fn static_voters(options: &MetadataLogOptions, current_voters: &[BrokerId]) -> VoterSet {
     let local = &options.quorum.local;
     if options.static_voters.count() == 0 && *current_voters == [local.key.id] {
         return [local.clone()].into_iter().collect();
@@ -335,14 +339,15 @@ fn static_voters(options: &QuorumOptions, current_voters: &[BrokerId]) -> VoterS
     options.static_voters.clone()
 }
 
-/// A snapshot tells of the voters at its last offset: that of formatting before the first.
+/// Loads the voter set of a snapshot, effective at the snapshot's last offset (-1 for the bootstrap
+/// snapshot).
 fn load_snapshot_membership(quorum: &mut Quorum, snapshot: &Snapshot, name: SnapshotName) {
     for record in membership_of(snapshot) {
         quorum.load_control(name.offset.plus(-1), &record);
     }
 }
 
-/// The state that a snapshot holds.
+/// Builds the image of a snapshot.
 pub(super) fn snapshot_image(
     snapshot: &Snapshot,
     name: SnapshotName,
@@ -353,7 +358,7 @@ pub(super) fn snapshot_image(
         last_contained_epoch: LeaderEpoch(name.epoch),
         last_contained_log_timestamp: snapshot.last_contained_log_timestamp,
     };
-    image_of(snapshot, last_contained).map_err(|error| MetadataReadError::Damaged {
+    image_of(snapshot, last_contained).map_err(|error| MetadataReadError::Corrupt {
         path: path.to_path_buf(),
         offset: name.offset,
         reason: error.to_string(),

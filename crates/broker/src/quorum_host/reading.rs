@@ -1,4 +1,4 @@
-//! The state that a metadata log makes, read without a quorum: for whoever looks at a directory and leads nothing.
+//! Offline reading of the metadata log, without a quorum, for tools that inspect a directory.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -14,19 +14,19 @@ use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
 use ottla_storage::recovery::{OnDamage, RecoveryReport};
 
 use super::batch::{BatchContent, MetadataReadError, content};
-use super::open::{OpenQuorumError, snapshot_image};
+use super::open::{OpenMetadataLogError, snapshot_image};
 use super::snapshots::Snapshots;
 
-/// How much of the log is read at once, in bytes.
+/// Size of one read of the log, in bytes.
 const READ_SIZE: u32 = 1 << 20;
 
-/// The image of everything in the metadata log in `dir`, committed or not, and what opening the log found. Opening recovers it: give
-/// an overlay of the disk if it shall stay as it is.
+/// Returns the image of all records of the metadata log in `dir`, committed or not, and the recovery report.
+/// Opening recovers the log, so pass an overlay disk to leave it unchanged.
 pub(crate) fn read_image(
     disk: &Arc<dyn Disk>,
     dir: &Path,
     now: Now,
-) -> Result<(MetadataImage, RecoveryReport), OpenQuorumError> {
+) -> Result<(MetadataImage, RecoveryReport), OpenMetadataLogError> {
     let mut snapshots = Snapshots::open(Arc::clone(disk), dir)?;
     let newest = snapshots.newest();
     let image = match newest {
@@ -49,14 +49,14 @@ pub(crate) fn read_image(
     let (mut offset, end) = (covered.max(log.log_start_offset()), log.log_end_offset());
     while offset < end {
         let before = offset;
-        let damaged =
-            |reason: String| MetadataReadError::Damaged { path: dir.to_path_buf(), offset: before, reason };
+        let corrupt =
+            |reason: String| MetadataReadError::Corrupt { path: dir.to_path_buf(), offset: before, reason };
         let request = ReadRequest { offset, upper_bound: end, max_bytes: READ_SIZE, min_one_batch: true };
         let region = match log.read(&request) {
             Ok(Some(region)) => region,
             Ok(None) => break,
             Err(ReadError::Storage(error)) => return Err(error.into()),
-            Err(error @ ReadError::OffsetOutOfRange { .. }) => return Err(damaged(error.to_string()).into()),
+            Err(error @ ReadError::OffsetOutOfRange { .. }) => return Err(corrupt(error.to_string()).into()),
         };
         let mut bytes = vec![0; region.size as usize];
         read_exact_at(&*region.file, &mut bytes, region.position)?;
@@ -72,12 +72,12 @@ pub(crate) fn read_image(
                     last_contained_epoch: header.leader_epoch,
                     last_contained_log_timestamp: header.max_timestamp,
                 };
-                delta.replay(provenance, record).map_err(|error| damaged(error.to_string()))?;
+                delta.replay(provenance, record).map_err(|error| corrupt(error.to_string()))?;
             }
             offset = header.next_offset();
         }
         if offset == before {
-            return Err(damaged("no whole batch".into()).into());
+            return Err(corrupt("incomplete batch".into()).into());
         }
     }
     Ok((delta.apply(), report))

@@ -1,4 +1,4 @@
-//! When snapshots of the metadata log are written, and when old ones go, with what of the log they join.
+//! Creation of metadata snapshots, and retention of old snapshots and log segments.
 
 use std::sync::Arc;
 
@@ -10,19 +10,19 @@ use ottla_replication::quorum::{Input, KRaftVersion, VoterSet};
 use ottla_storage::layout::SnapshotName;
 
 use super::batch::MetadataReadError;
-use super::{QuorumHost, QuorumJob};
+use super::{MetadataLog, QuorumJob};
 
-impl QuorumHost {
-    /// Begins to write a snapshot of a committed image, unless there is one of its offset already, or one is being
-    /// written. Returns whether it did.
+impl MetadataLog {
+    /// Starts writing a snapshot of a committed image, unless one already covers its offset or is being
+    /// written. Returns `true` if it started one.
     pub(crate) fn maybe_snapshot(&mut self, image: &MetadataImage, now: Timestamp) -> bool {
         let provenance = image.provenance;
         let name = SnapshotName {
             offset: provenance.last_contained_offset.next(),
             epoch: provenance.last_contained_epoch.0,
         };
-        let is_behind = self.snapshots.newest().is_some_and(|newest| name.offset <= newest.offset);
-        if self.is_snapshotting || is_behind {
+        let is_covered = self.snapshots.newest().is_some_and(|newest| name.offset <= newest.offset);
+        if self.is_snapshotting || is_covered {
             return false;
         }
         assert!(name.offset <= self.high_watermark(), "a snapshot holds committed records only");
@@ -40,11 +40,13 @@ impl QuorumHost {
         true
     }
 
-    /// Drops the oldest snapshots, and what of the log they join, while `metadata.max.retention.bytes` or
-    /// `metadata.max.retention.ms` is passed; one snapshot stays. Source: Kafka `KafkaRaftLog.maybeClean`.
+    /// Deletes the oldest snapshots, and the segments before the next one, while
+    /// `metadata.max.retention.bytes` or `metadata.max.retention.ms` is exceeded. One snapshot always
+    /// remains. Source: Kafka `KafkaRaftLog.maybeClean`.
     pub(crate) fn clean(&mut self, now: Now) -> Result<(), MetadataReadError> {
-        while let Some(keep_from) = self.first_to_keep_after_next(now.wall) {
-            // The log may start there already: a snapshot of our own was still being written when the leader's newer one came.
+        while let Some(keep_from) = self.next_log_start_offset(now.wall) {
+            // The log may already start there, if a newer snapshot from the leader arrived while a local one
+            // was being written.
             self.log.advance_log_start_offset(keep_from);
             let retained = self.log.delete_old_segments(self.high_watermark(), now.wall)?;
             if !retained.unlink.is_empty() {
@@ -57,7 +59,7 @@ impl QuorumHost {
         Ok(())
     }
 
-    /// When [`Self::clean`] may have something to do because of age alone: `None` if never.
+    /// Returns the time at which the oldest snapshot expires and [`Self::clean`] is due, if there is one.
     pub(crate) fn clean_at(&mut self) -> Option<Timestamp> {
         let (oldest, _) = self.snapshots.oldest_and_next()?;
         if self.config.retention_ms < 0 {
@@ -67,8 +69,8 @@ impl QuorumHost {
         Some(Timestamp(written.0.saturating_add(self.config.retention_ms).saturating_add(1)))
     }
 
-    /// If the oldest snapshot is to go: the end offset of the one after it.
-    fn first_to_keep_after_next(&mut self, now: Timestamp) -> Option<Offset> {
+    /// Returns the end offset of the second-oldest snapshot if the oldest must be deleted.
+    fn next_log_start_offset(&mut self, now: Timestamp) -> Option<Offset> {
         let (oldest, next) = self.snapshots.oldest_and_next()?;
         let size = self.log.size() + self.snapshots.size();
         let is_too_large = u64::try_from(self.config.retention_bytes).is_ok_and(|max| size > max);

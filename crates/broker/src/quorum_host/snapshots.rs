@@ -1,7 +1,8 @@
-//! Which snapshots of the metadata log there are, and writing and dropping them.
+//! Snapshot files of the metadata log: listing, reading, writing and deletion.
 //!
-//! A snapshot is written as `.checkpoint.part`, synced, renamed; one that goes is renamed to `.checkpoint.deleted` first,
-//! so that no crash leaves a snapshot that the log no longer joins. Source: KIP-630; Kafka `KafkaRaftLog`, `Snapshots`.
+//! A snapshot is written as `.checkpoint.part`, synced, and renamed. An obsolete one is first renamed to
+//! `.checkpoint.deleted`, so that a crash cannot leave a snapshot with a gap between it and the log. Source:
+//! KIP-630; Kafka `KafkaRaftLog`, `Snapshots`.
 
 use std::collections::BTreeMap;
 use std::io::IoSlice;
@@ -19,16 +20,16 @@ use ottla_storage::layout::{CHECKPOINT_SUFFIX, DELETED_SUFFIX, PART_SUFFIX, Snap
 
 use super::batch::MetadataReadError;
 
-/// A larger file is no snapshot of ours, and is not read into memory.
+/// Maximum size of a snapshot in bytes. A larger file is not read into memory.
 pub(super) const SNAPSHOT_SIZE_MAX: u64 = 4 << 30;
 
-/// So much of a snapshot is read for its first batch: the header, and the voters.
+/// Number of bytes read to decode a snapshot's first batch: the header and the voters.
 const BEGINNING_SIZE: usize = 64 << 10;
 
-/// The snapshot that formatting puts under a dynamic quorum's log: it holds the voters and nothing else.
+/// The snapshot that formatting writes for a dynamic quorum. It holds only the voters.
 pub(crate) const BOOTSTRAP_SNAPSHOT: SnapshotName = SnapshotName { offset: Offset::ZERO, epoch: 0 };
 
-/// What is known of a snapshot file.
+/// Cached attributes of a snapshot file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SnapshotFile {
     /// Size in bytes.
@@ -46,7 +47,7 @@ pub(crate) struct Snapshots {
 }
 
 impl Snapshots {
-    /// Lists the snapshots in `dir`, and removes what an interrupted writing or dropping left behind.
+    /// Lists the snapshots in `dir`, and removes the leftovers of interrupted writes and deletions.
     pub(crate) fn open(disk: Arc<dyn Disk>, dir: &Path) -> Result<Self, StorageError> {
         let mut files = BTreeMap::new();
         for entry in disk.list(dir)? {
@@ -61,22 +62,22 @@ impl Snapshots {
         Ok(Self { disk, dir: dir.to_path_buf(), files })
     }
 
-    /// The snapshot that covers most.
+    /// Returns the snapshot with the highest end offset.
     pub(crate) fn newest(&self) -> Option<SnapshotName> {
         self.files.last_key_value().map(|(name, _)| *name)
     }
 
-    /// The snapshots from the oldest to the newest.
+    /// Returns the snapshots from oldest to newest.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (SnapshotName, SnapshotFile)> + '_ {
         self.files.iter().map(|(name, file)| (*name, *file))
     }
 
-    /// Size of all snapshots, in bytes.
+    /// Returns the total size of all snapshots, in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.files.values().map(|file| file.size).sum()
     }
 
-    /// The path of a snapshot.
+    /// Returns the path of a snapshot.
     pub(crate) fn path(&self, name: SnapshotName) -> PathBuf {
         self.dir.join(name.to_string())
     }
@@ -84,32 +85,33 @@ impl Snapshots {
     /// Reads a snapshot.
     pub(crate) fn read(&mut self, name: SnapshotName) -> Result<Snapshot, MetadataReadError> {
         let path = self.path(name);
-        let damaged =
-            |reason: String| MetadataReadError::Damaged { path: path.clone(), offset: Offset::ZERO, reason };
+        let corrupt =
+            |reason: String| MetadataReadError::Corrupt { path: path.clone(), offset: Offset::ZERO, reason };
         let bytes = read_file(&*self.disk, &path, SNAPSHOT_SIZE_MAX)?;
-        let bytes = bytes.ok_or_else(|| damaged("the file is gone".into()))?;
-        let snapshot = snapshot::decode(&bytes).map_err(|error| damaged(error.to_string()))?;
+        let bytes = bytes.ok_or_else(|| corrupt("the file is missing".into()))?;
+        let snapshot = snapshot::decode(&bytes).map_err(|error| corrupt(error.to_string()))?;
         let timestamp = Some(snapshot.last_contained_log_timestamp);
         self.files
             .insert(name, SnapshotFile { size: bytes.len() as u64, last_contained_log_timestamp: timestamp });
         Ok(snapshot)
     }
 
-    /// The file of a snapshot, and its size in bytes.
+    /// Opens a snapshot file, and returns it with its size in bytes.
     pub(crate) fn open_file(&self, name: SnapshotName) -> Result<(Arc<dyn DiskFile>, u64), StorageError> {
         let file = self.disk.open(&self.path(name), OpenMode::ReadOnly)?;
         let size = self.files.get(&name).map_or(0, |file| file.size);
         Ok((file, size))
     }
 
-    /// The append time of the last record in a snapshot; read from the file if need be. 0 if that cannot be: a snapshot of which there is a
-    /// newer one is needed by nobody, and its damage must not end the node. Source: Kafka `KafkaRaftLog.readSnapshotTimestamp`.
+    /// Returns the append time of a snapshot's last record, reading the file if necessary. Returns 0 if it is
+    /// unreadable: the snapshot is superseded by a newer one, so its corruption must not be fatal. Source:
+    /// Kafka `KafkaRaftLog.readSnapshotTimestamp`.
     pub(crate) fn timestamp(&mut self, name: SnapshotName) -> Timestamp {
         if let Some(timestamp) = self.files.get(&name).and_then(|file| file.last_contained_log_timestamp) {
             return timestamp;
         }
         let timestamp = self.read_timestamp(name).unwrap_or_else(|error| {
-            tracing::warn!(%error, snapshot = %name, "an old snapshot cannot be read, and goes");
+            tracing::warn!(%error, snapshot = %name, "failed to read an old snapshot; treating it as expired");
             Timestamp(0)
         });
         if let Some(file) = self.files.get_mut(&name) {
@@ -122,14 +124,14 @@ impl Snapshots {
         let (file, _) = self.open_file(name)?;
         let mut beginning = vec![0; BEGINNING_SIZE];
         let held = file.read_at(&mut beginning, 0)?;
-        snapshot::decode_timestamp(&beginning[..held]).map_err(|error| MetadataReadError::Damaged {
+        snapshot::decode_timestamp(&beginning[..held]).map_err(|error| MetadataReadError::Corrupt {
             path: self.path(name),
             offset: Offset::ZERO,
             reason: error.to_string(),
         })
     }
 
-    /// The task that writes a snapshot of an image; `head` says who votes.
+    /// Creates the task that writes a snapshot of `image`. `head` holds the voters.
     pub(crate) fn task(
         &self,
         name: SnapshotName,
@@ -140,20 +142,20 @@ impl Snapshots {
         SnapshotTask { disk: Arc::clone(&self.disk), dir: self.dir.clone(), name, head, image, now }
     }
 
-    /// Takes note of a snapshot that was written.
+    /// Records a snapshot that was written.
     pub(crate) fn insert(&mut self, written: SnapshotWritten) {
         let SnapshotWritten { name, size, last_contained_log_timestamp } = written;
         let last_contained_log_timestamp = Some(last_contained_log_timestamp);
         self.files.insert(name, SnapshotFile { size, last_contained_log_timestamp });
     }
 
-    /// The oldest snapshot, and the first one that reaches further.
+    /// Returns the oldest snapshot and the first one with a higher end offset.
     pub(super) fn oldest_and_next(&self) -> Option<(SnapshotName, SnapshotName)> {
         let oldest = *self.files.keys().next()?;
         Some((oldest, *self.files.keys().find(|name| name.offset > oldest.offset)?))
     }
 
-    /// Drops every snapshot that ends below `offset`.
+    /// Deletes every snapshot that ends below `offset`.
     pub(crate) fn drop_before(&mut self, offset: Offset) -> Result<(), StorageError> {
         while let Some((name, _)) = self.files.first_key_value().filter(|(name, _)| name.offset < offset) {
             let path = self.path(*name);
@@ -162,7 +164,7 @@ impl Snapshots {
                 Ok(()) => {
                     self.disk.remove_file(&deleted)?;
                 }
-                // Somebody has removed it by hand.
+                // The operator has already removed the file.
                 Err(error) if error.is_not_found() => {}
                 Err(error) => return Err(error),
             }
@@ -178,19 +180,19 @@ fn is_leftover(name: &str) -> bool {
         .any(|suffix| name.strip_suffix(suffix).is_some_and(|rest| rest.ends_with(CHECKPOINT_SUFFIX)))
 }
 
-/// A snapshot to be written: run it on another thread.
+/// A blocking task that writes a snapshot.
 #[derive(Debug)]
 pub struct SnapshotTask {
     disk: Arc<dyn Disk>,
     dir: PathBuf,
     name: SnapshotName,
-    /// All but the records.
+    /// The snapshot without its metadata records.
     head: Snapshot,
     image: MetadataImage,
     now: Timestamp,
 }
 
-/// A snapshot that is on the disk.
+/// A snapshot that has been written and synced.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct SnapshotWritten {
     name: SnapshotName,
@@ -203,18 +205,18 @@ impl SnapshotWritten {
         Self { name, size, last_contained_log_timestamp }
     }
 
-    /// Which snapshot.
+    /// Returns the snapshot's name.
     pub(crate) fn name(&self) -> SnapshotName {
         self.name
     }
 
-    /// Its size in bytes.
+    /// Returns the size in bytes.
     pub(crate) fn size(&self) -> u64 {
         self.size
     }
 }
 
-/// The place in the log that a snapshot's name is.
+/// Converts a snapshot name to its end offset and epoch.
 pub(crate) fn offset_and_epoch(name: SnapshotName) -> OffsetAndEpoch {
     OffsetAndEpoch { epoch: LeaderEpoch(name.epoch), offset: name.offset }
 }
@@ -224,7 +226,7 @@ impl SnapshotTask {
         self.name
     }
 
-    /// Writes the snapshot. Waits for the disk. Nothing is left of one that fails.
+    /// Writes the snapshot. Blocks on disk I/O. On failure the temporary file is removed.
     pub fn run(self) -> Result<SnapshotWritten, StorageError> {
         let (disk, part) = (Arc::clone(&self.disk), self.dir.join(format!("{}{PART_SUFFIX}", self.name)));
         let written = self.write(&part);

@@ -1,5 +1,5 @@
-//! How many connections the broker has, and whether one more may come: the counting behind `max.connections`,
-//! `max.connections.per.ip` with its overrides, and `listener.name.NAME.max.connections`.
+//! Connection counting and admission for `max.connections`, `max.connections.per.ip` with its overrides, and
+//! `listener.name.NAME.max.connections`.
 //!
 //! Source: Kafka `ConnectionQuotas` (KIP-402, KIP-612 without rates).
 
@@ -11,25 +11,25 @@ use ottla_metadata::config::{BrokerConfig, ConfigLayers, ConfigValue, broker_def
 const MAX_CONNECTIONS: &str = "max.connections";
 const PER_IP_OVERRIDES: &str = "max.connections.per.ip.overrides";
 
-/// How many connections there may be.
+/// Maximum numbers of connections.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConnectionLimits {
-    /// On the whole broker (`max.connections`). The listener between brokers is not held back by it.
+    /// Limit of the whole broker (`max.connections`). The inter-broker listener is exempt.
     pub broker: u32,
-    /// Of one address (`max.connections.per.ip`).
+    /// Default limit per IP address (`max.connections.per.ip`).
     pub per_ip: u32,
-    /// Of the addresses that have a limit of their own (`max.connections.per.ip.overrides`).
+    /// Limits of specific IP addresses (`max.connections.per.ip.overrides`).
     pub per_ip_overrides: BTreeMap<IpAddr, u32>,
-    /// On each listener (`listener.name.NAME.max.connections`), by its name in upper case. Those for clients and brokers,
-    /// not those of the controller.
+    /// Limit of each listener (`listener.name.NAME.max.connections`), keyed by its upper-case name.
+    /// Controller listeners are not included.
     pub listeners: BTreeMap<String, u32>,
-    /// Name of the listener between brokers.
+    /// Name of the inter-broker listener.
     pub inter_broker_listener: String,
 }
 
 impl ConnectionLimits {
-    /// What the configuration says. `resolve` finds the address of a host name in the overrides; a host that has none is
-    /// left out.
+    /// Reads the limits from the config. `resolve` looks up host names in the overrides; an unresolvable host
+    /// is skipped.
     #[must_use]
     pub fn new(
         config: &BrokerConfig,
@@ -49,14 +49,14 @@ impl ConnectionLimits {
     }
 }
 
-/// Why a connection is not taken.
+/// The reason why a connection is not admitted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum ConnectionRefusal {
-    /// The broker or the listener has as many as it may have: leave it waiting until one of them is
+pub enum ConnectionRejection {
+    /// The broker or the listener is at its limit. The connection should wait until another is
     /// [released](ConnectionQuota::release).
-    #[error("no slot is free")]
+    #[error("connection limit reached")]
     NoSlot,
-    /// Its address has as many as it may have: close it at once.
+    /// The IP address is at its limit. The connection should be closed at once.
     #[error("too many connections from {ip} (maximum = {max})")]
     TooManyFromIp {
         /// The address.
@@ -66,7 +66,7 @@ pub enum ConnectionRefusal {
     },
 }
 
-/// The connections that there are, by listener and by address.
+/// Counts of open connections, by listener and by IP address.
 #[derive(Clone, Debug)]
 pub struct ConnectionQuota {
     limits: ConnectionLimits,
@@ -76,26 +76,26 @@ pub struct ConnectionQuota {
 }
 
 impl ConnectionQuota {
-    /// No connections yet.
+    /// Creates a quota without connections.
     #[must_use]
     pub fn new(limits: ConnectionLimits) -> Self {
         Self { limits, total: 0, by_listener: BTreeMap::new(), by_ip: BTreeMap::new() }
     }
 
-    /// Other limits take effect. Connections stay, even if there are more than there might be now.
+    /// Replaces the limits. Existing connections stay open, even if they exceed the new limits.
     pub fn set_limits(&mut self, limits: ConnectionLimits) {
         self.limits = limits;
     }
 
-    /// Counts a new connection in, if it may come. `listener` is the name in upper case.
-    pub fn admit(&mut self, listener: &str, ip: IpAddr) -> Result<(), ConnectionRefusal> {
+    /// Counts a new connection if the limits allow it. `listener` is the upper-case name.
+    pub fn admit(&mut self, listener: &str, ip: IpAddr) -> Result<(), ConnectionRejection> {
         if !self.has_slot(listener) {
-            return Err(ConnectionRefusal::NoSlot);
+            return Err(ConnectionRejection::NoSlot);
         }
         let ip = ip.to_canonical();
         let max = self.limits.per_ip_overrides.get(&ip).copied().unwrap_or(self.limits.per_ip);
         if self.by_ip.get(&ip).copied().unwrap_or(0) >= max {
-            return Err(ConnectionRefusal::TooManyFromIp { ip, max });
+            return Err(ConnectionRejection::TooManyFromIp { ip, max });
         }
         self.total += 1;
         *self.by_ip.entry(ip).or_default() += 1;
@@ -108,7 +108,7 @@ impl ConnectionQuota {
         Ok(())
     }
 
-    /// Counts a connection out that was admitted.
+    /// Releases a connection that was admitted.
     pub fn release(&mut self, listener: &str, ip: IpAddr) {
         let ip = ip.to_canonical();
         let (of_listener, of_ip) = (self.by_listener.get_mut(listener), self.by_ip.get_mut(&ip));
@@ -127,7 +127,7 @@ impl ConnectionQuota {
         self.total -= 1;
     }
 
-    /// Whether the listener may take one more connection: where not, it had better not accept.
+    /// Returns `true` if the listener has a free slot. Without one it should stop accepting.
     #[must_use]
     pub fn has_slot(&self, listener: &str) -> bool {
         let max = self.limits.listeners.get(listener).copied().unwrap_or(u32::MAX);
@@ -135,20 +135,22 @@ impl ConnectionQuota {
             && (self.is_protected(listener) || self.total < self.limits.broker)
     }
 
-    /// Whether brokers have taken slots that clients of this listener have: the connection on it that has been idle
-    /// longest is to be closed, one at a time until this is false.
+    /// Returns `true` if the broker-wide limit is exceeded, for example by inter-broker connections, and this
+    /// listener is not exempt. The caller closes the listener's longest-idle connections, one at a time,
+    /// until this returns `false`.
     #[must_use]
     pub fn is_exceeded(&self, listener: &str) -> bool {
         self.total > self.limits.broker && !self.is_protected(listener)
     }
 
-    /// How many connections there are.
+    /// Returns the number of open connections.
     #[must_use]
     pub fn total(&self) -> u32 {
         self.total
     }
 
-    /// The listener between brokers is held back by its own limit only, unless clients use it too.
+    /// Returns `true` for the inter-broker listener, which is subject only to its own limit, unless clients
+    /// share it.
     fn is_protected(&self, listener: &str) -> bool {
         listener == self.limits.inter_broker_listener && self.limits.listeners.len() > 1
     }
@@ -156,16 +158,17 @@ impl ConnectionQuota {
 
 fn listener_limit(layers: &ConfigLayers, listener: &str) -> u32 {
     let key = format!("listener.name.{}.{MAX_CONNECTIONS}", listener.to_lowercase());
-    let def = broker_def(MAX_CONNECTIONS).expect("the table has it");
+    let def = broker_def(MAX_CONNECTIONS).expect("max.connections is a broker config");
     let own = layers.set_in(&key).find_map(|(_, text)| def.parse(text).ok());
-    // Without one of its own a listener has the broker's, which is its limit beside being the limit of all together.
+    // A listener without its own limit uses the broker-wide value, which also limits the sum of all
+    // listeners.
     match own.or_else(|| layers.value(def)) {
         Some(ConfigValue::Int(max)) => count(max),
         _ => u32::MAX,
     }
 }
 
-/// The items of the form `host:count`, of which the last colon divides.
+/// Parses the overrides, which have the form `host:count`. The last colon is the separator.
 fn overrides(layers: &ConfigLayers, resolve: impl Fn(&str) -> Option<IpAddr>) -> BTreeMap<IpAddr, u32> {
     let value = broker_def(PER_IP_OVERRIDES).and_then(|def| layers.value(def));
     let Some(ConfigValue::Text(text)) = value else { return BTreeMap::new() };
@@ -206,10 +209,10 @@ mod tests {
         [10, 0, 0, last].into()
     }
 
-    const NO_SLOT: Result<(), ConnectionRefusal> = Err(ConnectionRefusal::NoSlot);
+    const NO_SLOT: Result<(), ConnectionRejection> = Err(ConnectionRejection::NoSlot);
 
     #[test]
-    fn without_configuration_nobody_is_refused() {
+    fn default_limits_admit_every_connection() {
         let mut quota = quota("");
         for _ in 0..10_000 {
             assert_eq!(quota.admit("CLIENT", ip(1)), Ok(()));
@@ -218,7 +221,7 @@ mod tests {
     }
 
     #[test]
-    fn a_full_broker_takes_brokers_only_and_asks_clients_to_leave() {
+    fn full_broker_admits_only_brokers_and_evicts_clients() {
         let mut quota = quota("max.connections=2\n");
         assert_eq!([quota.admit("CLIENT", ip(1)), quota.admit("CLIENT", ip(2))], [Ok(()); 2]);
         assert_eq!(quota.admit("CLIENT", ip(3)), NO_SLOT);
@@ -233,14 +236,14 @@ mod tests {
     }
 
     #[test]
-    fn a_listener_that_clients_and_brokers_share_is_not_protected() {
+    fn listener_shared_by_clients_and_brokers_is_not_protected() {
         let mut quota = quota("max.connections=1\nlisteners=INTERNAL://:2,CONTROLLER://:3\n");
         assert_eq!(quota.admit("INTERNAL", ip(1)), Ok(()));
         assert_eq!(quota.admit("INTERNAL", ip(1)), NO_SLOT);
     }
 
     #[test]
-    fn a_listener_has_a_limit_of_its_own() {
+    fn listener_limit_is_enforced() {
         let mut quota = quota("listener.name.client.max.connections=1\nmax.connections=3\n");
         assert_eq!(quota.admit("CLIENT", ip(1)), Ok(()));
         assert_eq!(quota.admit("CLIENT", ip(1)), NO_SLOT);
@@ -250,30 +253,34 @@ mod tests {
         assert_eq!(
             quota.admit("INTERNAL", ip(1)),
             NO_SLOT,
-            "brokers are held back by their listener's limit"
+            "the inter-broker listener is subject to its own limit"
         );
     }
 
     #[test]
-    fn an_address_has_its_own_limit_or_that_of_all() {
+    fn per_ip_limit_uses_override_or_default() {
         let mut quota = quota(
             "max.connections.per.ip=1\nmax.connections.per.ip.overrides=10.0.0.2:2, known:0,::ffff:10.0.0.4:3,gone:5\n",
         );
-        let refused = |last, max| Err(ConnectionRefusal::TooManyFromIp { ip: ip(last), max });
+        let rejected = |last, max| Err(ConnectionRejection::TooManyFromIp { ip: ip(last), max });
         for (last, max) in [(1, 1), (2, 2), (7, 0), (4, 3)] {
             for _ in 0..max {
                 assert_eq!(quota.admit("CLIENT", ip(last)), Ok(()));
             }
-            assert_eq!(quota.admit("INTERNAL", ip(last)), refused(last, max), "on whatever listener");
+            assert_eq!(
+                quota.admit("INTERNAL", ip(last)),
+                rejected(last, max),
+                "the limit applies across listeners"
+            );
         }
-        // An IPv4 address is the same in IPv6's clothes.
-        assert_eq!(quota.admit("CLIENT", "::ffff:10.0.0.1".parse().unwrap()), refused(1, 1));
+        // An IPv4-mapped IPv6 address counts as the IPv4 address.
+        assert_eq!(quota.admit("CLIENT", "::ffff:10.0.0.1".parse().unwrap()), rejected(1, 1));
         quota.release("CLIENT", "::ffff:10.0.0.1".parse().unwrap());
         assert_eq!(quota.admit("INTERNAL", ip(1)), Ok(()));
     }
 
     #[test]
-    fn limits_change_and_connections_stay() {
+    fn lowering_limits_keeps_existing_connections() {
         let mut quota = quota("");
         for _ in 0..3 {
             assert_eq!(quota.admit("CLIENT", ip(1)), Ok(()));

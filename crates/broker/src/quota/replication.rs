@@ -1,8 +1,8 @@
-//! How fast replicas may be copied that are on the move: `follower.replication.throttled.rate` where they arrive, and
-//! `leader.replication.throttled.rate` where they come from (KIP-73).
+//! Replication throttling (KIP-73): `follower.replication.throttled.rate` on the fetching broker, and
+//! `leader.replication.throttled.rate` on the leader.
 //!
-//! What was copied is paid for with time: nothing more is copied until it is over. So the rate is held on average, and a single
-//! answer may be as large as any.
+//! Each transfer adds a delay of its size divided by the rate, during which nothing more is transferred. The
+//! rate therefore holds on average, and a single response is not limited in size.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,44 +10,44 @@ use std::time::Duration;
 
 use ottla_protocol::time::Monotonic;
 
-/// What a broker copies, in both directions. All its shards have the same.
+/// The replication quotas of a broker, shared by all its shards.
 #[derive(Clone, Debug, Default)]
 pub struct ReplicationQuotas {
-    /// Of replicas that are copied here from other brokers.
-    pub(crate) arriving: ReplicationQuota,
-    /// Of replicas that are copied from here.
-    pub(crate) leaving: ReplicationQuota,
+    /// Quota for data that this broker fetches as a follower.
+    pub(crate) follower: ReplicationQuota,
+    /// Quota for data that this broker serves as a leader.
+    pub(crate) leader: ReplicationQuota,
 }
 
-/// The account of a broker in one direction: until when what was copied is paid for, in nanoseconds of [`Monotonic`].
+/// One byte-rate quota: the time until which transfers are throttled, in nanoseconds of [`Monotonic`].
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ReplicationQuota(Arc<AtomicU64>);
 
 impl ReplicationQuota {
-    /// So many bytes were copied, at a rate of so many a second.
+    /// Records a transfer of `bytes` under a limit of `per_second` bytes per second.
     pub fn record(&self, bytes: u64, per_second: i64, now: Monotonic) {
-        // The longest wait for one answer: the rate may be raised meanwhile.
+        // Maximum delay for one transfer, in seconds, because the rate may be raised in the meantime.
         const WAIT_MAX_S: f64 = 3600.0;
         let seconds = (bytes as f64 / (per_second as f64).max(1.0)).min(WAIT_MAX_S);
-        let price = Duration::from_secs_f64(seconds);
-        if price.is_zero() {
-            // There is no limit. Another shard, whose `now` is a little older, must not see a debt.
+        let delay = Duration::from_secs_f64(seconds);
+        if delay.is_zero() {
+            // There is no limit. Another shard, whose `now` is a little older, must not be throttled.
             return;
         }
-        let pay = |paid_at| Some((Monotonic(paid_at).max(now) + price).0);
-        // It never fails: `pay` always has an answer.
-        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pay);
+        let extend = |throttled_until| Some((Monotonic(throttled_until).max(now) + delay).0);
+        // The update cannot fail, because `extend` always returns `Some`.
+        let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, extend);
     }
 
     /// Returns the time at which to check again if nothing may be copied now. A long wait is split up, because the
     /// rate may change meanwhile.
     pub fn exceeded_until(&self, now: Monotonic) -> Option<Monotonic> {
         const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
-        let paid_at = Monotonic(self.0.load(Ordering::Relaxed));
-        (paid_at > now).then(|| paid_at.min(now + RECHECK_INTERVAL))
+        let throttled_until = Monotonic(self.0.load(Ordering::Relaxed));
+        (throttled_until > now).then(|| throttled_until.min(now + RECHECK_INTERVAL))
     }
 
-    /// Drops the debt. It was computed from a rate that no longer applies.
+    /// Clears the delay, which was computed from a rate that no longer applies.
     pub fn reset(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_copied_by_any_shard_is_paid_for_with_time() {
+    fn transfers_of_all_shards_add_to_one_delay() {
         let second = Duration::from_secs(1);
         let begin = Monotonic(0) + second * 10;
         let quota = ReplicationQuota::default();

@@ -1,4 +1,4 @@
-//! SCRAM credentials: what is stored of a password, and the argument of `kafka-storage format --add-scram`.
+//! SCRAM credentials: key derivation, and the argument of `kafka-storage format --add-scram`.
 //!
 //! Source: RFC 5802; KIP-84, KIP-900; Kafka `ScramFormatter`, `ScramMechanism`, `ScramParser`.
 
@@ -12,7 +12,7 @@ use sha2::{Digest, Sha256, Sha512};
 
 pub use argument::{ScramArgumentError, credential_of_argument};
 
-/// A mechanism, by its hash.
+/// A SCRAM mechanism, identified by its hash function.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ScramMechanism {
     /// `SCRAM-SHA-256`.
@@ -22,12 +22,12 @@ pub enum ScramMechanism {
 }
 
 impl ScramMechanism {
-    /// Fewest iterations that are taken.
+    /// Minimum number of iterations.
     pub const ITERATIONS_MIN: u32 = 4096;
-    /// Most iterations that are taken.
+    /// Maximum number of iterations.
     pub const ITERATIONS_MAX: u32 = 16384;
 
-    /// The name in SASL.
+    /// Returns the SASL mechanism name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -36,13 +36,13 @@ impl ScramMechanism {
         }
     }
 
-    /// The mechanism of this name.
+    /// Returns the mechanism with this SASL name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Sha256, Self::Sha512].into_iter().find(|mechanism| mechanism.name() == name)
     }
 
-    /// The number in requests and records.
+    /// Returns the mechanism's id in requests and metadata records.
     #[must_use]
     pub const fn wire_id(self) -> i8 {
         match self {
@@ -51,7 +51,8 @@ impl ScramMechanism {
         }
     }
 
-    /// `Hi(password, salt, iterations)`: what every key is made from. Takes milliseconds, which is its purpose.
+    /// Computes `Hi(password, salt, iterations)`, from which all keys are derived. Deliberately takes
+    /// milliseconds.
     #[must_use]
     pub fn salted_password(self, password: &str, salt: &[u8], iterations: u32) -> Vec<u8> {
         match self {
@@ -68,7 +69,7 @@ impl ScramMechanism {
         }
     }
 
-    /// What a broker keeps of a salted password.
+    /// Derives the stored credential from a salted password.
     #[must_use]
     pub fn credential(
         self,
@@ -110,7 +111,8 @@ impl ScramMechanism {
     }
 }
 
-/// What is kept of a password that a client has salted. The mechanism is one of the two.
+/// Derives the stored credential from an AlterUserScramCredentials upsertion, whose mechanism must already be
+/// validated.
 pub(crate) fn credential_of_upsertion(upsertion: &ScramCredentialUpsertion) -> UserScramCredentialRecord {
     let mechanism = match upsertion.mechanism == ScramMechanism::Sha512.wire_id() {
         true => ScramMechanism::Sha512,
@@ -139,9 +141,10 @@ mod tests {
         bytes.iter().map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// What Kafka 4.3.1's `ScramFormatter` makes of the password `pencil` with the salt `QSXCR+Q6sek8bf92`.
+    /// The expected keys come from Kafka 4.3.1's `ScramFormatter`, for password `pencil` and salt
+    /// `QSXCR+Q6sek8bf92`.
     #[test]
-    fn keys_are_those_of_kafka() {
+    fn derived_keys_match_kafka() {
         let salt = [65, 37, 194, 71, 228, 58, 177, 233, 60, 109, 255, 118];
         for (mechanism, stored, server) in [
             (ScramMechanism::Sha256, STORED_256, SERVER_256),

@@ -1,4 +1,4 @@
-//! The log directories at start: locked, checked, formatted if need be, and looked through.
+//! Log directories at startup: locking, validation, automatic formatting, and the scan for replicas.
 //!
 //! Source for the checks: Kafka `MetaPropertiesEnsemble.verify`, `KafkaRaftServer.initializeLogDirs`,
 //! `LogManager.loadLogs`.
@@ -21,8 +21,8 @@ use ottla_storage::log_dir::{Checkpoints, CleanShutdown, LogDir, LogDirError, Me
 use ottla_storage::meta_properties::check_agreement;
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
-use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, mend_topic_id};
-use super::unknown::{refuse_unknown, reject_tiered_replicas};
+use super::identity::{forget, forget_absent, forget_deleted, lower_recovery_points, repair_topic_id};
+use super::version_check::{check_compatibility, reject_tiered_replicas};
 use super::{AutoFormat, BootError, NodeSetup};
 use crate::message::{BootedLogDir, ReplicaFolder};
 use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_dirs};
@@ -30,35 +30,35 @@ use crate::node::format::{FormatOptions, InitialQuorum, create_durably, format_d
 /// One log directory that is online.
 #[derive(Debug)]
 pub(in crate::node) struct Directory {
-    /// Index in `log.dirs`; the metadata directory may be none of them and comes after the last.
+    /// Index in `log.dirs`. A separate metadata directory comes after the last entry.
     pub(in crate::node) index: usize,
     pub(in crate::node) dir: LogDir,
     pub(in crate::node) directory_id: DirectoryId,
-    /// Whether it is one of `log.dirs`.
+    /// `true` if the directory is in `log.dirs`.
     pub(in crate::node) holds_replicas: bool,
 }
 
-/// All log directories that are online.
+/// The node's log directories.
 #[derive(Debug)]
 pub(in crate::node) struct Directories {
     pub(in crate::node) cluster_id: String,
-    /// In the order of `log.dirs`.
+    /// The online directories, in the order of `log.dirs`.
     pub(in crate::node) online: Vec<Directory>,
-    /// Those of `log.dirs` that cannot be read, by their index.
+    /// Index and path of each directory that cannot be read.
     pub(in crate::node) offline: Vec<(usize, PathBuf)>,
-    /// Path of the metadata directory, which is one of them.
+    /// Path of the metadata directory, which is among `online`.
     pub(in crate::node) metadata: PathBuf,
 }
 
 impl Directories {
-    /// The id of the metadata directory.
+    /// Returns the id of the metadata directory.
     pub(in crate::node) fn metadata_id(&self) -> DirectoryId {
         let metadata = self.online.iter().find(|directory| directory.dir.path() == self.metadata);
         metadata.expect("the metadata directory is online").directory_id
     }
 }
 
-/// Locks and checks the directories.
+/// Locks and validates the log directories, and formats them if `setup` allows it.
 pub(in crate::node) fn open_directories(
     disk: &Arc<dyn Disk>,
     setup: &NodeSetup,
@@ -70,7 +70,7 @@ pub(in crate::node) fn open_directories(
     let Locked { mut opened, offline } = lock(disk, config, &metadata)?;
     check_node_id(&opened, config.node.id)?;
     if let Some((_, dir)) = opened.iter().find(|(_, dir)| dir.path() == metadata) {
-        let tiered_topics = refuse_unknown(dir)?;
+        let tiered_topics = check_compatibility(dir)?;
         opened.iter().try_for_each(|(_, dir)| reject_tiered_replicas(dir, &tiered_topics))?;
     }
     format_if_needed(&mut opened, setup, config, &metadata, now, random)?;
@@ -91,7 +91,7 @@ pub(in crate::node) fn open_directories(
         };
         let directory_id = match directory_id {
             Some(id) => id,
-            None => give_id(&mut dir, &found, config.node.id, random)?,
+            None => assign_directory_id(&mut dir, &found, config.node.id, random)?,
         };
         cluster_id.get_or_insert(found);
         let holds_replicas = config.node.log_dirs.iter().any(|path| Path::new(path) == dir.path());
@@ -104,13 +104,14 @@ pub(in crate::node) fn open_directories(
     Ok(Directories { cluster_id, online, offline, metadata })
 }
 
-/// The directories by their index, as far as they can be used.
+/// The locked and the offline directories, each with its index.
 struct Locked {
     opened: Vec<(usize, LogDir)>,
     offline: Vec<(usize, PathBuf)>,
 }
 
-/// Locks the directories. One that cannot be read is left out, unless it is the metadata directory: it is offline.
+/// Locks the directories. An unreadable directory is marked offline, unless it is the metadata directory,
+/// which is an error.
 fn lock(disk: &Arc<dyn Disk>, config: &BrokerConfig, metadata: &Path) -> Result<Locked, BootError> {
     let mut paths: Vec<PathBuf> = Vec::new();
     for path in config.node.log_dirs.iter().map(PathBuf::from).chain([metadata.to_path_buf()]) {
@@ -166,7 +167,7 @@ fn format_if_needed(
         return Err(BootError::MetadataDirectoryMissing { metadata, other });
     }
     for (_, dir) in opened.iter().filter(|(_, dir)| dir.meta_properties().is_none()) {
-        refuse_data(dir)?;
+        check_has_no_logs(dir)?;
     }
     let options = FormatOptions {
         cluster_id: if formatted.is_some() { None } else { cluster_id.clone() },
@@ -179,7 +180,7 @@ fn format_if_needed(
         scram_credentials: Vec::new(),
         ignore_formatted: true,
     };
-    // The metadata directory goes first: as long as it is not formatted, no other is.
+    // Format the metadata directory first, so that no other directory is formatted without it.
     opened.sort_by_key(|(index, dir)| (dir.path() != metadata, *index));
     let mut dirs: Vec<_> = opened.iter_mut().map(|(_, dir)| dir).collect();
     let formatted = format_dirs(&mut dirs, &options, now, random)?;
@@ -188,8 +189,8 @@ fn format_if_needed(
     Ok(())
 }
 
-/// A node with static voters keeps them; one without is a dynamic quorum of itself, as Kafka's own
-/// `kafka-storage format --standalone` makes it.
+/// Returns a static quorum if voters are configured. Otherwise this node becomes the only voter of a dynamic
+/// quorum, as with `kafka-storage format --standalone`.
 fn initial_quorum(setup: &NodeSetup, config: &BrokerConfig) -> InitialQuorum {
     match setup.controller_listeners.first() {
         Some(listener) if config.quorum.voters.is_empty() => {
@@ -199,8 +200,9 @@ fn initial_quorum(setup: &NodeSetup, config: &BrokerConfig) -> InitialQuorum {
     }
 }
 
-/// A directory without `meta.properties` may hold a metadata snapshot (formatting was interrupted), but no log.
-fn refuse_data(dir: &LogDir) -> Result<(), BootError> {
+/// Rejects an unformatted directory that holds a log. A metadata snapshot from interrupted formatting is
+/// allowed.
+fn check_has_no_logs(dir: &LogDir) -> Result<(), BootError> {
     let replicas = dir.replicas()?;
     let metadata = dir.path().join(CLUSTER_METADATA_DIR);
     let has_metadata_log = replicas.has_cluster_metadata
@@ -211,8 +213,8 @@ fn refuse_data(dir: &LogDir) -> Result<(), BootError> {
     Err(BootError::DataWithoutIdentity(dir.path().to_path_buf()))
 }
 
-/// A directory from before directories had ids gets one.
-fn give_id(
+/// Assigns an id to a directory that was formatted before directory ids existed.
+fn assign_directory_id(
     dir: &mut LogDir,
     cluster_id: &str,
     node_id: BrokerId,
@@ -223,26 +225,25 @@ fn give_id(
     Ok(id)
 }
 
-/// What was found in a log directory beside its identity.
+/// The result of scanning a log directory.
 #[derive(Debug)]
 pub(in crate::node) struct Inventory {
     pub(in crate::node) booted: BootedLogDir,
     pub(in crate::node) checkpoints: Checkpoints,
-    /// Folders that were on their way out.
+    /// Replica directories whose deletion is pending.
     pub(in crate::node) to_remove: Vec<PathBuf>,
 }
 
-/// Takes the clean shutdown marker and looks through a directory. One that fails is offline, unless it is the metadata
-/// directory.
+/// Runs `scan` on a directory. An error marks the directory offline, unless it is the metadata directory.
 pub(in crate::node) fn inventory_or_offline(
     directory: &Directory,
     is_metadata: bool,
-    look_through: impl FnOnce(&Directory) -> Result<Inventory, StorageError>,
+    scan: impl FnOnce(&Directory) -> Result<Inventory, StorageError>,
 ) -> Result<Inventory, StorageError> {
-    match look_through(directory) {
+    match scan(directory) {
         Err(error) if !is_metadata => {
             let path = directory.dir.path();
-            tracing::error!(%error, path = %path.display(), "log directory failed: it is offline");
+            tracing::error!(%error, path = %path.display(), "log directory failed; marking it offline");
             let booted = BootedLogDir {
                 directory_id: directory.directory_id,
                 ..BootedLogDir::offline(directory.index, path.to_path_buf())
@@ -253,8 +254,8 @@ pub(in crate::node) fn inventory_or_offline(
     }
 }
 
-/// Looks through a directory: the replicas of this node's partitions, with their checkpoints. Folders of other
-/// partitions are renamed to `-stray` and left to the operator.
+/// Scans a log directory for this node's replicas and their checkpoints. Directories of other partitions are
+/// renamed to `-stray` and left to the operator.
 pub(in crate::node) fn take_inventory(
     directory: &Directory,
     image: &MetadataImage,
@@ -264,50 +265,50 @@ pub(in crate::node) fn take_inventory(
 ) -> Result<Inventory, StorageError> {
     let dir = &directory.dir;
     let mut checkpoints = dir.checkpoints()?;
-    let folders = dir.replicas()?.dirs;
+    let replica_dirs = dir.replicas()?.dirs;
     if clean_shutdown.is_none() {
-        forget_deleted(dir, &folders, &mut checkpoints)?;
+        forget_deleted(dir, &replica_dirs, &mut checkpoints)?;
     }
     let mut missing: Vec<_> = checkpoints.recovery_points.clone().into_iter().collect();
-    forget_absent(dir, &folders, &mut checkpoints)?;
+    forget_absent(dir, &replica_dirs, &mut checkpoints)?;
     lower_recovery_points(dir, &mut checkpoints)?;
     missing.retain(|(partition, offset)| checkpoints.recovery_points.get(partition) != Some(offset));
     for (path, reason) in &checkpoints.unreadable {
-        tracing::warn!(path = %path.display(), reason, "checkpoint file is not readable: logs are recovered whole");
+        tracing::warn!(path = %path.display(), reason, "checkpoint file is unreadable; recovering all segments");
     }
     let (mut replicas, mut copies) = (Vec::new(), Vec::new());
     let mut to_remove = Vec::new();
     let mut strays = Vec::new();
-    for (name, path) in folders {
+    for (name, path) in replica_dirs {
         let was_synced = clean_shutdown.is_some() || checkpoints.knows_records_of(&name.topic_partition);
-        let find_reason = |disk: &dyn Disk| match why_stray(disk, image, node_id, &name, &path)? {
-            Some(_) if mend_topic_id(disk, image, node_id, &name, &path, was_synced)? => {
-                why_stray(disk, image, node_id, &name, &path)
+        let find_reason = |disk: &dyn Disk| match stray_reason(disk, image, node_id, &name, &path)? {
+            Some(_) if repair_topic_id(disk, image, node_id, &name, &path, was_synced)? => {
+                stray_reason(disk, image, node_id, &name, &path)
             }
             found => Ok::<_, StorageError>(found),
         };
         match name.kind {
             ReplicaDirKind::Current | ReplicaDirKind::Future => match find_reason(&**dir.disk())? {
                 None if name.kind == ReplicaDirKind::Future => {
-                    copies.push(replica_folder(&name, &checkpoints))
+                    copies.push(booted_replica(&name, &checkpoints))
                 }
-                None => replicas.push(replica_folder(&name, &checkpoints)),
+                None => replicas.push(booted_replica(&name, &checkpoints)),
                 Some(reason) => {
                     let stray = ReplicaDirName::suffixed(
                         name.topic_partition.clone(),
                         ReplicaDirKind::Stray,
                         random.uuid(),
                     );
-                    tracing::warn!(from = %path.display(), to = %stray, %reason, "replica is stray: set aside");
+                    tracing::warn!(from = %path.display(), to = %stray, %reason, "renamed stray replica directory");
                     strays.push((name, path, dir.path().join(stray.as_str())));
                 }
             },
             ReplicaDirKind::Delete => to_remove.push(path),
-            // They are the operator's.
+            // Left to the operator.
             ReplicaDirKind::Stray => {}
         }
     }
-    // What is known of them is not true of others of their names.
+    // The checkpoints of a stray replica must not apply to a later replica of the same name.
     let is_stray = |partition: &TopicPartition| {
         let mut current = strays.iter().filter(|(name, ..)| name.kind == ReplicaDirKind::Current);
         current.any(|(name, ..)| name.topic_partition == *partition)
@@ -332,24 +333,25 @@ pub(in crate::node) fn take_inventory(
     Ok(Inventory { booted, checkpoints, to_remove })
 }
 
-/// Why a replica's folder is not one of this node's.
+/// The reason why a replica directory is stray.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Stray {
     #[error("its topic {0} does not exist")]
     NoSuchTopic(TopicId),
-    #[error("it holds records, and nothing says of which topic")]
+    #[error("it holds records but no topic id")]
     UnknownTopic,
-    #[error("no such partition has a replica on this broker")]
+    #[error("the partition is not assigned to this broker")]
     NotAssigned,
 }
 
-/// Whether the folder is stray: of a topic that is gone (one of the same name may have come after it), or of a partition
-/// that has no replica here.
+/// Returns the reason if the replica directory is stray: its topic was deleted (and possibly recreated under
+/// the same name), or its partition has no replica on this broker.
 ///
-/// The topic's id is on the disk before any record is. Where it is missing and there are records, they were never
-/// synced, and might be those of a deleted topic. A folder without records is nobody's, and can become anybody's.
+/// The topic id reaches the disk before any record does. Records without a topic id were therefore never
+/// synced, and may belong to a deleted topic. A directory with neither can be reused by any topic of that
+/// name.
 /// Source: Kafka `BrokerMetadataPublisher.initializeManagers`, `LogManager.isStrayReplica`.
-pub(crate) fn why_stray(
+pub(crate) fn stray_reason(
     disk: &dyn Disk,
     image: &MetadataImage,
     node_id: BrokerId,
@@ -385,7 +387,7 @@ fn has_records(disk: &dyn Disk, path: &Path) -> Result<bool, StorageError> {
     Ok(false)
 }
 
-fn replica_folder(name: &ReplicaDirName, checkpoints: &Checkpoints) -> ReplicaFolder {
+fn booted_replica(name: &ReplicaDirName, checkpoints: &Checkpoints) -> ReplicaFolder {
     let partition = &name.topic_partition;
     let offset = |offsets: &std::collections::BTreeMap<TopicPartition, Offset>| {
         offsets.get(partition).copied().unwrap_or(Offset::ZERO)

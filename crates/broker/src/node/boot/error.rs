@@ -1,4 +1,4 @@
-//! Why a node does not start.
+//! Startup errors.
 
 use std::path::PathBuf;
 
@@ -12,28 +12,28 @@ use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 use ottla_storage::log_dir::{LogDirError, MetaPropertiesError};
 
-use super::super::control_plane::TakeOfficeError;
+use super::super::control_plane::ActivationError;
 use super::super::format::FormatError;
-use crate::quorum_host::{MetadataReadError, OpenQuorumError, QuorumError, TooLarge};
+use crate::quorum_host::{MetadataReadError, OpenMetadataLogError, QuorumError, TooLarge};
 
-/// Why a node does not start.
+/// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    /// The configuration contradicts itself.
+    /// The configuration is invalid.
     #[error(transparent)]
     Config(#[from] StaticConfigError),
-    /// A log directory is in use, or its identity cannot be read.
+    /// A log directory is locked, or its `meta.properties` cannot be read.
     #[error(transparent)]
     LogDir(#[from] LogDirError),
     /// A log directory is not formatted.
     #[error("no `meta.properties` found in {path} (have you run `ottla storage format` on it?)", path = .0.display())]
     NotFormatted(PathBuf),
-    /// A log directory is not formatted, but holds data: its `meta.properties` is lost.
-    #[error("{path} holds logs, but no `meta.properties` that says whose they are: not formatting over it", path = .0.display())]
+    /// A log directory holds data but no `meta.properties`.
+    #[error("{path} holds logs but no `meta.properties`; it will not be formatted", path = .0.display())]
     DataWithoutIdentity(PathBuf),
-    /// A log directory of a cluster with ZooKeeper.
+    /// A log directory belongs to a ZooKeeper-based cluster.
     #[error(
-        "{path} is of a cluster with ZooKeeper, by its meta.properties: migrate the cluster to KRaft with Apache Kafka 3.9 first",
+        "{path} belongs to a ZooKeeper-based cluster, according to its meta.properties: migrate the cluster to KRaft with Apache Kafka 3.9 first",
         path = .0.display()
     )]
     BeforeKraft(PathBuf),
@@ -66,13 +66,13 @@ pub enum BootError {
         path: PathBuf,
         /// `node.id`.
         expected: BrokerId,
-        /// The node that it belongs to.
+        /// The stored node id.
         found: BrokerId,
     },
-    /// The log directories belong to different clusters, or to each other's copies.
+    /// The log directories belong to different clusters, or one is a copy of another.
     #[error(transparent)]
-    Disagree(#[from] MetaPropertiesError),
-    /// A metadata log where none must be.
+    Inconsistent(#[from] MetaPropertiesError),
+    /// A data directory contains a metadata log.
     #[error(
         "found unexpected metadata location in data directory {found} (the configured metadata directory is {configured})",
         found = found.display(), configured = configured.display()
@@ -83,21 +83,21 @@ pub enum BootError {
         /// `metadata.log.dir`.
         configured: PathBuf,
     },
-    /// The metadata directory is none of `log.dirs`, and none of those can be used.
+    /// The metadata directory is separate from `log.dirs`, and all of `log.dirs` are offline.
     #[error("none of the log directories can be used: {}", .0.join(", "))]
     NoLogDirs(Vec<String>),
     /// Two directories hold the same replica.
     #[error(
-        "{replica} lies in both {first} and {second}: a move between them was interrupted; remove one of the two (the \
+        "duplicate replica: {replica} is in both {first} and {second}: a move between them was interrupted; remove one of the two (the \
          one in the directory that has failed)",
         first = first.display(), second = second.display()
     )]
     DuplicateReplica {
-        /// Name of the replica's folder.
+        /// Name of the replica directory.
         replica: String,
-        /// A directory that holds it.
+        /// The first log directory that holds it.
         first: PathBuf,
-        /// Another one.
+        /// The second log directory that holds it.
         second: PathBuf,
     },
     /// Formatting failed.
@@ -105,16 +105,16 @@ pub enum BootError {
     Format(#[from] FormatError),
     /// The metadata log cannot be opened.
     #[error(transparent)]
-    Quorum(#[from] OpenQuorumError),
+    Quorum(#[from] OpenMetadataLogError),
     /// The metadata log cannot be read.
     #[error(transparent)]
     Read(#[from] MetadataReadError),
-    /// A record of the metadata log does not fit those before it, or comes from a newer version.
+    /// A record of the metadata log cannot be applied to the preceding state, or is from a newer version.
     #[error("cannot replay the metadata log at offset {offset}: {reason}")]
     Replay {
         /// Offset of the record.
         offset: Offset,
-        /// What is wrong.
+        /// The cause.
         reason: DeltaError,
     },
     /// `bootstrap.checkpoint` cannot be read.
@@ -122,29 +122,29 @@ pub enum BootError {
     Bootstrap {
         /// The file.
         path: PathBuf,
-        /// What is wrong with it.
+        /// The cause.
         reason: SnapshotError,
     },
-    /// The metadata quorum cannot go on.
+    /// The metadata quorum has hit a fatal fault.
     #[error("the metadata quorum is broken: {0}")]
     Fault(#[from] Fault),
-    /// The controller cannot begin.
+    /// The controller cannot be activated.
     #[error(transparent)]
-    TakeOffice(#[from] TakeOfficeError),
-    /// The cluster uses a feature at a level that this program does not support: a newer one raised it.
+    Activation(#[from] ActivationError),
+    /// A newer version has raised a feature to a level that this version does not support.
     #[error("the cluster's {name} is at level {level}, and this version supports {supported}")]
     Feature {
         /// Name of the feature.
         name: String,
         /// Its finalized level.
         level: i16,
-        /// What this program supports.
+        /// The levels that this version supports.
         supported: VersionRange,
     },
-    /// The controller refuses this broker.
+    /// The controller rejected the broker's registration.
     #[error("the broker cannot register: {0}")]
     Registration(ApiError),
-    /// The first records of this life do not fit the metadata log.
+    /// The registration records do not fit one batch of the metadata log.
     #[error("cannot append to the metadata log: {0}")]
     TooLarge(String),
     /// The disk failed.

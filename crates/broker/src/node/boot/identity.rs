@@ -1,4 +1,4 @@
-//! Whose a folder and a checkpoint entry are, where a crash or a damaged file leaves it open.
+//! Repair of checkpoint entries and topic ids that a crash or a corrupt file has left ambiguous.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -11,48 +11,54 @@ use ottla_storage::layout::{PARTITION_METADATA, ReplicaDirKind, ReplicaDirName, 
 use ottla_storage::log_dir::{CheckpointKind, Checkpoints, LogDir};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
 
-/// Two random ids differ in 61 bits; a damaged character of the text changes 6 at most.
-const DAMAGED_BITS_MAX: u32 = 6;
-/// A folder's name of this length may have been cut.
+/// Maximum number of bits that one corrupt base64 character changes in a topic id. Two random ids differ in
+/// about 61.
+const CORRUPT_BITS_MAX: u32 = 6;
+/// Maximum length of a directory name. A name of this length may have been truncated.
 const NAME_SIZE_MAX: usize = 255;
 
-/// Forgets what the checkpoint files say of partitions whose deleted folders are still there: after a crash it may be true of the
-/// deleted log, and would be taken for that of a new one of its name. Durable before the folders go.
+/// Removes the checkpoint entries of partitions that have a `-delete` directory. After a crash such an entry
+/// may describe the deleted log, and would be applied to a new log of the same name. The change is durable
+/// before the directories are removed.
 pub(super) fn forget_deleted(
     dir: &LogDir,
-    folders: &[(ReplicaDirName, std::path::PathBuf)],
+    replica_dirs: &[(ReplicaDirName, std::path::PathBuf)],
     checkpoints: &mut Checkpoints,
 ) -> Result<(), StorageError> {
-    let deleted: Vec<&ReplicaDirName> =
-        folders.iter().map(|(name, _)| name).filter(|name| name.kind == ReplicaDirKind::Delete).collect();
+    let deleted: Vec<&ReplicaDirName> = replica_dirs
+        .iter()
+        .map(|(name, _)| name)
+        .filter(|name| name.kind == ReplicaDirKind::Delete)
+        .collect();
     if deleted.is_empty() {
         return Ok(());
     }
     let is_deleted = |partition: &TopicPartition| {
         deleted.iter().any(|name| {
             let TopicPartition { topic, partition: index } = &name.topic_partition;
-            let is_cut = name.as_str().len() >= NAME_SIZE_MAX && partition.topic.starts_with(&**topic);
-            *index == partition.partition && (partition.topic == *topic || is_cut)
+            let is_truncated = name.as_str().len() >= NAME_SIZE_MAX && partition.topic.starts_with(&**topic);
+            *index == partition.partition && (partition.topic == *topic || is_truncated)
         })
     };
     forget(dir, checkpoints, is_deleted)
 }
 
-/// Forgets what the checkpoint files say of partitions without a folder, such as a damaged one that the operator has removed. After a
-/// power cut the log that is fetched anew would be taken for synced as far as the old one was, and a hole in it for no loss.
+/// Removes the checkpoint entries of partitions without a directory, such as a corrupt replica that the
+/// operator has removed. Otherwise, after a power loss, the refetched log would count as synced up to the old
+/// recovery point, and a hole in it would go unnoticed.
 pub(super) fn forget_absent(
     dir: &LogDir,
-    folders: &[(ReplicaDirName, std::path::PathBuf)],
+    replica_dirs: &[(ReplicaDirName, std::path::PathBuf)],
     checkpoints: &mut Checkpoints,
 ) -> Result<(), StorageError> {
     let is_live =
         |name: &&ReplicaDirName| matches!(name.kind, ReplicaDirKind::Current | ReplicaDirKind::Future);
     let present: BTreeSet<_> =
-        folders.iter().map(|(name, _)| name).filter(is_live).map(|name| &name.topic_partition).collect();
-    unless_passing(forget(dir, checkpoints, |partition| !present.contains(partition)))
+        replica_dirs.iter().map(|(name, _)| name).filter(is_live).map(|name| &name.topic_partition).collect();
+    ignore_transient(forget(dir, checkpoints, |partition| !present.contains(partition)))
 }
 
-/// Forgets what the checkpoint files say of some partitions. Durable.
+/// Durably removes the checkpoint entries for which `is_gone` returns `true`.
 pub(super) fn forget(
     dir: &LogDir,
     checkpoints: &mut Checkpoints,
@@ -73,48 +79,52 @@ pub(super) fn forget(
     Ok(())
 }
 
-/// Lowers the recovery points that are beyond where readers were, in their file, too.
+/// Lowers each recovery point to its partition's high watermark, in memory and in the file.
 ///
-/// The files have no checksum. A recovery point too high would leave torn batches unread: it is at most where readers were, which a log
-/// without other replicas has synced, and the others have what a log with some lacks. The file must not go on saying more than this start
-/// believes: after the next crash, a log that was scanned and cut meanwhile could look as it had been closed.
+/// Checkpoint files have no checksum, and a recovery point that is too high would hide torn batches. The high
+/// watermark is a safe bound: a sole replica has synced up to it, and a replicated log can fetch missing
+/// records again. The file must be lowered too, or after the next crash a log that was scanned and truncated
+/// in between could look as if it had been closed cleanly.
 pub(super) fn lower_recovery_points(dir: &LogDir, checkpoints: &mut Checkpoints) -> Result<(), StorageError> {
     let Checkpoints { recovery_points, high_watermarks, .. } = checkpoints;
     let mut is_changed = false;
     for (partition, recovery_point) in recovery_points.iter_mut() {
-        if let Some(readable) = high_watermarks.get(partition).filter(|readable| **readable < *recovery_point)
+        if let Some(high_watermark) =
+            high_watermarks.get(partition).filter(|high_watermark| **high_watermark < *recovery_point)
         {
-            *recovery_point = *readable;
+            *recovery_point = *high_watermark;
             is_changed = true;
         }
     }
     if is_changed {
         let entries = recovery_points.iter().map(|(partition, offset)| (partition, *offset));
-        unless_passing(dir.write_checkpoint(CheckpointKind::RecoveryPoint, entries))?;
+        ignore_transient(dir.write_checkpoint(CheckpointKind::RecoveryPoint, entries))?;
     }
     Ok(())
 }
 
-/// A broker starts on a full disk, too.
-fn unless_passing(written: Result<(), StorageError>) -> Result<(), StorageError> {
+/// Logs and ignores a transient write error, so that a broker can start on a full disk.
+fn ignore_transient(written: Result<(), StorageError>) -> Result<(), StorageError> {
     match written {
         Err(error) if error.is_passing() => {
-            tracing::warn!(%error, "checkpoint files stay as they are");
+            tracing::warn!(%error, "failed to update checkpoint files; starting anyway");
             Ok(())
         }
         written => written,
     }
 }
 
-/// Writes the topic's id into a replica's folder anew if the file there is damaged; whether it did. `was_synced` says that the file had
-/// been on the disk: it is not that the crash came first.
+/// Rewrites a replica's `partition.metadata` if it is corrupt, and returns `true` if it did. `was_synced`
+/// means that the file had reached the disk, so that a crash cannot explain its absence.
 ///
-/// It is damaged if it has nearly the id of the topic of its name, or none. A folder whose id is another topic's stays as it is.
+/// The file is corrupt if it has no id, or an id within a few bits of that of the topic with the directory's
+/// name. A directory with any other id is left unchanged.
 ///
-/// Without an id, the folder may be that of a topic that was deleted while this broker was down, and the one of its name a new one. Of a
-/// new topic no broker is in sync, or eligible to lead, that was down: so the folder is taken for this topic's only if this broker is. Else
-/// the others have the records. Kafka sets every folder without an id aside (`LogManager.isStrayKraftReplica`), and with it what may be the only copy.
-pub(crate) fn mend_topic_id(
+/// Without an id, the directory may belong to a topic that was deleted and recreated while this broker was
+/// down. Such a broker is neither in the ISR nor in the ELR of the new topic, so the directory is adopted
+/// only if this broker is in one of them; otherwise other replicas have the records. Kafka treats every
+/// directory without an id as stray (`LogManager.isStrayKraftReplica`), even if it holds the only copy.
+pub(crate) fn repair_topic_id(
     disk: &dyn Disk,
     image: &MetadataImage,
     node_id: BrokerId,
@@ -124,11 +134,11 @@ pub(crate) fn mend_topic_id(
 ) -> Result<bool, StorageError> {
     let Some(topic) = image.topics.by_name(&name.topic_partition.topic) else { return Ok(false) };
     let differing_bits = |id: TopicId| (id.0.as_u128() ^ topic.id.0.as_u128()).count_ones();
-    let is_damaged = match partition_metadata::read(disk, path)? {
-        PartitionMetadata::Known(id) => (1..=DAMAGED_BITS_MAX).contains(&differing_bits(id)),
+    let is_corrupt = match partition_metadata::read(disk, path)? {
+        PartitionMetadata::Known(id) => (1..=CORRUPT_BITS_MAX).contains(&differing_bits(id)),
         PartitionMetadata::Missing | PartitionMetadata::Unreadable => {
             let partition = topic.partition(name.topic_partition.partition);
-            // The start of this broker may have taken it out of them.
+            // The registration at startup may have moved this broker out of the ISR.
             let eligible = |partition: &PartitionRegistration| {
                 let sets = [&partition.isr, &partition.elr, &partition.last_known_elr];
                 sets.iter().any(|set| set.contains(&node_id))
@@ -136,10 +146,10 @@ pub(crate) fn mend_topic_id(
             was_synced && partition.is_some_and(|partition| eligible(partition))
         }
     };
-    if is_damaged {
+    if is_corrupt {
         let file = path.join(PARTITION_METADATA);
-        tracing::warn!(path = %file.display(), topic_id = %topic.id, "the file was damaged: written anew");
+        tracing::warn!(path = %file.display(), topic_id = %topic.id, "rewriting corrupt partition.metadata");
         replace_file(disk, &file, partition_metadata::format(topic.id).as_bytes())?;
     }
-    Ok(is_damaged)
+    Ok(is_corrupt)
 }

@@ -1,11 +1,11 @@
-//! What a start makes of replicas that were on their way from one log directory into another.
+//! Startup recovery of replica moves between log directories. The *copy* is Kafka's future replica.
 //!
-//! | there is | it means | so |
+//! | found | meaning | action |
 //! |---|---|---|
-//! | the replica and its copy | the move was under way | the shards go on with it, whichever log is newer |
-//! | the copy alone | it had begun to serve, and the old folder was gone | it gets the replica's name |
-//! | the copy alone, and the replica's directory is configured no more | it may be a part of the replica | it goes if there are other replicas: this one counts as lost |
-//! | the copy alone, and a directory is offline | the replica may be there | the copy waits, unless the cluster's state has the replica where the copy is |
+//! | replica and copy | the move was in progress | the shards resume it, whichever log is newer |
+//! | only the copy | the copy had replaced the replica | rename the copy |
+//! | only the copy; source not in `log.dirs` | it may be incomplete | delete it if there are other replicas |
+//! | only the copy; a directory is offline | the replica may be there | wait, unless it is assigned here |
 //!
 //! Source: Kafka `LogManager.recoverAbandonedFutureLogs`.
 
@@ -19,17 +19,18 @@ use ottla_storage::io::Disk;
 
 use crate::message::{BootedLogDir, ReplicaFolder};
 
-/// Gives copies without an original the replica's name, and leaves the others to the shards. Answers the folders that nobody needs.
+/// Promotes copies that have no original, and leaves the others to the shards. Returns the replica
+/// directories to delete.
 ///
-/// Errors: a folder cannot get its name.
-pub fn settle_interrupted_moves(
+/// Errors: a directory cannot be renamed.
+pub fn recover_interrupted_moves(
     disk: &dyn Disk,
     image: &MetadataImage,
     node_id: BrokerId,
     dirs: &mut [BootedLogDir],
 ) -> Result<Vec<PathBuf>, StorageError> {
     let has_offline = dirs.iter().any(|dir| dir.is_offline);
-    let key = |folder: &ReplicaFolder| (folder.topic.clone(), folder.partition);
+    let key = |replica: &ReplicaFolder| (replica.topic.clone(), replica.partition);
     let mut present: BTreeSet<_> = dirs.iter().flat_map(|dir| dir.replicas.iter().map(key)).collect();
     let (mut copied, mut to_remove) = (BTreeSet::new(), Vec::new());
     let known: Vec<_> = dirs.iter().map(|dir| dir.directory_id).collect();
@@ -49,19 +50,19 @@ pub fn settle_interrupted_moves(
                 if copied.insert(key(&copy)) {
                     dir.copies.push(copy);
                 } else {
-                    // A move that was given up for another.
+                    // A move that was canceled in favor of another.
                     to_remove.push(path);
                 }
             } else if !has_offline && has_others && assigned.is_some_and(is_gone) {
-                // As the replica it might lead, with a part of what was acknowledged.
-                tracing::warn!(path = %path.display(), "the directory is gone from which a replica was on its way");
+                // If promoted, the copy might become leader with only part of the acknowledged records.
+                tracing::warn!(path = %path.display(), "source directory of an interrupted replica move is gone; deleting the future replica");
                 to_remove.push(path);
             } else if is_here || !has_offline {
                 copy.name = format!("{}-{}", copy.topic, copy.partition);
                 let named = dir.path.join(&copy.name);
                 disk.rename(&path, &named)?;
                 disk.sync_dir(&dir.path)?;
-                tracing::info!(from = %path.display(), to = %named.display(), "interrupted move of a replica is finished");
+                tracing::info!(from = %path.display(), to = %named.display(), "completed an interrupted replica move");
                 present.insert(key(&copy));
                 dir.replicas.push(copy);
             }
@@ -83,7 +84,7 @@ mod tests {
 
     use super::*;
 
-    /// Partition 0 of `orders` on these brokers, of which the first has it in directory 100.
+    /// Returns an image with partition 0 of `orders` on these brokers. The first has it in directory 100.
     fn image(replicas: &[i32]) -> MetadataImage {
         let topic_id = Uuid::from_u128(7);
         let directories = replicas.iter().map(|id| Uuid::from_u128(99 + u128::from(id.unsigned_abs())));
@@ -103,10 +104,10 @@ mod tests {
         delta.apply()
     }
 
-    /// The copy is a part of the replica, and its original lay in a directory that is configured no more. As the replica it would be
-    /// trusted, and others be cut to its length.
+    /// The copy is incomplete, and the directory of its original is no longer configured. If promoted, it
+    /// would be trusted, and the other replicas would be truncated to its length.
     #[test]
-    fn a_copy_whose_original_is_gone_for_good_does_not_take_its_place_if_there_are_others() {
+    fn copy_without_source_directory_is_promoted_only_without_other_replicas() {
         for (replicas, stays) in [(&[1, 2][..], false), (&[1], true)] {
             let disk = SimulatedDisk::new(0);
             let name = "orders-0.00000000000000000000000000000009-future".to_owned();
@@ -128,7 +129,7 @@ mod tests {
                 ..BootedLogDir::offline(0, "/new".into())
             };
             let mut dirs = [new];
-            let gone = settle_interrupted_moves(&disk, &image(replicas), BrokerId(1), &mut dirs).unwrap();
+            let gone = recover_interrupted_moves(&disk, &image(replicas), BrokerId(1), &mut dirs).unwrap();
             assert_eq!((dirs[0].replicas.len(), gone.len()), if stays { (1, 0) } else { (0, 1) });
         }
     }

@@ -1,4 +1,4 @@
-//! What stands in log directories, without locking or changing them.
+//! Inspection of log directories without locking or changing them.
 
 use std::fmt;
 use std::path::{Path, PathBuf};
@@ -8,27 +8,27 @@ use ottla_storage::io::Disk;
 use ottla_storage::layout::META_PROPERTIES;
 use ottla_storage::log_dir::{MetaProperties, MetaPropertiesError};
 
-/// What log directories hold. Displays what `kafka-storage info` prints.
+/// A summary of log directories. Its `Display` output is that of `kafka-storage info`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct StorageInfo {
     /// The directories that exist.
     pub directories: Vec<PathBuf>,
-    /// What the first of them that is formatted says of itself.
+    /// The `meta.properties` of the first formatted directory.
     pub metadata: Option<MetaProperties>,
-    /// What is wrong. The command exits with 1 if anything is.
+    /// The problems found. The command exits with 1 if there are any.
     pub problems: Vec<String>,
 }
 
-/// Whose a log directory is.
+/// The cluster and node that a log directory belongs to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StoredIdentity {
-    /// The cluster.
+    /// The cluster id.
     pub cluster_id: String,
-    /// The node.
+    /// The node id.
     pub node_id: BrokerId,
 }
 
-/// Looks at log directories, in the order of their paths.
+/// Inspects log directories, in the order of their paths.
 #[must_use]
 pub fn info(disk: &dyn Disk, directories: &[PathBuf]) -> StorageInfo {
     let mut sorted = directories.to_vec();
@@ -37,7 +37,7 @@ pub fn info(disk: &dyn Disk, directories: &[PathBuf]) -> StorageInfo {
     let mut info = StorageInfo::default();
     for path in sorted {
         match disk.list(&path) {
-            Ok(_) => info.look_at(disk, path),
+            Ok(_) => info.inspect(disk, path),
             Err(error) if error.is_not_found() => {
                 info.problems.push(format!("{} does not exist", path.display()))
             }
@@ -54,7 +54,8 @@ pub fn info(disk: &dyn Disk, directories: &[PathBuf]) -> StorageInfo {
     info
 }
 
-/// Whose the directory is, or `None` if it is not formatted. For a node that is started with nothing but a directory.
+/// Returns the ids in a directory's `meta.properties`, or `None` if it is not formatted. Used to start a node
+/// from a directory alone.
 pub fn stored_identity(
     disk: &dyn Disk,
     directory: &Path,
@@ -66,7 +67,7 @@ pub fn stored_identity(
 }
 
 impl StorageInfo {
-    fn look_at(&mut self, disk: &dyn Disk, path: PathBuf) {
+    fn inspect(&mut self, disk: &dyn Disk, path: PathBuf) {
         let file = path.join(META_PROPERTIES);
         match MetaProperties::read(disk, &file) {
             Ok(None) => self.problems.push(format!("{} is not formatted.", path.display())),

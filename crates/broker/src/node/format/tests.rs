@@ -1,4 +1,4 @@
-//! Formatting, and what it refuses.
+//! Tests of formatting.
 
 use ottla_storage::io::read_file;
 use ottla_storage::io::simulated::{SimulatedDisk, Survival};
@@ -31,7 +31,7 @@ fn read(disk: &Arc<dyn Disk>, path: &str) -> Option<Vec<u8>> {
 }
 
 #[test]
-fn a_dynamic_quorum_of_one_names_itself_in_the_first_snapshot() {
+fn standalone_quorum_is_written_to_bootstrap_snapshot() {
     let disk = SimulatedDisk::new(0).shared();
     let formatted = format(&disk, &options(&["/a", "/b"]), NOW, 1).unwrap();
     let kinds: Vec<_> =
@@ -50,7 +50,7 @@ fn a_dynamic_quorum_of_one_names_itself_in_the_first_snapshot() {
 }
 
 #[test]
-fn a_static_quorum_leaves_no_snapshot() {
+fn static_quorum_writes_no_snapshot() {
     let disk = SimulatedDisk::new(0).shared();
     let options = FormatOptions { quorum: InitialQuorum::Static, ..options(&["/a"]) };
     format(&disk, &options, NOW, 1).unwrap();
@@ -67,14 +67,14 @@ fn a_static_quorum_leaves_no_snapshot() {
 }
 
 #[test]
-fn formatted_directories_are_refused_or_left_alone() {
+fn formatted_directories_are_rejected_or_skipped() {
     let disk = SimulatedDisk::new(0).shared();
     format(&disk, &options(&["/a"]), NOW, 1).unwrap();
     let before = read(&disk, "/a/meta.properties");
     let again = format(&disk, &options(&["/a", "/b"]), NOW, 2);
     assert!(matches!(again, Err(FormatError::AlreadyFormatted(path)) if path == Path::new("/a")));
     assert_eq!(read(&disk, "/b/meta.properties"), None);
-    // Without a cluster id the others join the cluster of those that are formatted.
+    // Without a cluster id, new directories get that of the formatted ones.
     let more = FormatOptions { ignore_formatted: true, cluster_id: None, ..options(&["/a", "/b"]) };
     let formatted = format(&disk, &more, NOW, 2).unwrap();
     assert_eq!((formatted.cluster_id.as_str(), formatted.directories.len()), (CLUSTER, 1));
@@ -84,7 +84,7 @@ fn formatted_directories_are_refused_or_left_alone() {
 }
 
 #[test]
-fn directories_of_another_cluster_or_node_are_refused() {
+fn directories_of_another_cluster_or_node_are_rejected() {
     let disk = SimulatedDisk::new(0).shared();
     format(&disk, &options(&["/a"]), NOW, 1).unwrap();
     let other =
@@ -95,7 +95,7 @@ fn directories_of_another_cluster_or_node_are_refused() {
 }
 
 #[test]
-fn kraft_version_goes_with_the_quorum() {
+fn kraft_version_must_match_quorum_kind() {
     let with = |quorum, level| {
         let features = BTreeMap::from([("kraft.version".to_string(), level)]);
         let disk = SimulatedDisk::new(0).shared();
@@ -110,7 +110,7 @@ fn kraft_version_goes_with_the_quorum() {
 }
 
 #[test]
-fn the_metadata_directory_of_a_listed_controller_gets_its_listed_id() {
+fn metadata_directory_of_initial_controller_gets_listed_id() {
     let listed = DirectoryId("8iDmb7qXRf6M6K97rN1vHg".parse().unwrap());
     let controller =
         |id, directory| (ReplicaKey { id: BrokerId(id), directory_id: Some(directory) }, endpoint());
@@ -122,29 +122,29 @@ fn the_metadata_directory_of_a_listed_controller_gets_its_listed_id() {
 }
 
 #[test]
-fn a_crash_at_any_operation_leaves_directories_that_can_be_formatted_again() {
+fn formatting_can_be_repeated_after_crash_at_any_operation() {
     let operations = {
         let disk = SimulatedDisk::new(0);
         format(&disk.shared(), &options(&["/a", "/b"]), NOW, 1).unwrap();
         disk.operations()
     };
-    let survivals =
+    let crash_modes =
         [Survival::Everything, Survival::Nothing, Survival::Prefix, Survival::Sectors { size: 512 }];
-    for (at, survival) in (0..operations).flat_map(|at| survivals.map(|survival| (at, survival))) {
+    for (at, crash_mode) in (0..operations).flat_map(|at| crash_modes.map(|crash_mode| (at, crash_mode))) {
         let disk = SimulatedDisk::new(at);
         disk.cut_power_at(at, 7);
         let _ = format(&disk.shared(), &options(&["/a", "/b"]), NOW, 1);
-        disk.crash(survival);
+        disk.crash(crash_mode);
         let again = FormatOptions { ignore_formatted: true, ..options(&["/a", "/b"]) };
         let formatted = format(&disk.shared(), &again, NOW, 2);
-        formatted.unwrap_or_else(|error| panic!("crash at {at}, {survival:?}: {error}"));
+        formatted.unwrap_or_else(|error| panic!("crash at {at}, {crash_mode:?}: {error}"));
         let problems = info(&*disk.shared(), &["/a".into(), "/b".into()]).problems;
-        assert_eq!(problems, Vec::<String>::new(), "crash at {at}, {survival:?}");
+        assert_eq!(problems, Vec::<String>::new(), "crash at {at}, {crash_mode:?}");
     }
 }
 
 #[test]
-fn scram_credentials_stand_behind_the_features_in_the_bootstrap_records() {
+fn scram_credentials_follow_features_in_bootstrap_records() {
     let disk = SimulatedDisk::new(0).shared();
     let credential = UserScramCredentialRecord { name: "alice".into(), mechanism: 1, ..Default::default() };
     let with = FormatOptions { scram_credentials: vec![credential.clone()], ..options(&["/a"]) };

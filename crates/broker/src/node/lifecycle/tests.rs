@@ -1,4 +1,4 @@
-//! Brokers and a controller talk with each other, in virtual time.
+//! Tests of broker lifecycles against a real controller, in virtual time.
 
 use ottla_metadata::bootstrap::BootstrapMetadata;
 use ottla_metadata::controller::{Controller, ControllerConfig, Outcome};
@@ -39,12 +39,12 @@ fn registration(id: i32, incarnation: u128) -> BrokerRegistrationRequest {
     }
 }
 
-/// A controller, and brokers that speak with it whenever they are due. Every record is committed and read at once.
+/// A controller and its brokers. Every record is committed and read immediately.
 struct Cluster {
     controller: Controller,
     next_offset: Offset,
     now: Monotonic,
-    /// By index. `None` is silent: it was killed, or paused.
+    /// The brokers by index; `None` is a killed or paused broker.
     brokers: Vec<Option<Lifecycle>>,
     events: Vec<(usize, LifecycleEvent)>,
     is_reachable: bool,
@@ -101,7 +101,7 @@ impl Cluster {
         outcome.response
     }
 
-    fn answer(&mut self, request: &LifecycleRequest) -> LifecycleResponse {
+    fn handle(&mut self, request: &LifecycleRequest) -> LifecycleResponse {
         let now = Now { wall: Timestamp(1), mono: self.now };
         let offset = self.next_offset;
         match request {
@@ -121,12 +121,12 @@ impl Cluster {
         }
     }
 
-    /// Lets time pass, and everybody speak when he is due.
+    /// Advances the clock, sending each request when it is due.
     fn run(&mut self, time: Duration) {
         let end = self.now + time;
         loop {
             for index in 0..self.brokers.len() {
-                self.speak(index);
+                self.send_due_requests(index);
             }
             while {
                 let outcome = self.controller.upkeep(self.now);
@@ -134,7 +134,7 @@ impl Cluster {
             } {}
             let deadlines = self.brokers.iter().flatten().map(Lifecycle::poll_deadline);
             let next = deadlines.chain([self.controller.next_upkeep()]).min().unwrap();
-            // A session has ended when its timeout has passed, not when it is reached.
+            // A session expires after its timeout, not at it.
             self.now = next.max(self.now + Duration::from_millis(1));
             if self.now > end {
                 self.now = end;
@@ -143,16 +143,16 @@ impl Cluster {
         }
     }
 
-    fn speak(&mut self, index: usize) {
+    fn send_due_requests(&mut self, index: usize) {
         let Some(mut broker) = self.brokers[index].take() else { return };
         let offset = self.next_offset.plus(-1);
         self.events.extend(broker.tick(self.now).map(|event| (index, event)));
         while let Some(request) = broker.poll_request(offset, self.now) {
             if self.is_reachable {
-                let response = self.answer(&request);
-                self.events.extend(broker.answered(&response, self.now).map(|event| (index, event)));
+                let response = self.handle(&request);
+                self.events.extend(broker.on_response(&response, self.now).map(|event| (index, event)));
             } else {
-                broker.failed(self.now);
+                broker.on_failure(self.now);
             }
         }
         self.brokers[index] = Some(broker);
@@ -162,7 +162,7 @@ impl Cluster {
         self.brokers[index].as_mut().unwrap()
     }
 
-    /// A topic with one partition on these brokers.
+    /// Creates a topic with one partition on these brokers.
     fn create(&mut self, name: &str, replicas: &[i32]) {
         let assignment = CreatableReplicaAssignment { partition_index: 0, broker_ids: replicas.to_vec() };
         let topic = CreatableTopic {
@@ -188,7 +188,7 @@ impl Cluster {
 }
 
 #[test]
-fn a_broker_registers_catches_up_and_is_unfenced_within_milliseconds() {
+fn broker_registers_catches_up_and_is_unfenced_within_milliseconds() {
     let mut cluster = Cluster::new(1);
     cluster.run(Duration::from_millis(50));
     let broker_epoch = cluster.broker(0).broker_epoch().unwrap();
@@ -201,7 +201,7 @@ fn a_broker_registers_catches_up_and_is_unfenced_within_milliseconds() {
 }
 
 #[test]
-fn a_broker_is_not_unfenced_before_its_logs_are_open() {
+fn broker_is_not_unfenced_before_logs_are_open() {
     let mut cluster = Cluster::new(0);
     cluster.start(0, 1);
     cluster.broker(0).is_ready = false;
@@ -214,7 +214,7 @@ fn a_broker_is_not_unfenced_before_its_logs_are_open() {
 }
 
 #[test]
-fn a_paused_broker_is_fenced_when_its_session_ends_and_comes_back_when_it_speaks_again() {
+fn paused_broker_is_fenced_on_session_expiry_and_unfenced_on_next_heartbeat() {
     let mut cluster = Cluster::new(3);
     cluster.run(Duration::from_secs(1));
     cluster.create("a", &[0, 1, 2]);
@@ -227,12 +227,12 @@ fn a_paused_broker_is_fenced_when_its_session_ends_and_comes_back_when_it_speaks
     cluster.brokers[0] = paused;
     cluster.run(Duration::from_millis(50));
     assert!(!cluster.controller.image().cluster.broker(BrokerId(0)).unwrap().fenced);
-    // It was unfenced by the very heartbeat that told it: there is nothing to tell.
+    // The first heartbeat after the pause unfenced the broker, so it never saw itself fenced.
     assert_eq!(cluster.take_events(), []);
 }
 
 #[test]
-fn leaders_move_before_a_broker_stops() {
+fn controlled_shutdown_moves_leaders_first() {
     let mut cluster = Cluster::new(3);
     cluster.run(Duration::from_secs(1));
     cluster.create("a", &[0, 1, 2]);
@@ -241,18 +241,18 @@ fn leaders_move_before_a_broker_stops() {
     assert_eq!(cluster.broker(0).begin_shutdown(now), None);
     cluster.run(Duration::from_millis(1));
     assert_eq!((cluster.leader("a"), cluster.take_events()), (1, vec![]));
-    // The others have told the controller that they know, at their next heartbeat at the latest.
+    // The other brokers acknowledge the change with their next heartbeat at the latest.
     cluster.run(CONFIG.heartbeat_interval + SHUTDOWN_INTERVAL);
     assert_eq!(cluster.take_events(), [(0, LifecycleEvent::ShutDown)]);
     assert!(cluster.controller.image().cluster.broker(BrokerId(0)).unwrap().fenced);
-    // The next life need not wait for a session to end.
+    // The next incarnation need not wait for a session to expire.
     cluster.start(0, 99);
     cluster.run(Duration::from_millis(50));
     assert_eq!(cluster.broker(0).state(), LifecycleState::Running);
 }
 
 #[test]
-fn another_life_of_a_killed_broker_waits_until_the_session_of_the_former_one_has_ended() {
+fn new_incarnation_of_killed_broker_waits_for_session_expiry() {
     let mut cluster = Cluster::new(2);
     cluster.run(Duration::from_secs(1));
     cluster.start(0, 99);
@@ -263,7 +263,7 @@ fn another_life_of_a_killed_broker_waits_until_the_session_of_the_former_one_has
 }
 
 #[test]
-fn without_a_controller_a_starting_broker_gives_up_and_a_running_one_goes_on() {
+fn without_controller_starting_broker_times_out_and_running_broker_continues() {
     let mut cluster = Cluster::new(1);
     cluster.run(Duration::from_secs(1));
     cluster.take_events();
@@ -273,27 +273,27 @@ fn without_a_controller_a_starting_broker_gives_up_and_a_running_one_goes_on() {
     let code = ErrorCode::NETWORK_EXCEPTION;
     assert_eq!(cluster.take_events(), [(1, LifecycleEvent::RegistrationTimedOut(code))]);
     assert_eq!(cluster.broker(0).state(), LifecycleState::Running);
-    // The controller fenced it meanwhile, and takes it back.
+    // The controller has fenced the broker in the meantime, and unfences it again.
     cluster.is_reachable = true;
     cluster.run(Duration::from_secs(10));
     assert!(!cluster.controller.image().cluster.broker(BrokerId(0)).unwrap().fenced);
 }
 
 #[test]
-fn a_failed_directory_is_told_at_once_and_remembered_as_told() {
+fn failed_directory_is_reported_at_once_and_acknowledged() {
     let mut cluster = Cluster::new(2);
     cluster.run(Duration::from_secs(1));
     cluster.create("a", &[0, 1]);
     let now = cluster.now;
     cluster.broker(0).directory_failed(Uuid::from_u128(1000), now);
-    assert!(!cluster.broker(0).knows_all_failures());
+    assert!(!cluster.broker(0).are_failures_acknowledged());
     cluster.run(Duration::from_millis(1));
-    assert!(cluster.broker(0).knows_all_failures());
+    assert!(cluster.broker(0).are_failures_acknowledged());
     assert_eq!(cluster.leader("a"), 1);
 }
 
 #[test]
-fn a_broker_that_was_unregistered_registers_again() {
+fn unregistered_broker_registers_again() {
     let mut cluster = Cluster::new(1);
     cluster.run(Duration::from_secs(1));
     let first = cluster.broker(0).broker_epoch();
@@ -307,66 +307,66 @@ fn a_broker_that_was_unregistered_registers_again() {
 }
 
 #[test]
-fn what_is_urgent_follows_the_message_that_is_under_way() {
+fn urgent_request_follows_in_flight_request_immediately() {
     let now = Monotonic(1);
     let mut broker = Lifecycle::new(CONFIG, registration(0, 1), now, 1);
     assert!(matches!(broker.poll_request(Offset(0), now), Some(LifecycleRequest::Register(_))));
     assert_eq!(broker.poll_request(Offset(0), now), None);
     let registered = BrokerRegistrationResponse { broker_epoch: 5, ..Default::default() };
-    broker.answered(&LifecycleResponse::Registered(registered), now);
+    broker.on_response(&LifecycleResponse::Registered(registered), now);
     assert!(matches!(broker.poll_request(Offset(0), now), Some(LifecycleRequest::Heartbeat(_))));
     broker.ready_to_unfence(now);
     let caught_up = BrokerHeartbeatResponse { is_caught_up: true, is_fenced: true, ..Default::default() };
-    broker.answered(&LifecycleResponse::Heartbeat(caught_up), now);
+    broker.on_response(&LifecycleResponse::Heartbeat(caught_up), now);
     let next = broker.poll_request(Offset(0), now);
     assert!(matches!(next, Some(LifecycleRequest::Heartbeat(heartbeat)) if !heartbeat.want_fence));
 }
 
 #[test]
-fn what_failed_before_the_broker_is_ready_is_remembered_as_told() {
+fn directory_failure_before_logs_are_open_is_acknowledged() {
     let now = Monotonic(1);
     let mut broker = Lifecycle::new(CONFIG, registration(0, 1), now, 1);
     broker.poll_request(Offset(0), now);
     let registered = BrokerRegistrationResponse { broker_epoch: 5, ..Default::default() };
-    broker.answered(&LifecycleResponse::Registered(registered), now);
+    broker.on_response(&LifecycleResponse::Registered(registered), now);
     assert!(broker.has_online_directory());
     for directory in registration(0, 1).log_dirs {
         broker.directory_failed(directory, now);
     }
-    assert!(!broker.has_online_directory() && !broker.knows_all_failures());
+    assert!(!broker.has_online_directory() && !broker.are_failures_acknowledged());
     broker.poll_request(Offset(0), now);
     let fenced = BrokerHeartbeatResponse { is_fenced: true, ..Default::default() };
-    broker.answered(&LifecycleResponse::Heartbeat(fenced), now);
-    assert!(broker.knows_all_failures());
+    broker.on_response(&LifecycleResponse::Heartbeat(fenced), now);
+    assert!(broker.are_failures_acknowledged());
 }
 
-/// The unfencing is an election: what lies in a directory that failed must not be given to this broker.
+/// Unfencing elects leaders, and a replica in a failed directory must not be elected.
 #[test]
-fn a_broker_is_unfenced_when_the_controller_knows_which_directories_failed() {
+fn unfencing_is_requested_after_failed_directories_are_acknowledged() {
     let now = Monotonic(1);
     let mut broker = Lifecycle::new(CONFIG, registration(0, 1), now, 1);
     broker.poll_request(Offset(0), now);
     let registered = BrokerRegistrationResponse { broker_epoch: 5, ..Default::default() };
-    broker.answered(&LifecycleResponse::Registered(registered), now);
+    broker.on_response(&LifecycleResponse::Registered(registered), now);
     broker.directory_failed(Uuid::from_u128(1000), now);
     broker.ready_to_unfence(now);
-    let mut wishes = Vec::new();
+    let mut heartbeats = Vec::new();
     for _ in 0..2 {
         let Some(LifecycleRequest::Heartbeat(heartbeat)) = broker.poll_request(Offset(0), now) else { break };
-        wishes.push((heartbeat.offline_log_dirs.len(), heartbeat.want_fence));
+        heartbeats.push((heartbeat.offline_log_dirs.len(), heartbeat.want_fence));
         let caught_up = BrokerHeartbeatResponse { is_caught_up: true, is_fenced: true, ..Default::default() };
-        broker.answered(&LifecycleResponse::Heartbeat(caught_up), now);
+        broker.on_response(&LifecycleResponse::Heartbeat(caught_up), now);
     }
-    assert_eq!(wishes, [(1, true), (1, false)], "one at once after the other");
+    assert_eq!(heartbeats, [(1, true), (1, false)], "the second heartbeat follows immediately");
 }
 
 #[test]
-fn backoff_after_many_failures_stays_near_half_a_second() {
+fn backoff_after_many_failures_stays_near_half_second() {
     let mut now = Monotonic(0);
     let mut broker = Lifecycle::new(CONFIG, registration(1, 1), now, 1);
     for _ in 0..20 {
         assert!(broker.poll_request(Offset::ZERO, now).is_some());
-        broker.failed(now);
+        broker.on_failure(now);
         let wait = broker.poll_deadline().since(now);
         assert!(wait <= Duration::from_millis(600), "{wait:?}");
         now = now + wait;
@@ -374,7 +374,7 @@ fn backoff_after_many_failures_stays_near_half_a_second() {
 }
 
 #[test]
-fn a_directory_failure_times_out_unless_the_controller_acknowledges_it() {
+fn directory_failure_times_out_unless_acknowledged() {
     for (is_reachable, expected) in
         [(true, vec![]), (false, vec![(0, LifecycleEvent::DirectoryFailureTimedOut)])]
     {
@@ -395,7 +395,7 @@ fn a_directory_failure_times_out_unless_the_controller_acknowledges_it() {
 }
 
 #[test]
-fn session_expires_one_timeout_after_the_last_successful_heartbeat() {
+fn session_expires_one_timeout_after_last_successful_heartbeat() {
     let mut cluster = Cluster::new(1);
     let expires_at = |cluster: &Cluster| cluster.brokers[0].as_ref().unwrap().session_expires_at();
     cluster.run(Duration::from_secs(30));

@@ -1,4 +1,4 @@
-//! Requests about access control entries that are not even answered.
+//! Detection of malformed ACL requests, which get no response.
 //!
 //! Source: the constructors of Kafka's `CreateAclsRequest`, `DeleteAclsRequest` and `DescribeAclsRequest`.
 
@@ -11,10 +11,10 @@ use ottla_protocol::wire::Reader;
 
 use crate::message::NodeRequest;
 
-/// What a client sends for a type of resource or pattern, an operation or a permission that it does not know itself.
+/// The wire value of an unknown resource type, pattern type, operation or permission.
 const UNKNOWN: i8 = 0;
 
-/// Whether the request is about access control entries, and cannot be read or has an [`UNKNOWN`]: its connection is closed.
+/// Returns `true` if an ACL request cannot be decoded or contains [`UNKNOWN`]. Its connection is then closed.
 pub(super) fn is_malformed(request: &NodeRequest) -> bool {
     match request.context.api_key {
         ApiKey::CreateAcls => has_unknown(request, |body: CreateAclsRequest| {

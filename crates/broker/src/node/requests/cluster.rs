@@ -1,5 +1,5 @@
-//! What brokers and controllers ask of the active controller: to be registered, to be known alive, and to have changes of
-//! their partitions decided. Served on the controller's listeners.
+//! Requests from brokers and controllers to the active controller: registrations, heartbeats and partition
+//! changes. They are served on the controller listeners.
 //!
 //! Source: Kafka `ControllerApis`.
 
@@ -14,11 +14,11 @@ use ottla_protocol::wire::Reader;
 
 use super::super::control_plane::with_context;
 use super::super::{Node, NodeFailure};
-use super::{Answer, TIMEOUT_DEFAULT, Waiting, refusal, respond, response_frame};
+use super::{Completion, DelayedResponse, TIMEOUT_DEFAULT, error_response, respond, response_frame};
 use crate::message::NodeRequest;
 
 impl Node {
-    /// Decides what another node asks.
+    /// Handles a request from another node.
     pub(super) fn cluster_request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         match request.context.api_key {
             ApiKey::BrokerRegistration => self.register_broker(request),
@@ -45,25 +45,25 @@ impl Node {
         let now = self.now.mono;
         let mut registered = None;
         let (origin, mut cluster_id) = (request.context.clone(), None);
-        // The only controller's own broker sends no heartbeats, and is alive as long as this process.
-        let local_broker = self.member.is_none().then_some(self.identity.node_id);
-        let suspicions = std::mem::take(&mut self.suspicions);
-        let changed = self.change(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
+        // In single-node mode the local broker sends no heartbeats, and is alive as long as this process.
+        let local_broker = self.controller_channel.is_none().then_some(self.identity.node_id);
+        let failure_detector = std::mem::take(&mut self.failure_detector);
+        let changed = self.decide_mut(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
             let id = BrokerId(body.broker_id);
             cluster_id = Some(body.cluster_id.clone());
             if local_broker == Some(id) {
                 controller.broker_registered(id, now);
-            } else if !suspicions.is_connected(id) && controller.succeeds_itself(body) {
-                tracing::info!(broker = %id, "the broker's former life is over: it has its directories again");
+            } else if !failure_detector.is_connected(id) && controller.succeeds_itself(body) {
+                tracing::info!(broker = %id, "broker restarted with the same directories; ending its previous session");
                 controller.end_session(id);
             }
             let outcome = controller.register_broker(body, next_offset, context);
             registered = (outcome.response.error_code == 0).then_some(id);
             outcome
         });
-        self.suspicions = suspicions;
+        self.failure_detector = failure_detector;
         changed?;
-        self.control().quorum.mismatches.check_request(&origin, cluster_id.as_deref(), now);
+        self.control().metadata_log.mismatches.check_request(&origin, cluster_id.as_deref(), now);
         if let Some(id) = registered {
             self.control().controller.broker_registered(id, now);
         }
@@ -72,21 +72,21 @@ impl Node {
 
     fn broker_heartbeat(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let connection = request.request.connection;
-        let mut speaker = None;
-        self.change(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
+        let mut sender = None;
+        self.decide_mut(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
             let outcome = controller.broker_heartbeat(body, context);
-            speaker = (outcome.response.error_code == 0).then_some(BrokerId(body.broker_id));
+            sender = (outcome.response.error_code == 0).then_some(BrokerId(body.broker_id));
             outcome
         })?;
-        if let Some(broker) = speaker {
-            self.heard_of(broker, connection);
+        if let Some(broker) = sender {
+            self.on_heartbeat(broker, connection);
         }
         Ok(())
     }
 
-    /// Decides a request that concerns what the controller knows beside the log. The response waits for everything that
-    /// the decision may have seen.
-    fn change<R: Request>(
+    /// Decides a request that also changes the controller's unlogged state, such as broker sessions. The
+    /// response waits until every record that the decision may have seen is committed.
+    fn decide_mut<R: Request>(
         &mut self,
         request: NodeRequest,
         decide: impl FnOnce(&mut Controller, Offset, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
@@ -98,12 +98,12 @@ impl Node {
         };
         let (now, seed) = (self.now, self.random.next_u64());
         let control = self.control();
-        let next_offset = control.quorum.next_offset();
+        let next_offset = control.metadata_log.next_offset();
         let controller = &mut control.controller;
         let outcome =
             with_context(now, seed, version, |context| decide(controller, next_offset, &body, context));
         let Some((response, end_offset)) = self.append(outcome) else {
-            let frame = refusal::frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
+            let frame = error_response::frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
@@ -111,8 +111,12 @@ impl Node {
             self.effects.push_back(respond(&request, None));
             return Ok(());
         };
-        let answer = Answer::Respond { request, frame };
-        self.wait(Waiting { end_offset, deadline: now.mono + TIMEOUT_DEFAULT, answer });
+        let completion = Completion::Respond { request, frame };
+        self.respond_after_commit(DelayedResponse {
+            end_offset,
+            deadline: now.mono + TIMEOUT_DEFAULT,
+            completion,
+        });
         Ok(())
     }
 }

@@ -1,4 +1,5 @@
-//! AlterConfigs and IncrementalAlterConfigs: what the broker itself refuses before the controller decides on the rest.
+//! AlterConfigs and IncrementalAlterConfigs: the broker validates its own resources before the controller
+//! decides on the rest.
 //!
 //! Source: Kafka `ConfigAdminManager`, `RuntimeLoggerManager`.
 
@@ -29,8 +30,8 @@ use crate::config::log_levels::{LevelChange, LogLevels};
 const OPERATIONS: [&str; 4] = ["SET", "DELETE", "APPEND", "SUBTRACT"];
 const DELETE: i8 = 1;
 
-/// Whether this broker responds to an IncrementalAlterConfigs without the controller: the request is about its loggers
-/// or about another broker, or it has broker configs that this broker rejects.
+/// Returns `true` if this broker responds to an IncrementalAlterConfigs without the controller: the request
+/// is about its loggers or about another broker, or it has broker configs that this broker rejects.
 pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, local: &Local) -> bool {
     let is_local = |resource: &AlterConfigsResource| {
         resource.resource_type == ConfigResourceType::BrokerLogger.id()
@@ -46,7 +47,8 @@ pub(super) fn is_for_broker_alone(request: &IncrementalAlterConfigsRequest, loca
         || request.resources.iter().any(is_rejected)
 }
 
-/// Whether this broker rejects the broker configs of an AlterConfigs, and so responds without the controller.
+/// Returns `true` if this broker rejects the broker configs of an AlterConfigs, and so responds without the
+/// controller.
 pub(super) fn is_rejected_by_broker(request: &AlterConfigsRequest, local: &Local) -> bool {
     let mut first = first_of_each();
     request.resources.iter().any(|resource| {
@@ -73,40 +75,41 @@ pub(super) fn alter_configs(
     let keys =
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let repeated = repeated(keys);
-    let verdict = |resource: &LegacyResource| {
+    let checked = |resource: &LegacyResource| {
         check_appears_once(&repeated, resource.resource_type, &resource.resource_name)?;
         local.check_legacy(resource)?;
         local.check_is_active()
     };
-    let verdicts: Vec<_> = request.resources.iter().map(verdict).collect();
+    let results: Vec<_> = request.resources.iter().map(checked).collect();
     let rest = AlterConfigsRequest {
-        resources: kept(&request.resources, &verdicts),
+        resources: kept(&request.resources, &results),
         validate_only: request.validate_only,
     };
     let outcome = controller.alter_configs(&rest, context);
     let mut decided = outcome.response.responses.into_iter();
-    let response = |(resource, verdict): (&LegacyResource, Result<(), ApiError>)| {
-        let (error_code, error_message) = match verdict {
+    let response = |(resource, checked): (&LegacyResource, Result<(), ApiError>)| {
+        let (error_code, error_message) = match checked {
             Ok(()) => decided
                 .next()
                 .map(|response| (response.error_code, response.error_message))
                 .unwrap_or_default(),
-            refused => code_and_message(&refused),
+            rejected => code_and_message(&rejected),
         };
         let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
         LegacyResponse { error_code, error_message, resource_type, resource_name }
     };
-    let responses = request.resources.iter().zip(verdicts).map(response).collect();
+    let responses = request.resources.iter().zip(results).map(response).collect();
     let response = AlterConfigsResponse { throttle_time_ms: 0, responses };
     Outcome { records: outcome.records, response, atomic: outcome.atomic }
 }
 
-/// What of a request's subjects is this broker's own.
+/// The node's own state, against which config changes are validated.
 pub(super) struct Local {
     pub(super) node_id: BrokerId,
-    /// Whether a client has asked this broker, and not another broker the controller.
-    pub(super) is_asked_itself: bool,
-    /// Whether this node is the active controller.
+    /// `true` if a client sent the request directly to this broker; `false` if it was forwarded or came on a
+    /// controller listener.
+    pub(super) is_from_client: bool,
+    /// `true` if this node is the active controller.
     pub(super) is_active: bool,
     pub(super) layers: ConfigLayers,
     pub(super) log_levels: Arc<LogLevels>,
@@ -121,7 +124,7 @@ impl Local {
         Ok(())
     }
 
-    /// The same for AlterConfigs, whose values replace all values of the resource.
+    /// Like [`Self::check`], for AlterConfigs, whose values replace all values of the resource.
     fn check_legacy(&self, resource: &LegacyResource) -> Result<(), ApiError> {
         if self.validates(resource.resource_type, &resource.resource_name)? {
             // The controller rejects null values.
@@ -134,9 +137,9 @@ impl Local {
     /// Returns `true` if this node must validate the resource: it is the node itself, or a client sent the
     /// cluster default to this broker. Errors: a client sent this broker the configs of another one.
     fn validates(&self, resource_type: i8, name: &str) -> Result<bool, ApiError> {
-        check_broker(resource_type, name, self.is_asked_itself.then_some(self.node_id))?;
+        check_broker(resource_type, name, self.is_from_client.then_some(self.node_id))?;
         Ok(resource_type == ConfigResourceType::Broker.id()
-            && (self.is_asked_itself || name.parse() == Ok(self.node_id.0)))
+            && (self.is_from_client || name.parse() == Ok(self.node_id.0)))
     }
 
     /// A request with rejected broker configs is not forwarded, so its other resources fail too.
@@ -150,7 +153,7 @@ impl Local {
     }
 }
 
-/// Decides an IncrementalAlterConfigs request. Levels of loggers change at once: no log keeps them.
+/// Decides an IncrementalAlterConfigs request. Logger levels change at once and are not persisted.
 pub(super) fn incremental_alter_configs(
     controller: &Controller,
     local: &Local,
@@ -160,49 +163,49 @@ pub(super) fn incremental_alter_configs(
     let keys =
         request.resources.iter().map(|resource| (resource.resource_type, resource.resource_name.as_str()));
     let repeated = repeated(keys);
-    let verdict = |resource: &AlterConfigsResource| {
+    let checked = |resource: &AlterConfigsResource| {
         let (kind, name) = (resource.resource_type, resource.resource_name.as_str());
-        if let Err(refusal) = check_appears_once(&repeated, kind, name) {
-            return Verdict::Done(Err(refusal));
+        if let Err(error) = check_appears_once(&repeated, kind, name) {
+            return Preprocessed::Done(Err(error));
         }
         if kind == ConfigResourceType::BrokerLogger.id() {
-            return Verdict::Done(alter_loggers(local, resource, request.validate_only));
+            return Preprocessed::Done(alter_loggers(local, resource, request.validate_only));
         }
         local
             .check(resource)
             .and_then(|()| local.check_is_active())
-            .map_or_else(|refusal| Verdict::Done(Err(refusal)), |()| Verdict::Controllers)
+            .map_or_else(|error| Preprocessed::Done(Err(error)), |()| Preprocessed::ForController)
     };
-    let verdicts: Vec<_> = request.resources.iter().map(verdict).collect();
-    let others = request.resources.iter().zip(&verdicts);
-    let others = others.filter(|(_, verdict)| matches!(verdict, Verdict::Controllers));
+    let results: Vec<_> = request.resources.iter().map(checked).collect();
+    let others = request.resources.iter().zip(&results);
+    let others = others.filter(|(_, checked)| matches!(checked, Preprocessed::ForController));
     let rest = IncrementalAlterConfigsRequest {
         resources: others.map(|(resource, _)| resource.clone()).collect(),
         validate_only: request.validate_only,
     };
     let outcome = controller.incremental_alter_configs(&rest, context);
     let mut decided = outcome.response.responses.into_iter();
-    let response = |(resource, verdict): (&AlterConfigsResource, Verdict)| {
-        let (error_code, error_message) = match verdict {
-            Verdict::Controllers => decided
+    let response = |(resource, checked): (&AlterConfigsResource, Preprocessed)| {
+        let (error_code, error_message) = match checked {
+            Preprocessed::ForController => decided
                 .next()
                 .map(|response| (response.error_code, response.error_message))
                 .unwrap_or_default(),
-            Verdict::Done(result) => code_and_message(&result),
+            Preprocessed::Done(result) => code_and_message(&result),
         };
         let (resource_type, resource_name) = (resource.resource_type, resource.resource_name.clone());
         IncrementalResponse { error_code, error_message, resource_type, resource_name }
     };
-    let responses = request.resources.iter().zip(verdicts).map(response).collect();
+    let responses = request.resources.iter().zip(results).map(response).collect();
     let response = IncrementalAlterConfigsResponse { throttle_time_ms: 0, responses };
     Outcome { records: outcome.records, response, atomic: outcome.atomic }
 }
 
-/// Who decides on a resource.
-enum Verdict {
-    /// The controller.
-    Controllers,
-    /// This broker, which has.
+/// The result of the broker's preprocessing of a resource.
+enum Preprocessed {
+    /// The controller decides on the resource.
+    ForController,
+    /// The broker has handled or rejected the resource.
     Done(Result<(), ApiError>),
 }
 
@@ -225,12 +228,13 @@ fn check_appears_once(
     Ok(())
 }
 
-fn kept<T: Clone>(resources: &[T], verdicts: &[Result<(), ApiError>]) -> Vec<T> {
-    let kept = resources.iter().zip(verdicts).filter(|(_, verdict)| verdict.is_ok());
+fn kept<T: Clone>(resources: &[T], results: &[Result<(), ApiError>]) -> Vec<T> {
+    let kept = resources.iter().zip(results).filter(|(_, checked)| checked.is_ok());
     kept.map(|(resource, _)| resource.clone()).collect()
 }
 
-/// A broker takes configs for itself and for all brokers, but not for another one; the controller takes them for any.
+/// Checks the name of a broker resource. A broker (`node_id` is `Some`) accepts only its own id and the
+/// cluster default; the controller accepts any id.
 fn check_broker(resource_type: i8, name: &str, node_id: Option<BrokerId>) -> Result<(), ApiError> {
     if resource_type != ConfigResourceType::Broker.id() || name.is_empty() {
         return Ok(());
@@ -247,7 +251,7 @@ fn check_broker(resource_type: i8, name: &str, node_id: Option<BrokerId>) -> Res
     }
 }
 
-/// All changes of a resource take effect, or none does.
+/// Changes the logger levels of one resource atomically.
 fn alter_loggers(
     local: &Local,
     resource: &AlterConfigsResource,
@@ -281,7 +285,7 @@ fn alter_loggers(
     if !validate_only {
         for (logger, change) in changes {
             local.log_levels.change(logger, change);
-            tracing::warn!(logger, ?change, "the level of a logger is changed");
+            tracing::warn!(logger, ?change, "logger level changed");
         }
     }
     Ok(())

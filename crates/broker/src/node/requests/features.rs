@@ -1,4 +1,4 @@
-//! UpdateFeatures: the controller decides, but for `kraft.version`, which is the quorum's.
+//! UpdateFeatures. The controller decides on all features except `kraft.version`, which the quorum stores.
 
 use ottla_metadata::controller::KRaftFeature;
 use ottla_metadata::features::KRAFT_VERSION;
@@ -19,19 +19,19 @@ impl Node {
             return Ok(());
         };
         let control = self.control();
-        let level = control.quorum.quorum().membership().kraft_version().level();
+        let level = control.metadata_log.quorum().membership().kraft_version().level();
         let update = body.feature_updates.iter().find(|update| update.feature == KRAFT_VERSION);
         let wanted = update.map(|update| update.max_version_level).filter(|wanted| *wanted > level);
-        let refusal = wanted.and_then(|wanted| control.quorum.why_no_upgrade(wanted));
-        let kraft = KRaftFeature { level, refusal };
+        let rejection = wanted.and_then(|wanted| control.metadata_log.upgrade_rejection(wanted));
+        let kraft = KRaftFeature { level, refusal: rejection };
         if let Some(wanted) = wanted.filter(|_| !body.validate_only) {
-            // All features or none: the quorum is upgraded when nothing is refused, and before the record that the response
-            // waits for.
+            // The update is atomic: upgrade the quorum only if no feature is rejected, and before appending
+            // the record that the response waits for.
             let decided = with_context(now, 0, version, |context| {
                 control.controller.update_features(&body, &kraft, context)
             });
             if decided.response.error_code == 0 {
-                control.quorum.upgrade(wanted, now)?;
+                control.metadata_log.upgrade(wanted, now)?;
             }
         }
         // Kafka ignores the timeout of this request.

@@ -1,4 +1,4 @@
-//! What only the quorum knows: its state, and which controller is the active one.
+//! DescribeQuorum and DescribeCluster on controllers, which are served from the quorum's state.
 
 use std::sync::Arc;
 
@@ -16,15 +16,15 @@ impl Node {
         let Some(control) = &self.control else { return };
         let version = request.context.api_version;
         let decoded = DescribeQuorumRequest::decode(&mut Reader::new(&request.body), version);
-        let frame = decoded
-            .ok()
-            .and_then(|body| response_frame(request, &control.quorum.quorum().describe(&body, self.now)));
+        let frame = decoded.ok().and_then(|body| {
+            response_frame(request, &control.metadata_log.quorum().describe(&body, self.now))
+        });
         self.effects.push_back(respond(request, frame));
     }
 
     pub(super) fn describe_controllers(&mut self, request: &NodeRequest) {
         let Some(control) = &self.control else { return };
-        let (leader, image) = (control.quorum.quorum().leader(), Arc::clone(&self.published));
+        let (leader, image) = (control.metadata_log.quorum().leader(), Arc::clone(&self.published));
         let cluster_id = self.identity.cluster_id.clone();
         self.read(request, |body| describe_cluster::controllers(&cluster_id, &image, leader, body));
     }

@@ -7,7 +7,7 @@ use ottla_protocol::messages::list_partition_reassignments_response::{
 };
 use ottla_protocol::types::BrokerId;
 
-/// The reassignments that are under way, of the partitions asked for or of all.
+/// Lists the ongoing reassignments of the requested partitions, or of all partitions.
 pub(super) fn list(
     image: &MetadataImage,
     request: &ListPartitionReassignmentsRequest,
@@ -15,8 +15,10 @@ pub(super) fn list(
     let topics: Vec<_> = match &request.topics {
         None => image.topics.iter().map(|topic| of_topic(topic, topic.partitions.keys())).collect(),
         Some(topics) => {
-            let known = topics.iter().filter_map(|asked| Some((image.topics.by_name(&asked.name)?, asked)));
-            known.map(|(topic, asked)| of_topic(topic, asked.partition_indexes.iter())).collect()
+            let known = topics
+                .iter()
+                .filter_map(|requested| Some((image.topics.by_name(&requested.name)?, requested)));
+            known.map(|(topic, requested)| of_topic(topic, requested.partition_indexes.iter())).collect()
         }
     };
     ListPartitionReassignmentsResponse {

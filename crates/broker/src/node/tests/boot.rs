@@ -1,4 +1,4 @@
-//! Starting: fresh, again, and on directories that are not this node's.
+//! Tests of startup: fresh, after a restart, and on foreign directories.
 
 use std::io::IoSlice;
 
@@ -14,7 +14,7 @@ use ottla_storage::partition_metadata;
 use super::*;
 
 #[test]
-fn a_fresh_node_formats_its_directories_and_is_a_cluster() {
+fn fresh_node_formats_directories_and_forms_cluster() {
     let disk = SimulatedDisk::new(0);
     let harness = Harness::start(&disk, &setup(""), 1);
     assert_eq!(harness.booted.cluster_id, "MkU3OEVBNTcwNTJENDM2Qg");
@@ -29,7 +29,8 @@ fn a_fresh_node_formats_its_directories_and_is_a_cluster() {
     let directory_ids: Vec<_> = harness.booted.log_dirs.iter().map(|dir| dir.directory_id).collect();
     assert_eq!(broker.log_dirs, directory_ids);
     assert_eq!(image.cluster.controllers.len(), 1);
-    // LeaderChange, KRaftVersion, Voters; the bootstrap transaction of nine; the controller; the broker; its unfencing.
+    // The records: LeaderChange, KRaftVersion and Voters; nine of the bootstrap transaction; the controller
+    // and broker registrations; the unfencing.
     assert_eq!(harness.booted.broker_epoch, 13);
     assert_eq!(image.provenance.last_contained_offset, Offset(14));
     assert_eq!(
@@ -39,17 +40,17 @@ fn a_fresh_node_formats_its_directories_and_is_a_cluster() {
 }
 
 #[test]
-fn the_first_image_has_the_broker_fenced_and_ready_comes_after_the_unfencing() {
+fn broker_is_fenced_in_first_image_and_ready_follows_unfencing() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::boot_with(&disk, &setup(""), 1).unwrap();
     assert!(harness.booted.image.cluster.broker(BrokerId(1)).unwrap().fenced);
     harness.run();
     assert_eq!(harness.effects.len(), 0, "nothing happens before the shards are ready");
-    harness.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(1) }));
-    harness.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(1) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(1) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(1) }));
     harness.run();
-    assert_eq!(harness.effects.len(), 0, "one of two is ready");
-    harness.tell(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) }));
+    assert_eq!(harness.effects.len(), 0, "only one of two shards is ready");
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) }));
     harness.run();
     let [NodeEffect::Publish { image, changes }, NodeEffect::Ready] = harness.effects.as_slice() else {
         panic!("{:?}", harness.effects)
@@ -60,7 +61,7 @@ fn the_first_image_has_the_broker_fenced_and_ready_comes_after_the_unfencing() {
 }
 
 #[test]
-fn a_start_syncs_the_vote_beside_the_first_batch_and_then_all_the_rest_at_once() {
+fn startup_syncs_vote_with_first_batch_and_rest_in_one_sync() {
     let disk = SimulatedDisk::new(0);
     Harness::start(&disk, &setup(""), 1).stop();
     let mut harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
@@ -69,18 +70,18 @@ fn a_start_syncs_the_vote_beside_the_first_batch_and_then_all_the_rest_at_once()
     assert_eq!(harness.jobs.len(), 2, "{:?}", harness.jobs);
     for _ in 0..2 {
         let done = harness.jobs.remove(0).run();
-        harness.tell(NodeInput::JobDone(done));
+        harness.handle(NodeInput::JobDone(done));
     }
     harness.poll();
     assert_eq!(harness.jobs.len(), 1, "{:?}", harness.jobs);
     let done = harness.jobs.remove(0).run();
-    harness.tell(NodeInput::JobDone(done));
+    harness.handle(NodeInput::JobDone(done));
     harness.poll();
     assert!(matches!(harness.effects.last(), Some(NodeEffect::Ready)));
 }
 
 #[test]
-fn a_restart_keeps_the_state_and_begins_a_new_epoch() {
+fn restart_keeps_state_and_starts_new_epoch() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 3);
@@ -107,7 +108,7 @@ fn a_restart_keeps_the_state_and_begins_a_new_epoch() {
 }
 
 #[test]
-fn after_a_crash_the_broker_leads_again() {
+fn broker_leads_again_after_crash() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
@@ -120,7 +121,7 @@ fn after_a_crash_the_broker_leads_again() {
 }
 
 #[test]
-fn a_static_quorum_of_one_opens_with_and_without_its_configuration() {
+fn static_single_voter_quorum_opens_with_and_without_config() {
     let disk = SimulatedDisk::new(0);
     let fixed = setup("controller.quorum.voters=1@localhost:9093\n");
     Harness::start(&disk, &fixed, 1).stop();
@@ -134,18 +135,18 @@ fn a_static_quorum_of_one_opens_with_and_without_its_configuration() {
 }
 
 #[test]
-fn one_of_several_voters_waits_for_the_others() {
+fn one_of_several_voters_waits_for_quorum() {
     let disk = SimulatedDisk::new(0);
     let several = setup("controller.quorum.voters=1@localhost:9093,2@localhost:9094\n");
     let mut booted = Node::boot(disk.shared(), &several, start_time(), 1).unwrap();
-    assert!(booted.is_member);
+    assert!(booted.is_cluster_mode);
     assert_eq!((booted.broker_epoch, booted.log_dirs.len()), (-1, 0));
     let is_serving = |effect| matches!(effect, NodeEffect::Ready | NodeEffect::StartShards(_));
     assert!(!std::iter::from_fn(|| booted.node.poll_effect()).any(is_serving));
 }
 
 #[test]
-fn directories_of_others_are_refused_with_the_reason() {
+fn foreign_directories_are_rejected_with_reason() {
     let disk = SimulatedDisk::new(0);
     Harness::start(&disk, &setup(""), 1).stop();
 
@@ -170,7 +171,7 @@ fn directories_of_others_are_refused_with_the_reason() {
 }
 
 #[test]
-fn an_unreadable_data_directory_is_offline_and_an_unreadable_metadata_directory_is_fatal() {
+fn unreadable_data_directory_is_offline_and_unreadable_metadata_directory_is_fatal() {
     let disk = SimulatedDisk::new(0);
     Harness::start(&disk, &setup(""), 1).stop();
     disk.corrupt(Path::new("/b/meta.properties"), |bytes| bytes.truncate(3));
@@ -183,26 +184,26 @@ fn an_unreadable_data_directory_is_offline_and_an_unreadable_metadata_directory_
     assert!(matches!(boot_error(&disk, &setup("")), BootError::LogDir(_)));
 }
 
-/// Source: Kafka `LogManager`, which ends the process.
+/// Source: Kafka `LogManager`, which exits in this case.
 #[test]
-fn a_node_that_can_use_none_of_its_data_directories_does_not_start() {
+fn node_without_usable_data_directory_does_not_start() {
     let disk = SimulatedDisk::new(0);
-    let apart = setup("log.dirs=/a\nmetadata.log.dir=/m\n");
-    Harness::start(&disk, &apart, 1).stop();
-    let mut refusals = 0;
+    let separate = setup("log.dirs=/a\nmetadata.log.dir=/m\n");
+    Harness::start(&disk, &separate, 1).stop();
+    let mut failures = 0;
     for after in 0..100 {
         disk.inject(Fault { operation: None, after, count: 1, kind: FaultKind::Io { torn: 0 } });
-        match Harness::boot_with(&disk, &apart, 2) {
+        match Harness::boot_with(&disk, &separate, 2) {
             Ok(harness) => assert!(!harness.booted.log_dirs[0].is_offline, "fault after {after} operations"),
-            Err(error) => refusals += u32::from(matches!(error, BootError::NoLogDirs(_))),
+            Err(error) => failures += u32::from(matches!(error, BootError::NoLogDirs(_))),
         }
         disk.lift_faults();
     }
-    assert!(refusals > 0);
+    assert!(failures > 0);
 }
 
 #[test]
-fn nothing_is_formatted_over_data_or_without_leave() {
+fn auto_format_requires_permission_and_empty_directories() {
     let disk = SimulatedDisk::new(0);
     let strict = NodeSetup { auto_format: AutoFormat::Never, ..setup("") };
     assert!(matches!(boot_error(&disk, &strict), BootError::NotFormatted(path) if path == Path::new("/a")));
@@ -220,7 +221,7 @@ fn nothing_is_formatted_over_data_or_without_leave() {
 }
 
 #[test]
-fn a_metadata_log_outside_the_metadata_directory_is_refused() {
+fn metadata_log_outside_metadata_directory_is_rejected() {
     let disk = SimulatedDisk::new(0);
     Harness::start(&disk, &setup(""), 1).stop();
     let swapped = setup("metadata.log.dir=/b\n");
@@ -232,7 +233,7 @@ fn a_metadata_log_outside_the_metadata_directory_is_refused() {
 }
 
 #[test]
-fn an_added_directory_joins_the_node() {
+fn added_directory_is_formatted_and_registered() {
     let disk = SimulatedDisk::new(0);
     Harness::start(&disk, &setup("log.dirs=/a\n"), 1).stop();
     let harness = Harness::start(&disk, &setup(""), 2);
@@ -241,14 +242,14 @@ fn an_added_directory_joins_the_node() {
 }
 
 #[test]
-fn folders_of_partitions_that_do_not_exist_are_set_aside_and_deleted_ones_removed() {
+fn unknown_partition_directories_become_stray_and_deleted_ones_are_removed() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
     harness.stop();
     let gone = "/b/gone-0.00000000000000000000000000000007-delete";
-    for folder in ["/a/orders-0", "/a/orders-1", "/b/nobodys-0", gone] {
-        disk.shared().create_dir_all(Path::new(folder)).unwrap();
+    for replica_dir in ["/a/orders-0", "/a/orders-1", "/b/unknown-0", gone] {
+        disk.shared().create_dir_all(Path::new(replica_dir)).unwrap();
     }
     let mut harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
     harness.run();
@@ -256,23 +257,23 @@ fn folders_of_partitions_that_do_not_exist_are_set_aside_and_deleted_ones_remove
     assert_eq!(found, [1, 0]);
     let names = |dir: &str| -> Vec<String> {
         let entries = disk.shared().list(Path::new(dir)).unwrap();
-        let folders =
+        let replica_dirs =
             entries.into_iter().filter(|entry| entry.kind == ottla_storage::io::EntryKind::Directory);
-        folders.map(|entry| entry.name).collect()
+        replica_dirs.map(|entry| entry.name).collect()
     };
     let a = names("/a");
     assert_eq!((&a[0][..], &a[1][..]), ("__cluster_metadata-0", "orders-0"));
     assert!(a[2].starts_with("orders-1.") && a[2].ends_with("-stray"), "{a:?}");
     let b = names("/b");
-    assert!(b.len() == 1 && b[0].starts_with("nobodys-0.") && b[0].ends_with("-stray"), "{b:?}");
+    assert!(b.len() == 1 && b[0].starts_with("unknown-0.") && b[0].ends_with("-stray"), "{b:?}");
 }
 
-/// Lays a replica's folder, with its topic's id and records if there are any.
-fn lay_folder(disk: &SimulatedDisk, folder: &str, topic_id: Option<TopicId>, records: &[u8]) {
-    let folder = Path::new(folder);
-    disk.shared().create_dir_all(folder).unwrap();
+/// Creates a replica directory with one segment and, if given, a topic id.
+fn create_replica_dir(disk: &SimulatedDisk, replica_dir: &str, topic_id: Option<TopicId>, records: &[u8]) {
+    let replica_dir = Path::new(replica_dir);
+    disk.shared().create_dir_all(replica_dir).unwrap();
     let write = |name: &str, content: &[u8]| {
-        let file = disk.shared().open(&folder.join(name), OpenMode::Create).unwrap();
+        let file = disk.shared().open(&replica_dir.join(name), OpenMode::Create).unwrap();
         file.write_at(&[IoSlice::new(content)], 0).unwrap();
     };
     if let Some(id) = topic_id {
@@ -282,7 +283,7 @@ fn lay_folder(disk: &SimulatedDisk, folder: &str, topic_id: Option<TopicId>, rec
 }
 
 #[test]
-fn a_folder_of_a_former_topic_of_the_same_name_is_set_aside() {
+fn directory_of_previous_topic_with_same_name_becomes_stray() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     for name in ["again", "same", "unsynced", "empty", "lost"] {
@@ -290,14 +291,14 @@ fn a_folder_of_a_former_topic_of_the_same_name_is_set_aside() {
     }
     let id = harness.node.image().topics.by_name("same").unwrap().id;
     harness.stop();
-    // As after a crash: what has no id may never have been on the disk.
+    // Simulate a crash, after which a directory without a topic id may never have been synced.
     disk.shared().remove_file(Path::new("/a/.kafka_cleanshutdown")).unwrap();
     let other = TopicId(ottla_protocol::types::Uuid::from_u128(4711));
-    lay_folder(&disk, "/a/again-0", Some(other), b"records of the topic that was deleted");
-    lay_folder(&disk, "/a/same-0", Some(id), b"records");
-    lay_folder(&disk, "/a/unsynced-0", None, b"records that were never synced");
-    lay_folder(&disk, "/a/empty-0", None, b"");
-    lay_folder(&disk, "/a/lost-0", Some(id), b"another topic's");
+    create_replica_dir(&disk, "/a/again-0", Some(other), b"records of the topic that was deleted");
+    create_replica_dir(&disk, "/a/same-0", Some(id), b"records");
+    create_replica_dir(&disk, "/a/unsynced-0", None, b"records that were never synced");
+    create_replica_dir(&disk, "/a/empty-0", None, b"");
+    create_replica_dir(&disk, "/a/lost-0", Some(id), b"another topic's");
     let harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
     let found: Vec<_> =
         harness.booted.log_dirs[0].replicas.iter().map(|replica| replica.name.as_str()).collect();
@@ -312,21 +313,21 @@ fn a_folder_of_a_former_topic_of_the_same_name_is_set_aside() {
 }
 
 #[test]
-fn a_replica_that_lies_in_two_directories_is_for_the_operator_to_decide() {
+fn replica_in_two_directories_fails_startup() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
     let id = harness.node.image().topics.by_name("orders").unwrap().id;
     harness.stop();
-    lay_folder(&disk, "/a/orders-0", Some(id), b"records");
-    lay_folder(&disk, "/b/orders-0", Some(id), b"records");
-    let expected = "orders-0 lies in both /a and /b: a move between them was interrupted; remove one of the two \
+    create_replica_dir(&disk, "/a/orders-0", Some(id), b"records");
+    create_replica_dir(&disk, "/b/orders-0", Some(id), b"records");
+    let expected = "duplicate replica: orders-0 is in both /a and /b: a move between them was interrupted; remove one of the two \
                     (the one in the directory that has failed)";
     assert_eq!(boot_error(&disk, &setup("")).to_string(), expected);
 }
 
 #[test]
-fn records_of_a_newer_version_are_refused_with_the_reason() {
+fn records_of_newer_version_are_rejected_with_reason() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::boot_with(&disk, &setup(""), 1).unwrap();
     let record = ottla_protocol::messages::feature_level_record::FeatureLevelRecord {
@@ -335,7 +336,7 @@ fn records_of_a_newer_version_are_refused_with_the_reason() {
     };
     let newer = [record.into()];
     harness.run();
-    let quorum = &mut harness.node.control().quorum;
+    let quorum = &mut harness.node.control().metadata_log;
     quorum.append(&newer, MetadataVersion::MINIMUM, start_time().wall).unwrap();
     quorum.maybe_write(start_time()).unwrap();
     drop(harness);

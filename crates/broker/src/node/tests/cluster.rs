@@ -1,4 +1,4 @@
-//! Other brokers live with this node's controller.
+//! Tests of this node's controller with other brokers.
 
 use ottla_metadata::features::supported_features;
 use ottla_protocol::api::ApiKey;
@@ -38,21 +38,21 @@ fn registration() -> BrokerRegistrationRequest {
     }
 }
 
-/// A node, and another broker that is registered and unfenced, and that it reaches.
+/// Returns a node and the epoch of a second broker that is registered, unfenced and reachable.
 fn cluster() -> (Harness, i64) {
-    cluster_in_which_greetings_end(PeerError::Disconnected)
+    cluster_with_first_probe_result(PeerError::Disconnected)
 }
 
-fn cluster_in_which_greetings_end(result: PeerError) -> (Harness, i64) {
+fn cluster_with_first_probe_result(result: PeerError) -> (Harness, i64) {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     let response = harness.call(&registration(), 4);
     assert_eq!(response.error_code, 0);
     assert!(harness.node.image().cluster.broker(OTHER).unwrap().fenced);
     heartbeat(&mut harness, response.broker_epoch);
     assert!(!harness.node.image().cluster.broker(OTHER).unwrap().fenced);
-    let greetings = take_probes(&mut harness);
-    assert_eq!(greetings.len(), 1);
-    harness.tell(NodeInput::PeerResponse(PeerResponse::to(&greetings[0], Err(result))));
+    let probes = take_probes(&mut harness);
+    assert_eq!(probes.len(), 1);
+    harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(result))));
     harness.effects.clear();
     (harness, response.broker_epoch)
 }
@@ -72,7 +72,7 @@ fn is_fenced(harness: &Harness) -> bool {
     harness.node.image().cluster.broker(OTHER).unwrap().fenced
 }
 
-/// With which listeners the node wants to find out who lives.
+/// Removes and returns the probes that the node has sent.
 fn take_probes(harness: &mut Harness) -> Vec<crate::peer::PeerRequest> {
     harness.poll();
     let effects = std::mem::take(&mut harness.effects);
@@ -84,7 +84,7 @@ fn take_probes(harness: &mut Harness) -> Vec<crate::peer::PeerRequest> {
 }
 
 #[test]
-fn a_broker_that_falls_silent_is_fenced_when_its_session_ends() {
+fn unresponsive_broker_is_fenced_on_session_expiry() {
     let (mut harness, broker_epoch) = cluster();
     harness.pass(Duration::from_secs(8));
     heartbeat(&mut harness, broker_epoch);
@@ -97,34 +97,34 @@ fn a_broker_that_falls_silent_is_fenced_when_its_session_ends() {
 }
 
 #[test]
-fn a_killed_broker_is_fenced_as_soon_as_its_listener_proves_it_dead() {
+fn killed_broker_is_fenced_when_probe_is_refused() {
     let (mut harness, _) = cluster();
-    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     let probes = take_probes(&mut harness);
     assert_eq!((probes.len(), &*probes[0].to.host, probes[0].to.port), (1, "other", 9092));
-    harness.tell(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
+    harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
     harness.run();
     assert!(is_fenced(&harness));
 }
 
-/// It advertises `localhost`, say, and the controller is in another container.
+/// For example, the broker advertises `localhost` and the controller runs in another container.
 #[test]
-fn a_broker_that_was_never_reached_is_not_taken_for_dead_when_it_is_not_reached_again() {
-    let (mut harness, _) = cluster_in_which_greetings_end(PeerError::Refused);
-    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
+fn never_reached_broker_is_not_fenced_when_probe_is_refused() {
+    let (mut harness, _) = cluster_with_first_probe_result(PeerError::Refused);
+    harness.handle(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     let probes = take_probes(&mut harness);
-    harness.tell(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
+    harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::Refused))));
     harness.run();
     assert!(!is_fenced(&harness));
 }
 
 #[test]
-fn a_broker_that_answers_is_not_fenced() {
+fn broker_with_inconclusive_probe_is_not_fenced() {
     let (mut harness, broker_epoch) = cluster();
-    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
     let probes = take_probes(&mut harness);
-    harness.tell(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::TimedOut))));
-    // It speaks again before the next probe.
+    harness.handle(NodeInput::PeerResponse(PeerResponse::to(&probes[0], Err(PeerError::TimedOut))));
+    // A heartbeat arrives before the next probe.
     heartbeat(&mut harness, broker_epoch);
     harness.pass(Duration::from_secs(1));
     assert!(take_probes(&mut harness).is_empty());
@@ -132,22 +132,24 @@ fn a_broker_that_answers_is_not_fenced() {
 }
 
 #[test]
-fn a_killed_broker_that_comes_back_at_once_does_not_wait_for_its_former_session() {
-    let (mut harness, former_epoch) = cluster();
-    let next_life = BrokerRegistrationRequest { incarnation_id: Uuid::from_u128(4713), ..registration() };
-    let refused = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
-    assert_eq!(ErrorCode::from(harness.call(&next_life, 4).error_code), refused);
-    harness.tell(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
-    // Somebody who has other directories may be anybody.
-    let other = BrokerRegistrationRequest { log_dirs: vec![Uuid::from_u128(4714)], ..next_life.clone() };
-    assert_eq!(ErrorCode::from(harness.call(&other, 4).error_code), refused);
-    let response = harness.call(&next_life, 4);
+fn restarted_broker_does_not_wait_for_previous_session() {
+    let (mut harness, previous_epoch) = cluster();
+    let next_incarnation =
+        BrokerRegistrationRequest { incarnation_id: Uuid::from_u128(4713), ..registration() };
+    let rejected = ErrorCode::DUPLICATE_BROKER_REGISTRATION;
+    assert_eq!(ErrorCode::from(harness.call(&next_incarnation, 4).error_code), rejected);
+    harness.handle(NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(7) }));
+    // A registration with other directories may come from a different broker.
+    let other =
+        BrokerRegistrationRequest { log_dirs: vec![Uuid::from_u128(4714)], ..next_incarnation.clone() };
+    assert_eq!(ErrorCode::from(harness.call(&other, 4).error_code), rejected);
+    let response = harness.call(&next_incarnation, 4);
     assert_eq!(response.error_code, 0);
-    assert!(response.broker_epoch > former_epoch && is_fenced(&harness));
+    assert!(response.broker_epoch > previous_epoch && is_fenced(&harness));
 }
 
 #[test]
-fn registration_with_the_id_of_the_only_node_is_rejected_at_any_time() {
+fn registration_with_id_of_only_node_is_always_rejected() {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     let duplicate = BrokerRegistrationRequest { broker_id: 1, ..registration() };
     for _ in 0..3 {
@@ -158,7 +160,7 @@ fn registration_with_the_id_of_the_only_node_is_rejected_at_any_time() {
 }
 
 #[test]
-fn another_brokers_configs_are_its_own_to_take_and_the_controllers_to_change() {
+fn configs_of_another_broker_are_accepted_only_when_forwarded() {
     let (mut harness, _) = cluster();
     let request = IncrementalAlterConfigsRequest {
         resources: vec![AlterConfigsResource {
@@ -172,8 +174,8 @@ fn another_brokers_configs_are_its_own_to_take_and_the_controllers_to_change() {
         }],
         validate_only: false,
     };
-    let refused = harness.call(&request, 1).responses.remove(0);
-    assert_eq!(ErrorCode::from(refused.error_code), ErrorCode::INVALID_REQUEST);
+    let rejected = harness.call(&request, 1).responses.remove(0);
+    assert_eq!(ErrorCode::from(rejected.error_code), ErrorCode::INVALID_REQUEST);
     let forwarded = NodeRequest {
         shard: ShardId(0),
         request: RequestId { connection: ConnectionId(1), sequence: 0 },
@@ -192,12 +194,12 @@ fn another_brokers_configs_are_its_own_to_take_and_the_controllers_to_change() {
     let data = response.response_data.unwrap();
     let mut reader = Reader::new(&data);
     ottla_protocol::frame::decode_response_head(&mut reader, forwarded.context.api_key, 1).unwrap();
-    let taken = <IncrementalAlterConfigsRequest as Request>::Response::decode(&mut reader, 1).unwrap();
-    assert_eq!(taken.responses[0].error_code, 0);
+    let accepted = <IncrementalAlterConfigsRequest as Request>::Response::decode(&mut reader, 1).unwrap();
+    assert_eq!(accepted.responses[0].error_code, 0);
 }
 
 #[test]
-fn a_forwarded_request_is_answered_in_an_envelope() {
+fn forwarded_request_gets_envelope_response() {
     let (mut harness, _) = cluster();
     let request = DeleteTopicsRequest {
         topics: vec![DeleteTopicState { name: Some("a".into()), ..Default::default() }],
@@ -227,7 +229,7 @@ fn a_forwarded_request_is_answered_in_an_envelope() {
         ottla_protocol::frame::decode_response_head(&mut reader, context.api_key, 6).unwrap();
     let inner = <DeleteTopicsRequest as Request>::Response::decode(&mut reader, 6).unwrap();
     assert_eq!((correlation_id, inner.responses[0].error_code), (1234, 3));
-    // What no client may ask of a controller is not taken out of an envelope either.
+    // An API that clients may not call is rejected inside an envelope too.
     let heartbeat = NodeRequest {
         context: RequestContext { api_key: BrokerHeartbeatRequest::API_KEY, api_version: 1, ..context },
         body: BrokerHeartbeatRequest::default().to_vec(1).into(),

@@ -1,4 +1,4 @@
-//! Settings that the node must reject: at the start, and in requests.
+//! Tests of configs that the node must reject, at startup and in requests.
 
 use ottla_metadata::image::ConfigResourceType;
 use ottla_protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
@@ -13,14 +13,14 @@ use crate::doctor;
 
 const BROKER: i8 = ConfigResourceType::Broker.id();
 
-/// A request that sets one config of a broker, or with an empty name of all brokers.
+/// Returns a request that sets one config of a broker, or the cluster default if `broker` is empty.
 pub(super) fn incremental(broker: &str, key: &str, value: &str) -> IncrementalAlterConfigsRequest {
     let configs = vec![AlterableConfig { name: key.into(), config_operation: 0, value: Some(value.into()) }];
     let resource = AlterConfigsResource { resource_type: BROKER, resource_name: broker.into(), configs };
     IncrementalAlterConfigsRequest { resources: vec![resource], validate_only: false }
 }
 
-/// The same as an AlterConfigs request.
+/// Like [`incremental`], as an AlterConfigs request.
 pub(super) fn legacy(broker: &str, key: &str, value: &str) -> AlterConfigsRequest {
     let configs =
         vec![alter_configs_request::AlterableConfig { name: key.into(), value: Some(value.into()) }];
@@ -44,7 +44,8 @@ fn store(harness: &mut Harness, kind: ConfigResourceType, name: &str, key: &str,
     harness.run();
 }
 
-/// A stopped node whose topic `orders` had these values of `remote.storage.enable`, with a replica in `/b`.
+/// Returns the disk of a stopped node whose topic `orders` had these values of `remote.storage.enable`, with
+/// a replica in `/b`.
 fn tiered_node(values: &[&str]) -> SimulatedDisk {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     harness.create_topic("orders", 1);
@@ -56,7 +57,7 @@ fn tiered_node(values: &[&str]) -> SimulatedDisk {
     disk
 }
 
-/// The contents of all files in the log directories and their subdirectories.
+/// Returns the contents of all files in the log directories and their subdirectories.
 fn files(disk: &SimulatedDisk) -> Vec<(PathBuf, Option<Vec<u8>>)> {
     let list = |dir: &PathBuf| {
         let entries = disk.list(dir).unwrap_or_default();
@@ -68,7 +69,7 @@ fn files(disk: &SimulatedDisk) -> Vec<(PathBuf, Option<Vec<u8>>)> {
 }
 
 #[test]
-fn a_directory_with_a_tiered_replica_is_rejected_unchanged() {
+fn directory_with_tiered_replica_is_rejected_unchanged() {
     let disk = tiered_node(&["true"]);
     let before = files(&disk);
     let error = boot_error(&disk, &setup(""));
@@ -79,21 +80,21 @@ fn a_directory_with_a_tiered_replica_is_rejected_unchanged() {
 }
 
 #[test]
-fn a_replica_of_a_topic_that_is_no_longer_tiered_is_accepted() {
+fn replica_of_formerly_tiered_topic_is_accepted() {
     Harness::start(&tiered_node(&["true", "false"]), &setup(""), 2);
 }
 
 #[test]
-fn doctor_reports_a_tiered_replica_and_offers_no_repair() {
+fn doctor_reports_tiered_replica_without_repair() {
     let (disk, paths) = (tiered_node(&["true"]).shared(), ["/a".into(), "/b".into()]);
     let findings = doctor::examine(&disk, &paths, Thoroughness::Thorough, start_time(), &mut |_| {}).findings;
     let [finding] = &findings[..] else { panic!("{findings:?}") };
-    assert!(finding.what.contains("tiered storage"), "{finding:?}");
+    assert!(finding.description.contains("tiered storage"), "{finding:?}");
     assert_eq!((finding.severity, &finding.repair), (doctor::Severity::Problem, &None));
 }
 
 #[test]
-fn an_authorizer_stops_the_start_before_anything_is_created() {
+fn authorizer_fails_startup_before_anything_is_created() {
     const AUTHORIZER: &str =
         "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n";
     let disk = SimulatedDisk::new(0);
@@ -104,7 +105,7 @@ fn an_authorizer_stops_the_start_before_anything_is_created() {
 }
 
 #[test]
-fn a_stored_dynamic_limit_that_is_not_enforced_stops_the_start() {
+fn stored_unenforced_dynamic_limit_fails_startup() {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     store(&mut harness, ConfigResourceType::Broker, "", "max.connection.creation.rate", "5");
     let disk = harness.stop();
@@ -146,7 +147,7 @@ fn unsupported_and_invalid_dynamic_broker_configs_are_rejected() {
 }
 
 #[test]
-fn additions_are_rejected_while_the_metadata_is_too_large_for_the_memory() {
+fn additions_are_rejected_while_metadata_exceeds_size_limit() {
     let setup = NodeSetup { process_memory: crate::budget::ProcessMemory(16 * 100_000), ..setup("") };
     let mut harness = Harness::start(&SimulatedDisk::new(1), &setup, 1);
     let mut alter = |group: usize, config_operation| {

@@ -1,4 +1,4 @@
-//! Several log directories: where replicas lie, and what becomes of them when a directory fails.
+//! Tests of several log directories: replica placement and directory failures.
 
 use ottla_metadata::delta::MetadataDelta;
 use ottla_metadata::image::{LeaderRecoveryState, PartitionRegistration};
@@ -23,18 +23,18 @@ impl Harness {
         self.booted.log_dirs.iter().map(|dir| dir.directory_id).collect()
     }
 
-    /// Tells where the topic's replicas lie, as the shards do: in turn in every directory.
-    fn place(&mut self, topic: &str) {
+    /// Reports a round-robin placement of the topic's replicas, as the shards do.
+    fn report_placement(&mut self, topic: &str) {
         let directories = self.directories();
         let image = Arc::clone(self.node.image());
         let placed = partitions(&image, topic).into_iter().enumerate();
         let replicas = placed.map(|(at, (id, _))| (id, directories[at % directories.len()])).collect();
-        self.tell(NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas }));
+        self.handle(NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas }));
         self.run();
     }
 
     fn fail(&mut self, log_dir: usize) {
-        self.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir }));
+        self.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir }));
         self.run();
     }
 
@@ -44,7 +44,7 @@ impl Harness {
 }
 
 #[test]
-fn the_image_knows_the_directory_of_every_replica() {
+fn image_records_directory_of_every_replica() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 3);
@@ -54,18 +54,18 @@ fn the_image_knows_the_directory_of_every_replica() {
         partitions.into_iter().map(|(_, partition)| partition.directories).collect()
     };
     assert_eq!(of(&harness), [[DirectoryId::UNASSIGNED]; 3]);
-    harness.place("orders");
+    harness.report_placement("orders");
     assert_eq!(of(&harness), [[a], [b], [a]]);
-    // What is known makes no records when it is told again.
+    // Reporting the same placement again appends no records.
     let end = harness.node.image().provenance;
-    harness.place("orders");
+    harness.report_placement("orders");
     assert_eq!(harness.node.image().provenance, end);
     harness.stop();
     assert_eq!(of(&Harness::start(&disk, &setup(""), 2)), [[a], [b], [a]]);
 }
 
 #[test]
-fn one_directory_is_assigned_by_the_controller_itself() {
+fn single_directory_is_assigned_by_controller() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("log.dirs=/a\n"), 1);
     harness.create_topic("orders", 1);
@@ -74,29 +74,29 @@ fn one_directory_is_assigned_by_the_controller_itself() {
 }
 
 #[test]
-fn a_failed_directory_takes_its_partitions_offline_and_leaves_the_others() {
+fn failed_directory_takes_only_its_partitions_offline() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 4);
-    harness.place("orders");
+    harness.report_placement("orders");
     let a = harness.directories()[0];
     harness.fail(1);
     assert_eq!(harness.leaders("orders"), [1, -1, 1, -1]);
     assert_eq!(harness.node.image().cluster.broker(BrokerId(1)).unwrap().log_dirs, [a]);
-    // A topic that is created now knows where it goes.
+    // With one directory left, the controller assigns it to a new topic.
     harness.create_topic("later", 1);
     assert_eq!(partitions(harness.node.image(), "later")[0].1.directories, [a]);
 }
 
 #[test]
-fn a_directory_that_fails_before_the_broker_serves_is_reported_when_it_does() {
+fn directory_failure_during_startup_is_reported_before_unfencing() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 4);
-    harness.place("orders");
+    harness.report_placement("orders");
     harness.stop();
     let mut harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
-    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     harness.shards_ready();
     harness.run();
     assert_eq!(harness.leaders("orders"), [1, -1, 1, -1]);
@@ -104,11 +104,11 @@ fn a_directory_that_fails_before_the_broker_serves_is_reported_when_it_does() {
 }
 
 #[test]
-fn a_directory_whose_checkpoints_cannot_be_written_has_failed_for_the_shards_too() {
+fn failed_checkpoint_write_fails_directory_for_shards() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 2);
-    harness.place("orders");
+    harness.report_placement("orders");
     let entry = PartitionCheckpoint {
         log_dir: 1,
         topic: "orders".into(),
@@ -118,10 +118,11 @@ fn a_directory_whose_checkpoints_cannot_be_written_has_failed_for_the_shards_too
         high_watermark: Offset(7),
         cleaned_up_to: None,
     };
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(0), entries: vec![entry] }));
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(1), entries: Vec::new() }));
+    harness
+        .handle(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(0), entries: vec![entry] }));
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(1), entries: Vec::new() }));
     harness.set_time(harness.now.mono + Duration::from_secs(60));
-    harness.tell(NodeInput::Tick);
+    harness.handle(NodeInput::Tick);
     harness.poll();
     disk.inject(Fault {
         operation: Some(Operation::Write),
@@ -130,31 +131,31 @@ fn a_directory_whose_checkpoints_cannot_be_written_has_failed_for_the_shards_too
         kind: FaultKind::Io { torn: 0 },
     });
     harness.run();
-    let told = |effect: &NodeEffect| matches!(effect, NodeEffect::LogDirFailed { log_dir: 1 });
-    assert_eq!(harness.effects.iter().filter(|effect| told(effect)).count(), 1);
+    let is_notification = |effect: &NodeEffect| matches!(effect, NodeEffect::LogDirFailed { log_dir: 1 });
+    assert_eq!(harness.effects.iter().filter(|effect| is_notification(effect)).count(), 1);
     assert_eq!(harness.leaders("orders"), [1, -1]);
 }
 
 #[test]
-fn a_shard_without_logs_does_not_vouch_for_the_others() {
+fn report_of_shard_without_logs_does_not_complete_checkpoints() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(0), entries: Vec::new() }));
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(2), entries: Vec::new() }));
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(0), entries: Vec::new() }));
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(2), entries: Vec::new() }));
     harness.set_time(harness.now.mono + Duration::from_secs(60));
-    harness.tell(NodeInput::Tick);
+    harness.handle(NodeInput::Tick);
     harness.poll();
     let operations = disk.operations();
     harness.run();
-    assert_eq!(disk.operations(), operations, "shard 1 has said nothing yet");
+    assert_eq!(disk.operations(), operations, "shard 1 has not reported yet");
 }
 
 #[test]
-fn partitions_of_a_directory_that_is_gone_at_start_are_offline_until_it_is_back() {
+fn partitions_of_directory_missing_at_startup_are_offline_until_it_returns() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 4);
-    harness.place("orders");
+    harness.report_placement("orders");
     harness.stop();
     let properties = disk.contents(Path::new("/b/meta.properties")).unwrap();
     disk.corrupt(Path::new("/b/meta.properties"), |bytes| bytes.truncate(3));
@@ -162,7 +163,7 @@ fn partitions_of_a_directory_that_is_gone_at_start_are_offline_until_it_is_back(
     let seen: Vec<_> = harness.booted.log_dirs.iter().map(|dir| (dir.index, dir.is_offline)).collect();
     assert_eq!(seen, [(0, false), (1, true)]);
     assert_eq!(harness.leaders("orders"), [1, -1, 1, -1]);
-    // As in Kafka the stop before counts as unclean: what is offline can vouch for nothing.
+    // As in Kafka, the previous shutdown counts as unclean: an offline directory has no readable marker.
     let state = |at: usize| partitions(harness.node.image(), "orders")[at].1.leader_recovery_state;
     assert_eq!([state(0), state(1)], [LeaderRecoveryState::Recovering, LeaderRecoveryState::Recovered]);
     harness.stop();
@@ -170,33 +171,34 @@ fn partitions_of_a_directory_that_is_gone_at_start_are_offline_until_it_is_back(
     assert_eq!(Harness::start(&disk, &setup(""), 3).leaders("orders"), [1, 1, 1, 1]);
 }
 
-/// A killed process leaves everything in the page cache: its replicas may go on leading, as after a clean stop. (Found by the
-/// simulation: with one broker killed, one without power and one away, the one that had forgotten was elected.)
+/// A killed process leaves its writes in the page cache, so its replicas may keep leading as after a clean
+/// shutdown. Found by the simulator: with one broker killed, one without power and one unreachable, the
+/// broker that had lost data was elected.
 #[test]
-fn a_killed_broker_is_trusted_unless_its_machine_or_a_directory_failed() {
+fn killed_broker_is_trusted_unless_machine_or_directory_failed() {
     use LeaderRecoveryState::{Recovered, Recovering};
     use Survival::{Everything, Nothing};
-    for (survival, has_failed, expected) in
+    for (crash_mode, has_failed, expected) in
         [(Everything, false, Recovered), (Nothing, false, Recovering), (Everything, true, Recovering)]
     {
         let disk = SimulatedDisk::new(0);
         let mut harness = Harness::start(&disk, &setup(""), 1);
         harness.create_topic("orders", 1);
         if has_failed {
-            harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
+            harness.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
             harness.run();
         }
         drop(harness);
-        disk.crash(survival);
+        disk.crash(crash_mode);
         let harness = Harness::start(&disk, &setup(""), 2);
         assert!(harness.booted.log_dirs.iter().all(|dir| !dir.clean_shutdown), "logs are recovered");
         let state = partitions(harness.node.image(), "orders")[0].1.leader_recovery_state;
-        assert_eq!(state, expected, "{survival:?}, a directory failed: {has_failed}");
+        assert_eq!(state, expected, "{crash_mode:?}, a directory failed: {has_failed}");
     }
 }
 
 #[test]
-fn leaders_that_have_recovered_after_an_unclean_stop_say_so() {
+fn leaders_report_recovery_after_unclean_shutdown() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 2);
@@ -209,20 +211,20 @@ fn leaders_that_have_recovered_after_an_unclean_stop_say_so() {
     };
     assert_eq!(states(&harness), [LeaderRecoveryState::Recovering; 2], "the election was unclean");
     let ids: Vec<_> = partitions(harness.node.image(), "orders").into_iter().map(|(id, _)| id).collect();
-    harness.tell(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids[1..].to_vec() }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids[1..].to_vec() }));
     harness.run();
     assert_eq!(states(&harness), [LeaderRecoveryState::Recovering, LeaderRecoveryState::Recovered]);
     let end = harness.node.image().provenance;
-    harness.tell(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids[1..].to_vec() }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids[1..].to_vec() }));
     harness.run();
-    assert_eq!(harness.node.image().provenance, end, "it is said once");
-    harness.tell(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids }));
+    assert_eq!(harness.node.image().provenance, end, "a repeated report appends nothing");
+    harness.handle(NodeInput::FromShard(NodeMessage::LeadersRecovered { partitions: ids }));
     harness.run();
     assert_eq!(states(&harness), [LeaderRecoveryState::Recovered; 2]);
 }
 
 #[test]
-fn cordoned_directories_are_told_to_the_controller() {
+fn cordoned_directories_are_reported_to_controller() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("cordoned.log.dirs=/b\n"), 1);
     let [a, b] = harness.directories()[..] else { panic!("two directories") };
@@ -250,49 +252,51 @@ fn cordoned_directories_are_told_to_the_controller() {
     }
 }
 
-/// The folder of the first partition of a topic with a record in it, as a shard makes it.
-fn make_folder(disk: &SimulatedDisk, image: &MetadataImage, topic: &str) {
+/// Creates the directory of a topic's first partition with a non-empty segment, as a shard would.
+fn create_replica_dir(disk: &SimulatedDisk, image: &MetadataImage, topic: &str) {
     let id = image.topics.by_name(topic).unwrap().id;
-    let folder = Path::new("/a").join(format!("{topic}-0"));
-    disk.create_dir_all(&folder).unwrap();
+    let replica_dir = Path::new("/a").join(format!("{topic}-0"));
+    disk.create_dir_all(&replica_dir).unwrap();
     for (name, content) in [
         ("partition.metadata", ottla_storage::partition_metadata::format(id).into_bytes()),
         ("00000000000000000000.log", vec![1; 100]),
     ] {
-        ottla_storage::io::replace_file(disk, &folder.join(name), &content).unwrap();
+        ottla_storage::io::replace_file(disk, &replica_dir.join(name), &content).unwrap();
     }
     disk.sync_dir(Path::new("/a")).unwrap();
 }
 
-/// Else a crash soon after would have a new partition of the name begin, or be synced, where the old one did.
+/// Otherwise, after an early crash, a new partition of that name would inherit the old log start offset or
+/// recovery point.
 #[test]
-fn what_checkpoints_say_of_a_stray_replica_goes_with_it() {
+fn checkpoint_entries_of_stray_replica_are_removed() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     for topic in ["orders", "other"] {
         harness.create_topic(topic, 1);
-        make_folder(&disk, harness.node.image(), topic);
+        create_replica_dir(&disk, harness.node.image(), topic);
     }
     drop(harness);
-    let folder = Path::new("/a/orders-0/partition.metadata");
+    let replica_dir = Path::new("/a/orders-0/partition.metadata");
     let other = ottla_storage::partition_metadata::format(TopicId(Uuid::from_u128(7)));
-    disk.corrupt(folder, |bytes| *bytes = other.into_bytes());
+    disk.corrupt(replica_dir, |bytes| *bytes = other.into_bytes());
     let path = Path::new("/a/log-start-offset-checkpoint");
     ottla_storage::io::replace_file(&disk, path, b"0\n2\norders 0 500\nother 0 7\n").unwrap();
     let harness = Harness::boot_with(&disk, &setup(""), 2).unwrap();
     let names: Vec<_> = harness.booted.log_dirs[0].replicas.iter().map(|replica| &replica.name).collect();
-    assert_eq!(names, ["other-0"], "it is set aside");
+    assert_eq!(names, ["other-0"], "orders-0 is stray");
     assert_eq!(disk.contents(path).unwrap(), b"0\n1\nother 0 7\n");
 }
 
-/// Seed 2000339 of three nodes: a power cut left a hole in the replica that was fetched anew, below the old one's recovery point.
+/// Seed 2000339 with three nodes: a power loss left a hole in the refetched replica, below the old replica's
+/// recovery point.
 #[test]
-fn what_checkpoints_say_of_a_folder_that_was_removed_is_forgotten_before_another_is_made() {
+fn checkpoint_entries_of_removed_directory_are_durably_removed_at_startup() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
     harness.create_topic("other", 1);
-    make_folder(&disk, harness.node.image(), "other");
+    create_replica_dir(&disk, harness.node.image(), "other");
     drop(harness);
     let paths = ["/a/recovery-point-offset-checkpoint", "/a/replication-offset-checkpoint"].map(Path::new);
     for path in paths {
@@ -304,12 +308,12 @@ fn what_checkpoints_say_of_a_folder_that_was_removed_is_forgotten_before_another
 }
 
 #[test]
-fn what_checkpoints_say_of_a_deleted_partition_is_not_taken_for_a_new_one_of_its_name() {
+fn checkpoint_entries_of_deleted_partition_do_not_apply_to_recreated_one() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     for topic in ["orders", "other"] {
         harness.create_topic(topic, 1);
-        make_folder(&disk, harness.node.image(), topic);
+        create_replica_dir(&disk, harness.node.image(), topic);
     }
     drop(harness);
     let deleted = "/a/orders-0.0123456789abcdef0123456789abcdef-delete";
@@ -334,43 +338,47 @@ fn what_checkpoints_say_of_a_deleted_partition_is_not_taken_for_a_new_one_of_its
 }
 
 #[test]
-fn a_replica_whose_topic_id_is_damaged_keeps_its_folder() {
+fn corrupt_topic_id_is_repaired() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
     let image = Arc::clone(harness.node.image());
-    make_folder(&disk, &image, "orders");
-    let folder = Path::new("/a/orders-0");
+    create_replica_dir(&disk, &image, "orders");
+    let replica_dir = Path::new("/a/orders-0");
     let name = ottla_storage::layout::ReplicaDirName::parse("orders-0").unwrap();
-    let path = folder.join("partition.metadata");
+    let path = replica_dir.join("partition.metadata");
     let good = disk.contents(&path).unwrap();
-    let why_stray = || why_stray(&disk, &image, BrokerId(1), &name, folder).unwrap();
+    let stray_reason = || stray_reason(&disk, &image, BrokerId(1), &name, replica_dir).unwrap();
     for bit in 0..good.len() as u64 * 8 {
         disk.flip_bit(&path, bit);
-        if why_stray().is_some() {
-            assert!(mend_topic_id(&disk, &image, BrokerId(1), &name, folder, true).unwrap(), "bit {bit}");
-            assert_eq!(why_stray(), None, "bit {bit}");
+        if stray_reason().is_some() {
+            assert!(
+                repair_topic_id(&disk, &image, BrokerId(1), &name, replica_dir, true).unwrap(),
+                "bit {bit}"
+            );
+            assert_eq!(stray_reason(), None, "bit {bit}");
         }
         disk.corrupt(&path, |bytes| bytes.clone_from(&good));
     }
     let other = ottla_storage::partition_metadata::format(TopicId(Uuid::from_u128(7)));
     disk.corrupt(&path, |bytes| *bytes = other.into_bytes());
     assert!(
-        !mend_topic_id(&disk, &image, BrokerId(1), &name, folder, true).unwrap(),
-        "it is another topic's"
+        !repair_topic_id(&disk, &image, BrokerId(1), &name, replica_dir, true).unwrap(),
+        "the id belongs to another topic"
     );
 }
 
-/// A topic that was deleted and made again while this broker was down: it is a replica, and not in sync.
+/// The topic was deleted and recreated while this broker was down, so the broker is a replica but not in
+/// sync.
 #[test]
-fn a_folder_without_a_topic_id_is_taken_over_only_by_a_topic_that_this_broker_is_in_sync_with() {
+fn directory_without_topic_id_is_adopted_only_if_broker_is_in_isr_or_elr() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
     let ours = Arc::clone(harness.node.image());
-    make_folder(&disk, &ours, "orders");
-    let folder = Path::new("/a/orders-0");
-    let path = folder.join("partition.metadata");
+    create_replica_dir(&disk, &ours, "orders");
+    let replica_dir = Path::new("/a/orders-0");
+    let path = replica_dir.join("partition.metadata");
     let name = ottla_storage::layout::ReplicaDirName::parse("orders-0").unwrap();
     let topic = ours.topics.by_name("orders").unwrap();
     let mut delta = MetadataDelta::new(&ours);
@@ -383,7 +391,7 @@ fn a_folder_without_a_topic_id_is_taken_over_only_by_a_topic_that_this_broker_is
     };
     delta.replay(ours.provenance, &change.into()).unwrap();
     let others = delta.apply();
-    // As a start of the only replica finds it: the registration has taken it out of the in-sync ones.
+    // The state when the only replica restarts: its registration has moved it from the ISR to the ELR.
     let mut delta = MetadataDelta::new(&ours);
     let change = PartitionChangeRecord {
         partition_id: 0,
@@ -398,7 +406,7 @@ fn a_folder_without_a_topic_id_is_taken_over_only_by_a_topic_that_this_broker_is
     for (image, is_ours) in [(&*ours, true), (&others, false), (&at_start, true)] {
         disk.shared().open(&path, ottla_storage::io::OpenMode::Truncate).unwrap();
         disk.shared().remove_file(&path).unwrap();
-        assert_eq!(mend_topic_id(&disk, image, BrokerId(1), &name, folder, true).unwrap(), is_ours);
+        assert_eq!(repair_topic_id(&disk, image, BrokerId(1), &name, replica_dir, true).unwrap(), is_ours);
         assert_eq!(disk.contents(&path).is_some(), is_ours);
     }
 }

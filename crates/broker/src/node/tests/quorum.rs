@@ -1,4 +1,4 @@
-//! Several nodes in one cluster: their control planes on simulated disks, with a network that loses nothing.
+//! Tests of several control planes in one cluster, on simulated disks and a lossless network.
 
 mod voters;
 
@@ -16,19 +16,19 @@ use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 
 use super::*;
 use crate::message::{NodeMessage, NodeResponse};
-use crate::peer::{PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
+use crate::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 
 const CLUSTER_ID: &str = "MkU3OEVBNTcwNTJENDM2Qg";
-/// Time that a message takes.
+/// Network latency of one message.
 const HOP: Duration = Duration::from_micros(200);
-/// Time that a job of the disk takes.
+/// Duration of one disk job.
 const DISK: Duration = Duration::from_millis(1);
-/// The longest that anything here may take.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Timeout of `run_until`.
+const TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Who waits for an answer to a request between nodes.
+/// A request from another node that has no response yet.
 #[derive(Clone, Copy, Debug)]
-struct Asked {
+struct PendingRequest {
     from: i32,
     channel: PeerChannel,
     id: u64,
@@ -36,40 +36,40 @@ struct Asked {
     version: i16,
 }
 
-struct Member {
+struct TestNode {
     node: Node,
     is_ready: bool,
-    asked: BTreeMap<u64, Asked>,
+    pending: BTreeMap<u64, PendingRequest>,
 }
 
 enum Event {
-    Tell(i32, NodeInput),
-    Ask(i32, i32, PeerRequest),
+    Input(i32, NodeInput),
+    Request(i32, i32, PeerRequest),
 }
 
-/// Nodes by their ids; those that are down are missing.
+/// The simulated cluster. `nodes` contains only the running nodes.
 struct Cluster {
     setup: fn(i32) -> NodeSetup,
     now: Now,
     disks: BTreeMap<i32, SimulatedDisk>,
-    members: BTreeMap<i32, Member>,
-    /// What happens when, in order.
+    nodes: BTreeMap<i32, TestNode>,
+    /// Scheduled events, ordered by time.
     events: BTreeMap<(Monotonic, u64), Event>,
     next: u64,
     responses: BTreeMap<u64, Option<Vec<u8>>>,
     /// Time that a node needs to open its logs.
-    opening: Duration,
-    /// A node that is down without anybody being told: what is sent to it gets no answer.
-    silent: Option<i32>,
+    log_open_time: Duration,
+    /// A node that is down without closing its connections: requests to it time out.
+    unresponsive: Option<i32>,
 }
 
 const STATIC_VOTERS: &str = "controller.quorum.voters=1@localhost:2001,2@localhost:2002,3@localhost:2003\n";
 
 fn combined(id: i32) -> NodeSetup {
-    member_setup(id, "broker,controller", STATIC_VOTERS)
+    node_setup(id, "broker,controller", STATIC_VOTERS)
 }
 
-fn member_setup(id: i32, roles: &str, quorum: &str) -> NodeSetup {
+fn node_setup(id: i32, roles: &str, quorum: &str) -> NodeSetup {
     let port = u16::try_from(id).unwrap();
     let listeners = [("broker", "PLAINTEXT", 1000 + port), ("controller", "CONTROLLER", 2000 + port)];
     let mut listeners: Vec<_> = listeners
@@ -99,12 +99,12 @@ impl Cluster {
             setup,
             now: start_time(),
             disks: ids.iter().map(|id| (*id, SimulatedDisk::new(*id as u64))).collect(),
-            members: BTreeMap::new(),
+            nodes: BTreeMap::new(),
             events: BTreeMap::new(),
             next: 0,
             responses: BTreeMap::new(),
-            opening: HOP,
-            silent: None,
+            log_open_time: HOP,
+            unresponsive: None,
         };
         for id in ids {
             cluster.boot(*id);
@@ -116,29 +116,29 @@ impl Cluster {
         let setup = (self.setup)(id);
         let seed = self.next + id as u64;
         let booted = Node::boot(self.disks[&id].shared(), &setup, self.now, seed).unwrap();
-        if !booted.is_member {
-            // It opens its logs at once.
+        if !booted.is_cluster_mode {
+            // In single-node mode the shards open their logs at once.
             self.at(
-                self.opening,
-                Event::Tell(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
+                self.log_open_time,
+                Event::Input(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
             );
         }
-        let member = Member { node: booted.node, is_ready: false, asked: BTreeMap::new() };
-        self.members.insert(id, member);
+        let running = TestNode { node: booted.node, is_ready: false, pending: BTreeMap::new() };
+        self.nodes.insert(id, running);
         self.drain(id);
     }
 
-    /// The process is killed, or with `survival` the power is cut.
-    fn kill(&mut self, id: i32, survival: Option<Survival>) {
-        let member = self.members.remove(&id).expect("the node lives");
-        self.events.retain(|_, event| !matches!(event, Event::Tell(to, _) if *to == id));
-        if let Some(survival) = survival {
-            self.disks[&id].crash(survival);
+    /// Kills the node's process. With `crash_mode` the machine also loses power.
+    fn kill(&mut self, id: i32, crash_mode: Option<Survival>) {
+        let running = self.nodes.remove(&id).expect("the node is running");
+        self.events.retain(|_, event| !matches!(event, Event::Input(to, _) if *to == id));
+        if let Some(crash_mode) = crash_mode {
+            self.disks[&id].crash(crash_mode);
         }
-        // Whoever waits for it learns that the connection broke.
-        for Asked { from, channel, id, .. } in member.asked.into_values() {
+        // The senders of its pending requests see their connections close.
+        for PendingRequest { from, channel, id, .. } in running.pending.into_values() {
             let response = PeerResponse { channel, id, result: Err(PeerError::Disconnected) };
-            self.at(HOP, Event::Tell(from, NodeInput::PeerResponse(response)));
+            self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
         }
     }
 
@@ -147,40 +147,40 @@ impl Cluster {
         self.events.insert((self.now.mono + delay, self.next), event);
     }
 
-    fn tell(&mut self, id: i32, input: NodeInput) {
+    fn handle(&mut self, id: i32, input: NodeInput) {
         let now = self.now;
-        if let Some(member) = self.members.get_mut(&id) {
-            member.node.handle(input, now);
+        if let Some(running) = self.nodes.get_mut(&id) {
+            running.node.handle(input, now);
             self.drain(id);
         }
     }
 
     fn drain(&mut self, id: i32) {
-        while let Some(effect) = self.members.get_mut(&id).and_then(|member| member.node.poll_effect()) {
+        while let Some(effect) = self.nodes.get_mut(&id).and_then(|running| running.node.poll_effect()) {
             match effect {
-                NodeEffect::Run(job) => self.at(DISK, Event::Tell(id, NodeInput::JobDone(job.run()))),
+                NodeEffect::Run(job) => self.at(DISK, Event::Input(id, NodeInput::JobDone(job.run()))),
                 NodeEffect::SendToPeer(request) => {
                     let to = i32::from(request.to.port % 1000);
-                    self.at(HOP, Event::Ask(id, to, request));
+                    self.at(HOP, Event::Request(id, to, request));
                 }
                 NodeEffect::Respond(response) => {
-                    assert_eq!(response.shard, ShardId(0), "there is no other");
-                    self.answered(id, response);
+                    assert_eq!(response.shard, ShardId(0), "the node has one shard");
+                    self.on_response(id, response);
                 }
                 NodeEffect::StartShards(_) => {
                     self.at(
-                        self.opening,
-                        Event::Tell(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
+                        self.log_open_time,
+                        Event::Input(id, NodeInput::FromShard(NodeMessage::ShardReady { shard: ShardId(0) })),
                     );
                 }
                 NodeEffect::Ready => {
-                    let member = self.members.get_mut(&id).unwrap();
-                    let own = member.node.image().cluster.broker(BrokerId(id));
+                    let running = self.nodes.get_mut(&id).unwrap();
+                    let own = running.node.image().cluster.broker(BrokerId(id));
                     assert!(
                         own.is_none_or(|broker| !broker.fenced),
-                        "node {id} would not name itself to clients"
+                        "node {id} is ready while its image shows it fenced"
                     );
-                    member.is_ready = true;
+                    running.is_ready = true;
                 }
                 NodeEffect::Fatal(failure) => panic!("node {id} at {:?}: {failure}", self.now.mono),
                 _ => {}
@@ -188,58 +188,58 @@ impl Cluster {
         }
     }
 
-    fn answered(&mut self, id: i32, response: NodeResponse) {
+    fn on_response(&mut self, id: i32, response: NodeResponse) {
         let sequence = response.request.sequence;
-        let Some(asked) = self.members.get_mut(&id).unwrap().asked.remove(&sequence) else {
+        let Some(pending) = self.nodes.get_mut(&id).unwrap().pending.remove(&sequence) else {
             self.responses.insert(sequence, response.frame);
             return;
         };
-        let Asked { from, channel, id, api_key, version } = asked;
+        let PendingRequest { from, channel, id, api_key, version } = pending;
         let result = response.frame.map_or(Err(PeerError::Disconnected), |frame| {
             let mut reader = Reader::new(&frame[4..]);
             ottla_protocol::frame::decode_response_head(&mut reader, api_key, version).unwrap();
             let body = Bytes::copy_from_slice(reader.rest());
-            Ok(PeerAnswer { api_key, version, body })
+            Ok(PeerResponseBody { api_key, version, body })
         });
         let response = PeerResponse { channel, id, result };
-        self.at(HOP, Event::Tell(from, NodeInput::PeerResponse(response)));
+        self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
     }
 
-    fn ask(&mut self, from: i32, to: i32, request: &PeerRequest) {
-        if self.silent == Some(to) {
+    fn deliver(&mut self, from: i32, to: i32, request: &PeerRequest) {
+        if self.unresponsive == Some(to) {
             let response = PeerResponse::to(request, Err(PeerError::TimedOut));
-            return self.at(request.timeout, Event::Tell(from, NodeInput::PeerResponse(response)));
+            return self.at(request.timeout, Event::Input(from, NodeInput::PeerResponse(response)));
         }
         let api_key = request.body.api_key();
         let version = *request.body.versions().end();
-        if api_key == ApiKey::ApiVersions && self.members.contains_key(&to) {
-            // The shards would answer.
+        if api_key == ApiKey::ApiVersions && self.nodes.contains_key(&to) {
+            // In a real node the shards serve ApiVersions.
             let range = supported_features()[KRAFT_VERSION];
             let (name, min_version, max_version) = (KRAFT_VERSION.to_string(), range.min, range.max);
             let supported_features = vec![SupportedFeatureKey { name, min_version, max_version }];
             let body =
                 ApiVersionsResponse { supported_features, ..Default::default() }.to_vec(version).into();
-            let response = PeerResponse::to(request, Ok(PeerAnswer { api_key, version, body }));
-            return self.at(HOP, Event::Tell(from, NodeInput::PeerResponse(response)));
+            let response = PeerResponse::to(request, Ok(PeerResponseBody { api_key, version, body }));
+            return self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
         }
-        let refusal = if !self.members.contains_key(&to) {
+        let failure = if !self.nodes.contains_key(&to) {
             Some(PeerError::Refused)
         } else if !Node::serves(api_key, Served::Controller) {
             Some(PeerError::UnsupportedVersion)
         } else {
             None
         };
-        if let Some(error) = refusal {
+        if let Some(error) = failure {
             let response = PeerResponse::to(request, Err(error));
-            return self.at(HOP, Event::Tell(from, NodeInput::PeerResponse(response)));
+            return self.at(HOP, Event::Input(from, NodeInput::PeerResponse(response)));
         }
         let mut writer = Writer::new();
         request.body.encode(&mut writer, version);
         let id = self.request_id();
-        let asked = Asked { from, channel: request.channel, id: request.id, api_key, version };
-        self.members.get_mut(&to).unwrap().asked.insert(id.sequence, asked);
+        let pending = PendingRequest { from, channel: request.channel, id: request.id, api_key, version };
+        self.nodes.get_mut(&to).unwrap().pending.insert(id.sequence, pending);
         let input = node_request(id, (api_key, version), "CONTROLLER", writer.into_vec().into());
-        self.tell(to, input);
+        self.handle(to, input);
     }
 
     fn request_id(&mut self) -> RequestId {
@@ -247,55 +247,56 @@ impl Cluster {
         RequestId { connection: ConnectionId(9), sequence: self.next }
     }
 
-    /// Lets things happen until `done`, which must be soon. How long it took.
-    fn run_until(&mut self, what: &str, done: impl Fn(&Self) -> bool) -> Duration {
+    /// Runs until `done` returns `true`, and returns the elapsed time. Panics after [`TIMEOUT`].
+    fn run_until(&mut self, condition: &str, done: impl Fn(&Self) -> bool) -> Duration {
         let start = self.now.mono;
         while !done(self) {
-            let ticks = self.members.iter().map(|(id, member)| (member.node.poll_deadline(), *id)).min();
+            let ticks = self.nodes.iter().map(|(id, running)| (running.node.poll_deadline(), *id)).min();
             let event = self.events.first_key_value().map(|((at, _), _)| *at);
-            let (tick_at, id) = ticks.expect("somebody lives");
+            let (tick_at, id) = ticks.expect("a node is running");
             let at = tick_at.min(event.unwrap_or(Monotonic::NEVER)).max(self.now.mono);
-            assert!(at.since(start) < PATIENCE, "{what} did not happen: {}", self.describe());
+            assert!(at.since(start) < TIMEOUT, "timed out waiting until {condition}: {}", self.describe());
             let passed = i64::try_from(at.since(start_time().mono).as_millis()).unwrap();
             self.now = Now { wall: Timestamp(start_time().wall.0 + passed), mono: at };
             if event.is_some_and(|event| event <= tick_at) {
                 match self.events.pop_first().unwrap().1 {
-                    Event::Tell(id, input) => self.tell(id, input),
-                    Event::Ask(from, to, request) => self.ask(from, to, &request),
+                    Event::Input(id, input) => self.handle(id, input),
+                    Event::Request(from, to, request) => self.deliver(from, to, &request),
                 }
             } else {
-                self.tell(id, NodeInput::Tick);
+                self.handle(id, NodeInput::Tick);
             }
         }
         self.now.mono.since(start)
     }
 
     fn describe(&self) -> String {
-        let describe = |(id, member): (&i32, &Member)| {
-            let quorum = member.node.control.as_ref().map(|control| {
-                let quorum = control.quorum.quorum();
+        let describe = |(id, running): (&i32, &TestNode)| {
+            let quorum = running.node.control.as_ref().map(|control| {
+                let quorum = control.metadata_log.quorum();
                 (quorum.role(), quorum.epoch(), quorum.high_watermark(), quorum.log().end_offset())
             });
-            format!("\n{id}: {:?} ready {} {quorum:?}", member.node.phase, member.is_ready)
+            format!("\n{id}: {:?} ready {} {quorum:?}", running.node.phase, running.is_ready)
         };
-        self.members.iter().map(describe).collect()
+        self.nodes.iter().map(describe).collect()
     }
 
     fn leader(&self) -> Option<i32> {
-        let is_active = |member: &Member| member.node.control.as_ref().is_some_and(ControlPlane::is_active);
-        self.members.iter().find(|(_, member)| is_active(member)).map(|(id, _)| *id)
+        let is_active =
+            |running: &TestNode| running.node.control.as_ref().is_some_and(QuorumController::is_active);
+        self.nodes.iter().find(|(_, running)| is_active(running)).map(|(id, _)| *id)
     }
 
     fn is_every_broker_unfenced(&self) -> bool {
         let is_broker = |id: &i32| !(self.setup)(*id).advertised_listeners.is_empty();
-        let ids: Vec<_> = self.members.keys().filter(|id| is_broker(id)).map(|id| BrokerId(*id)).collect();
-        self.members.values().all(|member| {
-            let unfenced = member.node.image().cluster.unfenced_brokers().map(|broker| broker.id);
-            member.is_ready && unfenced.collect::<Vec<_>>() == ids
+        let ids: Vec<_> = self.nodes.keys().filter(|id| is_broker(id)).map(|id| BrokerId(*id)).collect();
+        self.nodes.values().all(|running| {
+            let unfenced = running.node.image().cluster.unfenced_brokers().map(|broker| broker.id);
+            running.is_ready && unfenced.collect::<Vec<_>>() == ids
         })
     }
 
-    /// A client's request through one node, and its response.
+    /// Sends a client request to one node and returns the response.
     fn call<R: Request>(&mut self, through: i32, request: &R, version: i16) -> R::Response {
         self.call_by(through, "PLAINTEXT", request, version)
     }
@@ -309,8 +310,8 @@ impl Cluster {
     ) -> R::Response {
         let id = self.request_id();
         let body = Bytes::from(request.to_vec(version));
-        self.tell(through, node_request(id, (R::API_KEY, version), listener, body));
-        self.run_until("the response", |cluster| cluster.responses.contains_key(&id.sequence));
+        self.handle(through, node_request(id, (R::API_KEY, version), listener, body));
+        self.run_until("the response arrives", |cluster| cluster.responses.contains_key(&id.sequence));
         let frame = self.responses.remove(&id.sequence).unwrap().expect("the connection stays open");
         let mut reader = Reader::new(&frame[4..]);
         ottla_protocol::frame::decode_response_head(&mut reader, R::API_KEY, version).unwrap();
@@ -325,7 +326,7 @@ impl Cluster {
     }
 
     fn knows_topics(&self, names: &[&str]) -> bool {
-        self.members.values().all(|member| topic_names(member.node.image()) == names)
+        self.nodes.values().all(|running| topic_names(running.node.image()) == names)
     }
 }
 
@@ -352,55 +353,55 @@ fn node_request(
     }))
 }
 
-/// Until the fault is lifted.
-fn no_room() -> Fault {
+/// Returns a fault that fails every write with a full disk until it is lifted.
+fn disk_full() -> Fault {
     Fault { operation: Some(Operation::Write), after: 0, count: u64::MAX, kind: FaultKind::Full { torn: 0 } }
 }
 
-fn three() -> Cluster {
+fn three_node_cluster() -> Cluster {
     let mut cluster = Cluster::start(&[1, 2, 3], combined);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster
 }
 
 #[test]
-fn three_nodes_make_a_cluster_in_which_each_answers_for_all() {
-    let mut cluster = three();
+fn any_of_three_nodes_serves_controller_requests() {
+    let mut cluster = three_node_cluster();
     for (through, name) in [(1, "a"), (2, "b"), (3, "c")] {
         cluster.create_topic(through, name);
     }
-    cluster.run_until("everybody knows", |cluster| cluster.knows_topics(&["a", "b", "c"]));
+    cluster.run_until("all nodes have the topics", |cluster| cluster.knows_topics(&["a", "b", "c"]));
 }
 
 /// Source: Kafka `KafkaRaftServer.startup`, which starts the controller first.
 #[test]
-fn the_only_controller_serves_other_brokers_while_it_opens_its_own_logs() {
+fn only_controller_serves_other_brokers_while_opening_its_logs() {
     let mut cluster = Cluster::start(&[1, 2], |id| {
         let roles = if id == 1 { "broker,controller" } else { "broker" };
-        member_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
+        node_setup(id, roles, "controller.quorum.voters=1@localhost:2001\n")
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.kill(1, None);
-    cluster.opening = Duration::from_secs(20);
+    cluster.log_open_time = Duration::from_secs(20);
     cluster.boot(1);
     let response = cluster.call(2, &create_topics(&[("orders", 1)]), 7);
     assert_eq!(response.topics[0].error_code, 0, "{:?}", response.topics[0].error_message);
-    assert!(!cluster.members[&1].is_ready);
+    assert!(!cluster.nodes[&1].is_ready);
     let is_fenced = |cluster: &Cluster| {
-        cluster.members[&1].node.image().cluster.broker(BrokerId(2)).is_none_or(|broker| broker.fenced)
+        cluster.nodes[&1].node.image().cluster.broker(BrokerId(2)).is_none_or(|broker| broker.fenced)
     };
     cluster.run_until("it serves", |cluster| cluster.is_every_broker_unfenced() || is_fenced(cluster));
-    assert!(!is_fenced(&cluster), "broker 2 lives");
+    assert!(!is_fenced(&cluster), "broker 2 stays unfenced");
 }
 
 #[test]
-fn a_cordoned_directory_is_so_after_a_restart() {
+fn cordoned_directory_stays_cordoned_after_restart() {
     let mut cluster = Cluster::start(&[1, 2, 3], |id| {
         let cordoned = if id == 1 { "cordoned.log.dirs=*\n" } else { "" };
-        member_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{cordoned}"))
+        node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{cordoned}"))
     });
     let is_cordoned = |cluster: &Cluster| {
-        let image = cluster.members[&2].node.image();
+        let image = cluster.nodes[&2].node.image();
         cluster.is_every_broker_unfenced()
             && image.cluster.broker(BrokerId(1)).is_some_and(|broker| !broker.has_uncordoned_dir())
     };
@@ -410,10 +411,11 @@ fn a_cordoned_directory_is_so_after_a_restart() {
     cluster.run_until("it is cordoned again", is_cordoned);
 }
 
-/// Found by compat/quorum/run: each called itself the active one, and Kafka's tools did not find the way from a follower to the leader.
+/// Found by the quorum compatibility test: each controller reported itself as active, so Kafka's tools could
+/// not find the leader through a follower.
 #[test]
-fn every_controller_says_which_one_is_active() {
-    let mut cluster = three();
+fn every_controller_reports_active_controller() {
+    let mut cluster = three_node_cluster();
     let leader = cluster.leader().unwrap();
     for through in 1..=3 {
         let request = DescribeClusterRequest { endpoint_type: 2, ..Default::default() };
@@ -424,125 +426,128 @@ fn every_controller_says_which_one_is_active() {
 }
 
 #[test]
-fn when_the_active_controller_is_killed_another_one_decides_within_a_second() {
-    let mut cluster = three();
+fn killed_active_controller_is_replaced_within_one_second() {
+    let mut cluster = three_node_cluster();
     cluster.create_topic(1, "before");
     let killed = cluster.leader().unwrap();
     cluster.kill(killed, None);
-    let gap = cluster.run_until("another leader", |cluster| cluster.leader().is_some());
+    let gap = cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
     assert!(gap < Duration::from_secs(1), "{gap:?}");
     cluster.boot(killed);
     cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
     cluster.create_topic(killed, "later");
-    cluster.run_until("everybody knows", |cluster| cluster.knows_topics(&["before", "later"]));
+    cluster.run_until("all nodes have the topics", |cluster| cluster.knows_topics(&["before", "later"]));
 }
 
 #[test]
-fn an_active_controller_that_falls_silent_is_fenced_within_its_session_like_any_broker() {
-    let mut cluster = three();
-    let silent = cluster.leader().unwrap();
-    cluster.members.remove(&silent);
-    cluster.silent = Some(silent);
+fn unresponsive_active_controller_is_fenced_within_its_session() {
+    let mut cluster = three_node_cluster();
+    let unresponsive = cluster.leader().unwrap();
+    cluster.nodes.remove(&unresponsive);
+    cluster.unresponsive = Some(unresponsive);
     let took = cluster.run_until("it is fenced", Cluster::is_every_broker_unfenced);
-    // A moment for the fence to be committed.
+    // The upper bound leaves time for the fencing record to commit.
     assert!((8000..9050).contains(&took.as_millis()), "{took:?}");
 }
 
-/// Found by `compat/cluster/faults`: with short sessions all brokers were fenced while their heartbeats waited for the silent one.
+/// Found by the cluster fault test: with short sessions, all brokers were fenced while their heartbeats
+/// waited for the unresponsive controller.
 #[test]
-fn an_active_controller_that_falls_silent_costs_no_other_broker_its_session() {
+fn unresponsive_active_controller_does_not_expire_other_sessions() {
     let mut cluster = Cluster::start(&[1, 2, 3], |id| {
         let periods = "broker.session.timeout.ms=2000\nbroker.heartbeat.interval.ms=500\n";
-        member_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{periods}"))
+        node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{periods}"))
     });
-    cluster.run_until("all serve", |cluster| cluster.members.values().all(|member| member.is_ready));
-    let silent = cluster.leader().unwrap();
-    cluster.members.remove(&silent);
-    cluster.silent = Some(silent);
+    cluster.run_until("all serve", |cluster| cluster.nodes.values().all(|running| running.is_ready));
+    let unresponsive = cluster.leader().unwrap();
+    cluster.nodes.remove(&unresponsive);
+    cluster.unresponsive = Some(unresponsive);
     let end = cluster.now.mono + Duration::from_secs(10);
     cluster.run_until("time passes", |cluster| {
-        for (id, member) in &cluster.members {
-            assert!(!member.node.image().cluster.broker(BrokerId(*id)).unwrap().fenced, "broker {id}");
+        for (id, running) in &cluster.nodes {
+            assert!(!running.node.image().cluster.broker(BrokerId(*id)).unwrap().fenced, "broker {id}");
         }
         cluster.now.mono >= end
     });
 }
 
-/// Seeds 300718 and 301891 of three leisurely nodes: it named an epoch that was not its last, and was struck from those who may lead.
+/// Seeds 300718 and 301891 with three nodes and long think times: the broker reported an outdated previous
+/// epoch, and was removed from the ELR.
 #[test]
-fn a_broker_that_is_killed_while_it_registers_goes_on_with_that_registration() {
-    for (survival, goes_on) in [(Survival::Everything, true), (Survival::Nothing, false)] {
-        let mut cluster = three();
+fn broker_killed_during_registration_reuses_that_registration() {
+    for (crash_mode, is_reused) in [(Survival::Everything, true), (Survival::Nothing, false)] {
+        let mut cluster = three_node_cluster();
         let leader = cluster.leader().unwrap();
         let id = leader % 3 + 1;
         let epoch = |cluster: &Cluster| {
-            cluster.members[&leader].node.image().cluster.broker(BrokerId(id)).unwrap().epoch
+            cluster.nodes[&leader].node.image().cluster.broker(BrokerId(id)).unwrap().epoch
         };
         let served = epoch(&cluster);
         cluster.kill(id, Some(Survival::Everything));
         cluster.boot(id);
-        cluster.run_until("who has served gets a new epoch", |cluster| epoch(cluster) != served);
+        cluster.run_until("the restarted broker gets a new epoch", |cluster| epoch(cluster) != served);
         let unused = epoch(&cluster);
-        cluster.kill(id, Some(survival));
+        cluster.kill(id, Some(crash_mode));
         cluster.boot(id);
         cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
-        assert_eq!(epoch(&cluster) == unused, goes_on, "{survival:?}");
+        assert_eq!(epoch(&cluster) == unused, is_reused, "{crash_mode:?}");
     }
 }
 
-/// Seed 61 of three nodes.
+/// Seed 61 with three nodes.
 #[test]
-fn a_new_active_controller_decides_what_it_has_asked_the_former_one_and_answers_nobody() {
-    let mut cluster = three();
+fn new_active_controller_handles_its_own_forwarded_requests_without_response() {
+    let mut cluster = three_node_cluster();
     cluster.create_topic(1, "kept");
-    let topic_id = cluster.members[&1].node.image().topics.by_name("kept").unwrap().id;
+    let topic_id = cluster.nodes[&1].node.image().topics.by_name("kept").unwrap().id;
     let killed = cluster.leader().unwrap();
     cluster.kill(killed, None);
-    let others: Vec<i32> = cluster.members.keys().copied().collect();
+    let others: Vec<i32> = cluster.nodes.keys().copied().collect();
     for id in others {
         let replica = (PartitionId { topic_id, partition: 0 }, DirectoryId::LOST);
-        cluster.tell(id, NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas: vec![replica] }));
+        cluster.handle(id, NodeInput::FromShard(NodeMessage::ReplicasPlaced { replicas: vec![replica] }));
     }
-    cluster.run_until("another leader", |cluster| cluster.leader().is_some());
+    cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
     cluster.create_topic(cluster.leader().unwrap(), "later");
 }
 
-/// Seed 42 of three nodes.
+/// Seed 42 with three nodes.
 #[test]
-fn an_active_controller_whose_shards_take_long_to_stop_is_not_woken_for_nothing() {
-    let mut cluster = three();
+fn active_controller_does_not_spin_while_shards_stop_slowly() {
+    let mut cluster = three_node_cluster();
     let leader = cluster.leader().unwrap();
-    cluster.tell(leader, NodeInput::Stop);
-    cluster.run_until("it stops", |cluster| cluster.members[&leader].node.phase == Phase::StoppingShards);
-    // Another broker may be dead: that is looked into.
-    cluster.tell(leader, NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(9) }));
+    cluster.handle(leader, NodeInput::Stop);
+    cluster.run_until("it stops", |cluster| cluster.nodes[&leader].node.phase == Phase::StoppingShards);
+    // A closed heartbeat connection schedules a probe.
+    cluster
+        .handle(leader, NodeInput::FromShard(NodeMessage::HeartbeatsEnded { connection: ConnectionId(9) }));
     let (until, steps) = (cluster.now.mono + Duration::from_secs(15), std::cell::Cell::new(0));
     cluster.run_until("time passes", |cluster| {
         steps.set(steps.get() + 1);
         cluster.now.mono >= until || steps.get() > 100_000
     });
-    assert!(cluster.now.mono >= until, "a deadline that is due does not pass");
+    assert!(cluster.now.mono >= until, "the node spins on an expired deadline");
 }
 
 #[test]
-fn a_client_is_not_told_that_the_controller_has_changed() {
+fn controller_failover_is_hidden_from_clients() {
     for through_leader in [true, false] {
-        let mut cluster = three();
+        let mut cluster = three_node_cluster();
         let leader = cluster.leader().unwrap();
         let through = if through_leader { leader } else { leader % 3 + 1 };
         let (id, body) = (cluster.request_id(), create_topics(&[("a", 1)]).to_vec(7));
-        cluster.tell(through, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
+        cluster.handle(through, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
         if !through_leader {
             cluster
-                .run_until("the leader decides", |cluster| !cluster.members[&leader].node.waiting.is_empty());
+                .run_until("the leader decides", |cluster| !cluster.nodes[&leader].node.delayed.is_empty());
         }
-        // It has decided, and loses office before anybody has the record.
+        // The leader has decided the request, and resigns before any node has the record.
         let now = cluster.now;
-        let node = &mut cluster.members.get_mut(&leader).unwrap().node;
+        let node = &mut cluster.nodes.get_mut(&leader).unwrap().node;
         let control = node.control.as_mut().unwrap();
-        control.quorum.discard_pending(now);
-        cluster.tell(leader, NodeInput::Tick);
-        cluster.run_until("the response", |cluster| cluster.responses.contains_key(&id.sequence));
+        control.metadata_log.discard_pending(now);
+        cluster.handle(leader, NodeInput::Tick);
+        cluster.run_until("the response arrives", |cluster| cluster.responses.contains_key(&id.sequence));
         let frame = cluster.responses.remove(&id.sequence).unwrap().expect("the connection stays open");
         let mut reader = Reader::new(&frame[4..]);
         ottla_protocol::frame::decode_response_head(&mut reader, ApiKey::CreateTopics, 7).unwrap();
@@ -553,21 +558,21 @@ fn a_client_is_not_told_that_the_controller_has_changed() {
 }
 
 #[test]
-fn an_active_controller_whose_disk_is_full_gives_way_and_comes_back_when_there_is_room() {
-    let mut cluster = three();
+fn active_controller_with_full_disk_resigns_and_rejoins_when_space_is_freed() {
+    let mut cluster = three_node_cluster();
     let full = cluster.leader().unwrap();
     let other = full % 3 + 1;
-    cluster.disks[&full].inject(no_room());
-    let response = cluster.call(other, &create_topics(&[("refused", 1)]), 7);
-    assert_ne!(response.topics[0].error_code, 0, "nobody could write it down");
-    let gap =
-        cluster.run_until("another leader", |cluster| cluster.leader().is_some_and(|leader| leader != full));
+    cluster.disks[&full].inject(disk_full());
+    let response = cluster.call(other, &create_topics(&[("rejected", 1)]), 7);
+    assert_ne!(response.topics[0].error_code, 0, "the record could not be written");
+    let gap = cluster
+        .run_until("another node leads", |cluster| cluster.leader().is_some_and(|leader| leader != full));
     assert!(gap < Duration::from_secs(1), "{gap:?}");
     let response = cluster.call(other, &create_topics(&[("later", 1)]), 7);
     assert_eq!(response.topics[0].error_code, 0);
-    // The brokers' sessions end at the others only.
+    // Only the other nodes can record the fencing.
     cluster.run_until("it is fenced", |cluster| {
-        let image = cluster.members[&other].node.image();
+        let image = cluster.nodes[&other].node.image();
         image.cluster.broker(BrokerId(full)).is_some_and(|broker| broker.fenced)
     });
     cluster.disks[&full].lift_faults();
@@ -577,13 +582,13 @@ fn an_active_controller_whose_disk_is_full_gives_way_and_comes_back_when_there_i
 }
 
 #[test]
-fn nodes_whose_disks_are_all_full_live_on_and_decide_again_when_there_is_room() {
-    let mut cluster = three();
+fn nodes_with_full_disks_stay_up_and_recover_when_space_is_freed() {
+    let mut cluster = three_node_cluster();
     for disk in cluster.disks.values() {
-        disk.inject(no_room());
+        disk.inject(disk_full());
     }
-    let response = cluster.call(1, &create_topics(&[("refused", 1)]), 7);
-    assert_ne!(response.topics[0].error_code, 0, "nobody could write it down");
+    let response = cluster.call(1, &create_topics(&[("rejected", 1)]), 7);
+    assert_ne!(response.topics[0].error_code, 0, "the record could not be written");
     let (until, steps) = (cluster.now.mono + Duration::from_secs(25), std::cell::Cell::new(0));
     cluster.run_until("time passes", |cluster| {
         steps.set(steps.get() + 1);
@@ -591,28 +596,28 @@ fn nodes_whose_disks_are_all_full_live_on_and_decide_again_when_there_is_room() 
     });
     assert!(steps.get() < 10_000, "{} steps in 25 seconds in which nothing can be done", steps.get());
     cluster.disks.values().for_each(|disk| _ = disk.lift_faults());
-    cluster.run_until("all are well again", |cluster| {
+    cluster.run_until("the cluster recovers", |cluster| {
         cluster.leader().is_some() && cluster.is_every_broker_unfenced()
     });
     cluster.create_topic(1, "later");
 }
 
 #[test]
-fn whatever_the_first_thing_is_that_finds_no_room_no_node_ends() {
+fn full_disk_at_any_write_is_not_fatal() {
     for after in 0..25 {
-        let mut cluster = three();
+        let mut cluster = three_node_cluster();
         for disk in cluster.disks.values() {
-            disk.inject(Fault { after, ..no_room() });
+            disk.inject(Fault { after, ..disk_full() });
         }
-        // While nobody can decide, a request waits: longer than this test does.
+        // Without an active controller a request waits longer than this test runs, so no response is awaited.
         for name in ["a", "b", "c"] {
             let (id, body) = (cluster.request_id(), create_topics(&[(name, 1)]).to_vec(7));
-            cluster.tell(1, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
+            cluster.handle(1, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
         }
         let until = cluster.now.mono + Duration::from_secs(5);
         cluster.run_until("time passes", |cluster| cluster.now.mono >= until);
         cluster.disks.values().for_each(|disk| _ = disk.lift_faults());
-        cluster.run_until("all are well again", |cluster| {
+        cluster.run_until("the cluster recovers", |cluster| {
             cluster.leader().is_some() && cluster.is_every_broker_unfenced()
         });
         cluster.create_topic(1, "later");
@@ -620,8 +625,8 @@ fn whatever_the_first_thing_is_that_finds_no_room_no_node_ends() {
 }
 
 #[test]
-fn what_was_acknowledged_survives_a_power_cut_of_all_nodes() {
-    let mut cluster = three();
+fn acknowledged_change_survives_power_loss_of_all_nodes() {
+    let mut cluster = three_node_cluster();
     cluster.create_topic(2, "kept");
     for id in 1..=3 {
         cluster.kill(id, Some(Survival::Nothing));
@@ -634,40 +639,40 @@ fn what_was_acknowledged_survives_a_power_cut_of_all_nodes() {
 }
 
 #[test]
-fn an_active_controller_that_wakes_up_too_late_decides_nothing() {
-    let mut cluster = three();
+fn active_controller_resigns_after_long_pause() {
+    let mut cluster = three_node_cluster();
     let paused = cluster.leader().unwrap();
-    // Longer than any session, and than the quorum waits for its leader.
+    // Longer than any broker session and than the quorum's fetch timeout.
     cluster.now.mono = cluster.now.mono + Duration::from_secs(20);
-    cluster.tell(paused, NodeInput::Tick);
+    cluster.handle(paused, NodeInput::Tick);
     assert_eq!(cluster.leader(), None);
-    cluster.run_until("all are well again", |cluster| {
+    cluster.run_until("the cluster recovers", |cluster| {
         cluster.leader().is_some() && cluster.is_every_broker_unfenced()
     });
 }
 
-/// Seed 24110 of three leisurely nodes.
+/// Seed 24110 with three nodes and long think times.
 #[test]
-fn an_active_controller_that_stops_decides_nothing_more() {
-    let mut cluster = three();
+fn stopping_active_controller_decides_nothing_after_resigning() {
+    let mut cluster = three_node_cluster();
     let leader = cluster.leader().unwrap();
-    cluster.tell(leader, NodeInput::Stop);
-    cluster.run_until("it is quiet", |cluster| {
-        let node = &cluster.members[&leader].node;
-        node.phase == Phase::StoppingShards && node.jobs == 0 && node.waiting.is_empty()
+    cluster.handle(leader, NodeInput::Stop);
+    cluster.run_until("the leader is idle", |cluster| {
+        let node = &cluster.nodes[&leader].node;
+        node.phase == Phase::StoppingShards && node.jobs == 0 && node.delayed.is_empty()
     });
     let now = cluster.now;
     let broker = BrokerId(leader % 3 + 1);
-    let broker_epoch = cluster.members[&leader].node.image().cluster.broker(broker).unwrap().epoch.0;
+    let broker_epoch = cluster.nodes[&leader].node.image().cluster.broker(broker).unwrap().epoch.0;
     let request =
         BrokerHeartbeatRequest { broker_id: broker.0, broker_epoch, want_fence: true, ..Default::default() };
     let id = cluster.request_id();
     let heartbeat =
         node_request(id, (ApiKey::BrokerHeartbeat, 1), "CONTROLLER", Bytes::from(request.to_vec(1)));
-    // It leaves office with the first, and the second comes in the same round.
-    let node = &mut cluster.members.get_mut(&leader).unwrap().node;
+    // The first input makes the node resign, and the second arrives before effects are polled.
+    let node = &mut cluster.nodes.get_mut(&leader).unwrap().node;
     node.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: true }), now);
-    assert!(matches!(node.phase, Phase::LeavingOffice(_)));
+    assert!(matches!(node.phase, Phase::Resigning(_)));
     node.handle(heartbeat, now);
     cluster.drain(leader);
     assert_ne!(cluster.leader(), Some(leader));
@@ -677,29 +682,29 @@ fn an_active_controller_that_stops_decides_nothing_more() {
 fn broker_without_controlled_shutdown_stops_its_shards_at_once() {
     let mut cluster = Cluster::start(&[1, 2, 3], |id| {
         let enable = format!("controlled.shutdown.enable={}\n", id == 1);
-        member_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{enable}"))
+        node_setup(id, "broker,controller", &format!("{STATIC_VOTERS}{enable}"))
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
-    cluster.tell(1, NodeInput::Stop);
-    cluster.tell(2, NodeInput::Stop);
-    assert!(matches!(cluster.members[&1].node.phase, Phase::Departing(_)));
-    assert_eq!(cluster.members[&2].node.phase, Phase::StoppingShards);
+    cluster.handle(1, NodeInput::Stop);
+    cluster.handle(2, NodeInput::Stop);
+    assert!(matches!(cluster.nodes[&1].node.phase, Phase::ControlledShutdown(_)));
+    assert_eq!(cluster.nodes[&2].node.phase, Phase::StoppingShards);
 }
 
 #[test]
-fn requests_to_controllers_have_the_configured_timeouts() {
+fn requests_to_controllers_use_configured_timeouts() {
     let mut cluster = Cluster::start(&[1, 2], |id| {
         let keys = "controller.quorum.voters=1@localhost:2001\ncontroller.socket.timeout.ms=1234\n\
                     controller.quorum.request.timeout.ms=2345\n";
-        member_setup(id, if id == 1 { "controller" } else { "broker" }, keys)
+        node_setup(id, if id == 1 { "controller" } else { "broker" }, keys)
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     let (id, body) = (cluster.request_id(), create_topics(&[("a", 1)]).to_vec(7));
-    cluster.tell(2, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
+    cluster.handle(2, node_request(id, (ApiKey::CreateTopics, 7), "PLAINTEXT", body.into()));
     let timeouts = std::cell::RefCell::new(BTreeMap::new());
     cluster.run_until("each channel is used", |cluster| {
         for event in cluster.events.values() {
-            if let Event::Ask(2, _, request) = event {
+            if let Event::Request(2, _, request) = event {
                 timeouts.borrow_mut().insert(request.channel, request.timeout.as_millis());
             }
         }
@@ -712,9 +717,9 @@ fn requests_to_controllers_have_the_configured_timeouts() {
 
 /// The controller knows neither the broker's static configuration nor, if it is Kafka's, what Ottla supports.
 #[test]
-fn a_broker_validates_its_configs_before_it_forwards_them() {
+fn broker_validates_its_configs_before_forwarding() {
     use super::configs::{incremental, legacy};
-    let mut cluster = three();
+    let mut cluster = three_node_cluster();
     let broker = cluster.leader().unwrap() % 3 + 1;
     let name = broker.to_string();
     for (key, value, code) in [

@@ -1,4 +1,4 @@
-//! Requests: decided, made durable, published, answered.
+//! Tests of the request path: decide, sync, publish, respond.
 
 use ottla_protocol::messages::alter_configs_request;
 use ottla_protocol::messages::describe_quorum_request::{self, DescribeQuorumRequest};
@@ -19,7 +19,7 @@ fn fault(operation: Operation, kind: FaultKind) -> Fault {
 }
 
 #[test]
-fn a_change_is_synced_then_published_then_answered() {
+fn change_is_synced_and_published_before_response() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.effects.clear();
@@ -38,26 +38,26 @@ fn a_change_is_synced_then_published_then_answered() {
 }
 
 #[test]
-fn requests_that_come_during_a_sync_share_the_next_one() {
+fn requests_during_sync_share_next_sync() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let first = harness.send(&create_topics(&[("a", 1)]), 7);
     harness.poll();
     let others: Vec<_> = ["b", "c", "d"].map(|name| harness.send(&create_topics(&[(name, 1)]), 7)).into();
     harness.poll();
-    assert_eq!(harness.jobs.len(), 1, "one sync is under way");
+    assert_eq!(harness.jobs.len(), 1, "one sync is in progress");
     let done = harness.jobs.remove(0).run();
-    harness.tell(NodeInput::JobDone(done));
+    harness.handle(NodeInput::JobDone(done));
     harness.poll();
     assert!(harness.response::<CreateTopicsRequest>(first, 7).is_some());
     assert!(others.iter().all(|id| harness.response::<CreateTopicsRequest>(*id, 7).is_none()));
-    assert_eq!(harness.jobs.len(), 1, "the next one serves all others");
+    assert_eq!(harness.jobs.len(), 1, "the next sync covers all other requests");
     harness.run();
     assert!(others.iter().all(|id| harness.response::<CreateTopicsRequest>(*id, 7).is_some()));
 }
 
 #[test]
-fn what_shares_a_batch_shares_its_timestamp() {
+fn records_of_one_batch_share_its_timestamp() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     for name in ["a", "b"] {
@@ -71,13 +71,13 @@ fn what_shares_a_batch_shares_its_timestamp() {
     let image = harness.node.image();
     assert_eq!(image.provenance.last_contained_log_timestamp, last.header().max_timestamp);
     for record in last.records() {
-        // Apache Kafka refuses to load a batch of metadata with any other.
+        // Apache Kafka fails to load a metadata batch with any other timestamp delta.
         assert_eq!(record.unwrap().timestamp_delta, 0);
     }
 }
 
 #[test]
-fn requests_are_decided_against_what_is_not_committed_yet_and_wait_for_it() {
+fn requests_see_uncommitted_records_and_wait_for_their_commit() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.send(&create_topics(&[("a", 1)]), 7);
@@ -85,19 +85,19 @@ fn requests_are_decided_against_what_is_not_committed_yet_and_wait_for_it() {
     harness.poll();
     assert!(
         harness.response::<CreateTopicsRequest>(again, 7).is_none(),
-        "it saw a topic that may not come to be"
+        "the response depends on an uncommitted topic"
     );
     harness.run();
     let response = harness.response::<CreateTopicsRequest>(again, 7).unwrap();
     assert_eq!(response.topics[0].error_code, ErrorCode::TOPIC_ALREADY_EXISTS.0);
-    // With nothing uncommitted a refusal needs no sync.
+    // Without uncommitted records, a rejection needs no sync.
     let id = harness.send(&create_topics(&[("a", 1)]), 7);
     harness.poll();
     assert!(harness.response::<CreateTopicsRequest>(id, 7).is_some());
 }
 
 #[test]
-fn a_failed_sync_is_fatal_and_answers_nobody() {
+fn failed_sync_is_fatal_and_sends_no_response() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.effects.clear();
@@ -112,7 +112,7 @@ fn a_failed_sync_is_fatal_and_answers_nobody() {
     assert_eq!(
         (harness.effects.len(), harness.node.poll_deadline()),
         (1, Monotonic::NEVER),
-        "it does nothing more"
+        "a failed node ignores input"
     );
 }
 
@@ -127,19 +127,19 @@ fn timeout_of_zero_or_less_fails_without_effect() {
 }
 
 #[test]
-fn short_timeout_does_not_fail_a_change_that_is_being_committed() {
+fn short_timeout_does_not_fail_change_being_committed() {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     let id = harness.send(&CreateTopicsRequest { timeout_ms: 1, ..create_topics(&[("a", 1)]) }, 7);
     harness.poll();
     let sync = harness.jobs.remove(0);
     harness.pass(Duration::from_secs(1));
-    harness.tell(NodeInput::JobDone(sync.run()));
+    harness.handle(NodeInput::JobDone(sync.run()));
     harness.run();
     assert_eq!(harness.response::<CreateTopicsRequest>(id, 7).unwrap().topics[0].error_code, 0);
 }
 
 #[test]
-fn a_request_that_takes_too_long_is_told_so() {
+fn slow_commit_times_out_request() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let id = harness.send(&CreateTopicsRequest { timeout_ms: 10_000, ..create_topics(&[("a", 1)]) }, 7);
@@ -153,14 +153,14 @@ fn a_request_that_takes_too_long_is_told_so() {
         (&*response.topics[0].name, response.topics[0].error_code),
         ("a", ErrorCode::REQUEST_TIMED_OUT.0)
     );
-    // The topic is created all the same.
-    harness.tell(NodeInput::JobDone(sync.run()));
+    // The topic is created despite the timeout.
+    harness.handle(NodeInput::JobDone(sync.run()));
     harness.run();
     assert_eq!(topic_names(harness.node.image()), ["a"]);
 }
 
 #[test]
-fn a_body_that_cannot_be_read_closes_the_connection() {
+fn undecodable_body_closes_connection() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.effects.clear();
@@ -174,7 +174,7 @@ fn a_body_that_cannot_be_read_closes_the_connection() {
     };
     let request = RequestId { connection: ConnectionId(1), sequence: 0 };
     let body = Bytes::from_static(&[0xff, 0xff]);
-    harness.tell(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
+    harness.handle(NodeInput::FromShard(NodeMessage::Request(NodeRequest {
         shard: ShardId(0),
         request,
         context,
@@ -187,12 +187,12 @@ fn a_body_that_cannot_be_read_closes_the_connection() {
 }
 
 #[test]
-fn producer_ids_come_in_blocks_that_are_never_given_twice() {
+fn producer_id_blocks_are_never_reused() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.effects.clear();
-    harness.tell(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
-    harness.tell(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(1) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(1) }));
     harness.run();
     let blocks = |harness: &Harness| -> Vec<_> {
         let blocks = harness.effects.iter().filter_map(|effect| match effect {
@@ -207,13 +207,13 @@ fn producer_ids_come_in_blocks_that_are_never_given_twice() {
     drop(harness);
     disk.crash(ottla_storage::io::simulated::Survival::Nothing);
     let mut harness = Harness::start(&disk, &setup(""), 2);
-    harness.tell(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
+    harness.handle(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
     harness.run();
     assert_eq!(blocks(&harness), [(0, 2000, 1000)]);
 }
 
 #[test]
-fn the_quorum_is_described_as_its_leader_sees_it() {
+fn describe_quorum_returns_leader_state() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let request = |topic: &str, index| DescribeQuorumRequest {
@@ -262,7 +262,7 @@ fn alter(resources: &[(i8, &str, &str, i8, Option<&str>)]) -> IncrementalAlterCo
 }
 
 #[test]
-fn configs_of_another_broker_and_of_loggers_are_refused_and_the_rest_is_decided() {
+fn invalid_broker_and_logger_resources_are_rejected_and_others_applied() {
     const TOPIC: i8 = 2;
     const BROKER: i8 = 4;
     const LOGGER: i8 = 8;
@@ -277,10 +277,10 @@ fn configs_of_another_broker_and_of_loggers_are_refused_and_the_rest_is_decided(
         (LOGGER, "1", "kafka", 2, Some("DEBUG")),
         (LOGGER, "2", "kafka", 0, Some("DEBUG")),
         (TOPIC, "orders", "retention.ms", 0, Some("1000")),
-        (TOPIC, "nobodys", "retention.ms", 0, Some("1000")),
+        (TOPIC, "unknown", "retention.ms", 0, Some("1000")),
     ]);
     let request = IncrementalAlterConfigsRequest {
-        // The two loggers of node 1 are one resource named twice.
+        // Drop the second logger entry of node 1, which would be a duplicate resource.
         resources: request
             .resources
             .into_iter()
@@ -302,7 +302,7 @@ fn configs_of_another_broker_and_of_loggers_are_refused_and_the_rest_is_decided(
             ("1", ErrorCode::INVALID_CONFIG),
             ("2", ErrorCode::INVALID_REQUEST),
             ("orders", ErrorCode::NONE),
-            ("nobodys", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
+            ("unknown", ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         ]
     );
     assert_eq!(
@@ -315,7 +315,7 @@ fn configs_of_another_broker_and_of_loggers_are_refused_and_the_rest_is_decided(
 }
 
 #[test]
-fn levels_of_loggers_change_while_the_broker_runs() {
+fn logger_levels_change_at_runtime() {
     const LOGGER: i8 = 8;
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
@@ -331,7 +331,7 @@ fn levels_of_loggers_change_while_the_broker_runs() {
         harness.effects.iter().filter_map(filter).collect()
     };
     assert_eq!(harness.call(&set(true), 1).responses[0].error_code, 0);
-    assert_eq!(filters(&harness), [""; 0], "it was only to be checked");
+    assert_eq!(filters(&harness), [""; 0], "validate_only changes nothing");
     let end = harness.node.image().provenance;
     assert_eq!(harness.call(&set(false), 1).responses[0].error_code, 0);
     assert_eq!(filters(&harness), ["info,ottla_storage=debug"]);
@@ -340,20 +340,20 @@ fn levels_of_loggers_change_while_the_broker_runs() {
         0
     );
     assert_eq!(filters(&harness), ["info,ottla_storage=debug", "info"]);
-    assert_eq!(harness.node.image().provenance, end, "no log keeps levels");
-    for (name, operation, value, refusal) in [
+    assert_eq!(harness.node.image().provenance, end, "logger levels are not persisted");
+    for (name, operation, value, message) in [
         ("root", 1, None, "Removing the log level of the root logger is not allowed"),
         ("root", 2, Some("INFO"), "APPEND operation is not allowed for the BROKER_LOGGER resource"),
         ("root", 0, None, "Null value not supported for : root"),
-        ("nobody", 0, Some("INFO"), "Logger nobody does not exist!"),
+        ("unknown", 0, Some("INFO"), "Logger unknown does not exist!"),
     ] {
         let response = harness.call(&alter(&[(LOGGER, "1", name, operation, value)]), 1);
-        assert_eq!(response.responses[0].error_message.as_deref(), Some(refusal));
+        assert_eq!(response.responses[0].error_message.as_deref(), Some(message));
     }
 }
 
 #[test]
-fn the_legacy_alteration_of_configs_keeps_the_order_of_the_request() {
+fn legacy_alter_configs_keeps_request_order() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let resource = |resource_type, name: &str| alter_configs_request::AlterConfigsResource {
@@ -376,7 +376,7 @@ fn the_legacy_alteration_of_configs_keeps_the_order_of_the_request() {
 }
 
 #[test]
-fn nothing_is_being_reassigned_where_nobody_asked_for_it() {
+fn list_reassignments_is_empty_without_reassignments() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 2);
@@ -392,7 +392,7 @@ fn nothing_is_being_reassigned_where_nobody_asked_for_it() {
 }
 
 #[test]
-fn a_full_disk_refuses_the_request_and_the_node_goes_on() {
+fn full_disk_fails_request_and_node_continues() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     disk.inject(fault(Operation::Write, FaultKind::Full { torn: 0 }));
@@ -403,7 +403,7 @@ fn a_full_disk_refuses_the_request_and_the_node_goes_on() {
 }
 
 #[test]
-fn request_that_is_far_larger_than_a_batch_is_rejected_without_being_decided() {
+fn request_far_larger_than_batch_is_rejected_before_decision() {
     let mut harness = Harness::start(&SimulatedDisk::new(0), &setup(""), 1);
     let group = |index: usize| AlterConfigsResource {
         resource_type: 32,

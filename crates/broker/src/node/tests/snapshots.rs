@@ -1,4 +1,4 @@
-//! Snapshots of the metadata log.
+//! Tests of metadata snapshots.
 
 use ottla_storage::io::simulated::Survival;
 
@@ -11,40 +11,40 @@ fn checkpoints(disk: &SimulatedDisk) -> Vec<String> {
 }
 
 #[test]
-fn an_hour_after_something_changed_a_snapshot_is_taken() {
+fn snapshot_is_taken_one_hour_after_change() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 3);
     harness.pass(Duration::from_secs(3599));
-    assert_eq!(checkpoints(&disk).len(), 1, "the one that formatting made");
+    assert_eq!(checkpoints(&disk).len(), 1, "only the bootstrap snapshot");
     harness.pass(Duration::from_secs(2));
     let end = harness.node.image().provenance.last_contained_offset.next();
     assert_eq!(checkpoints(&disk)[1], format!("{:020}-0000000001.checkpoint", end.0));
     assert_eq!(
         harness.node.poll_deadline(),
         harness.node.snapshots.clean_at,
-        "nothing changes: the machine sleeps"
+        "an idle node has only the retention deadline"
     );
 }
 
 #[test]
-fn restarts_do_not_let_the_log_grow_without_end() {
+fn restarts_do_not_grow_log_without_bound() {
     let disk = SimulatedDisk::new(0);
     let limits = "metadata.log.max.record.bytes.between.snapshots=20000\nmetadata.max.retention.bytes=50000\n\
                   metadata.log.segment.bytes=8388608\n";
     let mut harness = Harness::start(&disk, &setup(limits), 1);
     harness.create_topic("orders", 30);
     harness.stop();
-    // Two records of each partition at each restart, as Kafka writes them: some 3 kB.
-    for life in 2..30 {
-        Harness::start(&disk, &setup(limits), life).stop();
+    // Each restart appends two records per partition, as in Kafka: about 3 kB.
+    for seed in 2..30 {
+        Harness::start(&disk, &setup(limits), seed).stop();
     }
     let formatted = "00000000000000000000-0000000000.checkpoint";
     assert!(checkpoints(&disk).iter().all(|name| name != formatted), "{:?}", checkpoints(&disk));
 }
 
 #[test]
-fn the_image_is_the_same_from_a_snapshot_and_from_the_log() {
+fn image_from_snapshot_equals_image_from_log() {
     let disk = SimulatedDisk::new(0);
     let small = setup("metadata.log.max.record.bytes.between.snapshots=1000\n");
     let mut harness = Harness::start(&disk, &small, 1);
@@ -56,7 +56,7 @@ fn the_image_is_the_same_from_a_snapshot_and_from_the_log() {
     drop(harness);
     disk.crash(Survival::Everything);
 
-    // From the newest snapshot and what lies behind it; then the same without snapshots.
+    // Boot from the newest snapshot and the records after it, then from the log alone.
     let from_snapshot = Harness::boot_with(&disk, &small, 2).unwrap().booted.image;
     let expect_same = |other: &MetadataImage| {
         assert_eq!(topic_names(other), topic_names(&image));
@@ -78,7 +78,7 @@ fn the_image_is_the_same_from_a_snapshot_and_from_the_log() {
 }
 
 #[test]
-fn old_snapshots_and_segments_go_and_one_snapshot_stays() {
+fn size_retention_deletes_old_snapshots_and_keeps_one() {
     let disk = SimulatedDisk::new(0);
     let small = setup(
         "metadata.log.max.record.bytes.between.snapshots=1000\nmetadata.max.retention.bytes=1000\n\
@@ -96,33 +96,34 @@ fn old_snapshots_and_segments_go_and_one_snapshot_stays() {
 }
 
 #[test]
-fn a_snapshot_that_is_too_old_goes_when_its_time_comes() {
+fn expired_snapshot_is_deleted_on_time() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("metadata.max.retention.ms=86400000\n"), 1);
     harness.pass(Duration::from_secs(3600));
     assert_eq!(checkpoints(&disk).len(), 2);
     harness.pass(Duration::from_secs(23 * 3600 + 1));
-    assert_eq!(checkpoints(&disk).len(), 1, "the one that formatting made is a day old");
+    assert_eq!(checkpoints(&disk).len(), 1, "the bootstrap snapshot has expired");
     assert_eq!(harness.node.poll_deadline(), Monotonic::NEVER);
 }
 
-/// Found by the simulation: on a slow disk a fetched snapshot overtook the node's own, and the node was woken without end.
+/// Found by the simulator: on a slow disk a fetched snapshot overtook the node's own, and the node spun on
+/// its retention deadline.
 #[test]
-fn a_snapshot_that_is_ready_when_the_log_starts_behind_it_goes() {
+fn snapshot_completed_below_log_start_is_deleted() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("metadata.max.retention.ms=1000\n"), 1);
     harness.pass(Duration::from_secs(3602));
     assert_eq!(checkpoints(&disk).len(), 1);
     let now = harness.node.now;
     let late = SnapshotWritten::new(BOOTSTRAP_SNAPSHOT, 100, start_time().wall);
-    let quorum = &mut harness.node.control().quorum;
+    let quorum = &mut harness.node.control().metadata_log;
     quorum.handle(QuorumJobDone::Snapshot(Ok(late)), now).unwrap();
     quorum.clean(now).unwrap();
     assert_eq!(quorum.clean_at(), None);
 }
 
 #[test]
-fn a_damaged_snapshot_that_nothing_needs_goes() {
+fn corrupt_obsolete_snapshot_is_deleted() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     for name in ["orders", "sales"] {
@@ -141,7 +142,7 @@ fn a_damaged_snapshot_that_nothing_needs_goes() {
 }
 
 #[test]
-fn a_damaged_snapshot_is_refused_and_an_interrupted_one_removed() {
+fn corrupt_newest_snapshot_fails_startup_and_partial_one_is_removed() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.pass(Duration::from_secs(3600));

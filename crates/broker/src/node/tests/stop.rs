@@ -1,4 +1,4 @@
-//! Stopping, and what it leaves for the next start.
+//! Tests of shutdown, and of the state that it leaves for the next startup.
 
 use ottla_protocol::types::BrokerId;
 
@@ -17,14 +17,14 @@ fn entry(topic: &str, offset: i64) -> PartitionCheckpoint {
 }
 
 #[test]
-fn a_clean_stop_writes_checkpoints_and_markers_with_the_broker_epoch() {
+fn clean_shutdown_writes_checkpoints_and_markers_with_broker_epoch() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints {
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints {
         shard: ShardId(0),
         entries: vec![entry("orders", 7)],
     }));
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(1), entries: Vec::new() }));
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints { shard: ShardId(1), entries: Vec::new() }));
     let epoch = harness.booted.broker_epoch;
     harness.stop();
     let text = |path: &str| String::from_utf8(disk.contents(Path::new(path)).unwrap()).unwrap();
@@ -34,42 +34,44 @@ fn a_clean_stop_writes_checkpoints_and_markers_with_the_broker_epoch() {
     }
     assert_eq!(text("/b/recovery-point-offset-checkpoint"), "0\n1\norders 0 7\n");
     assert_eq!(text("/b/replication-offset-checkpoint"), "0\n1\norders 0 7\n");
-    // The locks are given back, and the markers are taken away by the next start.
+    // The locks are released, and the next startup removes the markers.
     let harness = Harness::start(&disk, &setup(""), 2);
     assert_eq!(disk.contents(Path::new("/a/.kafka_cleanshutdown")), None);
     drop(harness);
 }
 
 #[test]
-fn while_the_shards_stop_nothing_is_due_that_is_not_done() {
+fn no_deadline_stays_expired_while_shards_stop() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("metadata.log.max.snapshot.interval.ms=1000"), 1);
     harness.send(&create_topics(&[("a", 1)]), 7);
     harness.run();
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints {
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints {
         shard: ShardId(0),
         entries: vec![entry("a", 7)],
     }));
-    harness.tell(NodeInput::Stop);
+    harness.handle(NodeInput::Stop);
     harness.run();
     for _ in 0..3 {
         harness.set_time(harness.now.mono + Duration::from_secs(3600));
-        harness.tell(NodeInput::Tick);
+        harness.handle(NodeInput::Tick);
         harness.run();
-        assert!(harness.node.poll_deadline() > harness.now.mono, "the host would tick without end");
+        assert!(harness.node.poll_deadline() > harness.now.mono, "the host would spin");
     }
 }
 
 #[test]
-fn what_was_asked_before_the_stop_is_answered() {
+fn request_before_shutdown_gets_response() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let before = harness.send(&create_topics(&[("a", 1)]), 7);
-    harness.tell(NodeInput::Stop);
+    harness.handle(NodeInput::Stop);
     let after = harness.send(&create_topics(&[("b", 1)]), 7);
     for shard in 0..2 {
-        harness
-            .tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(shard), is_clean: true }));
+        harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped {
+            shard: ShardId(shard),
+            is_clean: true,
+        }));
     }
     harness.run();
     assert!(harness.response::<CreateTopicsRequest>(before, 7).is_some());
@@ -82,7 +84,7 @@ fn what_was_asked_before_the_stop_is_answered() {
 }
 
 #[test]
-fn the_broker_is_fenced_and_without_leaderships_when_it_has_stopped() {
+fn stopped_broker_is_fenced_and_leads_nothing() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 2);
@@ -91,20 +93,20 @@ fn the_broker_is_fenced_and_without_leaderships_when_it_has_stopped() {
     let orders = Arc::clone(harness.booted.image.topics.by_name("orders").unwrap());
     let partition = orders.partition(0).unwrap();
     assert_eq!((partition.leader, partition.isr.len()), (BrokerId::NONE, 0));
-    assert_eq!(partition.elr, [BrokerId(1)], "the clean shutdown was recognised");
+    assert_eq!(partition.elr, [BrokerId(1)], "the clean shutdown was recognized");
 }
 
 #[test]
-fn a_shard_that_did_not_close_its_logs_makes_the_stop_unclean() {
+fn shard_that_fails_to_close_logs_makes_shutdown_unclean() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
-    harness.tell(NodeInput::FromShard(NodeMessage::Checkpoints {
+    harness.handle(NodeInput::FromShard(NodeMessage::Checkpoints {
         shard: ShardId(0),
         entries: vec![entry("orders", 7)],
     }));
-    harness.tell(NodeInput::Stop);
-    harness.tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: false }));
-    harness.tell(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(1), is_clean: true }));
+    harness.handle(NodeInput::Stop);
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(0), is_clean: false }));
+    harness.handle(NodeInput::FromShard(NodeMessage::ShardStopped { shard: ShardId(1), is_clean: true }));
     harness.run();
     assert!(matches!(harness.effects.last(), Some(NodeEffect::Stopped)));
     for file in ["/a/.kafka_cleanshutdown", "/b/.kafka_cleanshutdown", "/b/recovery-point-offset-checkpoint"]
@@ -114,7 +116,7 @@ fn a_shard_that_did_not_close_its_logs_makes_the_stop_unclean() {
 }
 
 #[test]
-fn a_node_may_be_stopped_before_it_serves() {
+fn node_can_be_stopped_before_it_is_ready() {
     let disk = SimulatedDisk::new(0);
     let harness = Harness::boot_with(&disk, &setup(""), 1).unwrap();
     harness.stop();
@@ -122,22 +124,22 @@ fn a_node_may_be_stopped_before_it_serves() {
 }
 
 #[test]
-fn a_failed_data_directory_loses_its_replicas_and_a_failed_metadata_directory_ends_the_node() {
+fn failed_data_directory_goes_offline_and_failed_metadata_directory_is_fatal() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup(""), 1);
     let lost = harness.booted.log_dirs[1].directory_id;
-    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     harness.run();
     let broker = Arc::clone(harness.node.image().cluster.broker(BrokerId(1)).unwrap());
     assert!(!broker.log_dirs.contains(&lost) && broker.log_dirs.len() == 1);
     harness.effects.clear();
-    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 0 }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 0 }));
     harness.run();
     assert!(matches!(harness.effects.as_slice(), [NodeEffect::Fatal(NodeFailure::Directory(_))]));
 }
 
 #[test]
-fn a_broker_whose_last_data_directory_fails_ends() {
+fn failure_of_last_data_directory_is_fatal() {
     let disk = SimulatedDisk::new(0);
     let mut harness = Harness::start(&disk, &setup("metadata.log.dir=/c\n"), 1);
     harness.effects.clear();
@@ -145,10 +147,10 @@ fn a_broker_whose_last_data_directory_fails_ends() {
         let is_end = |effect: &NodeEffect| matches!(effect, NodeEffect::Fatal(NodeFailure::Directory(_)));
         harness.effects.iter().any(is_end)
     };
-    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 0 }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 0 }));
     harness.run();
     assert!(!ends(&harness));
-    harness.tell(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
+    harness.handle(NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     harness.run();
     assert!(ends(&harness));
 }

@@ -1,4 +1,5 @@
-//! `SCRAM-SHA-256=[name=alice,password=alice-secret]`: one credential on a command line.
+//! Parser of a SCRAM credential on the command line, such as
+//! `SCRAM-SHA-256=[name=alice,password=alice-secret]`.
 
 use std::collections::BTreeMap;
 
@@ -6,54 +7,54 @@ use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialR
 
 use super::ScramMechanism;
 
-/// Iterations where the argument names none.
+/// Default number of iterations.
 const ITERATIONS_DEFAULT: i64 = 4096;
 
-/// Why an argument is no credential.
+/// Error from parsing an `--add-scram` argument. The messages are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramArgumentError {
-    /// No mechanism before an equals sign.
+    /// The argument has no equals sign after the mechanism.
     #[error("Failed to find equals sign in SCRAM argument '{0}'")]
     NoMechanism(String),
-    /// A mechanism that is not known.
+    /// The mechanism is unknown.
     #[error("The add-scram mechanism {0} is not supported.")]
     UnknownMechanism(String),
-    /// No opening bracket.
+    /// The opening bracket is missing.
     #[error("Expected configuration string to start with [")]
     NoOpeningBracket,
-    /// No closing bracket.
+    /// The closing bracket is missing.
     #[error("Expected configuration string to end with ]")]
     NoClosingBracket,
-    /// A part that is not `key=value`.
+    /// A component is not of the form `key=value`.
     #[error("No equals sign found in SCRAM component: {0}")]
     NoValue(String),
-    /// No user.
+    /// `name` is missing.
     #[error("You must supply 'name' to add-scram")]
     NoName,
-    /// No password in any form.
+    /// Both `password` and `saltedpassword` are missing.
     #[error("You must supply one of 'password' or 'saltedpassword' to add-scram")]
     NoPassword,
-    /// A salted password whose salt is not known.
+    /// `saltedpassword` is given without `salt`.
     #[error("You must supply 'salt' with 'saltedpassword' to add-scram")]
     NoSalt,
-    /// A salt that is no base64.
+    /// `salt` is not valid base64.
     #[error("Failed to decode given salt: {0}")]
     Salt(String),
-    /// A salted password that is no base64.
+    /// `saltedpassword` is not valid base64.
     #[error("Failed to decode given saltedPassword: {0}")]
     SaltedPassword(String),
-    /// Iterations that are no number.
+    /// `iterations` is not an integer.
     #[error("Failed to parse iterations count: {0}")]
     Iterations(String),
-    /// Too few or too many iterations.
+    /// `iterations` is out of range.
     #[error("The 'iterations' value must be {bound} for add-scram using {mechanism}")]
     IterationsOutOfRange {
-        /// What they must be.
+        /// The violated bound, such as `>= 4096`.
         bound: String,
         /// The mechanism, as Kafka's messages name it.
         mechanism: String,
     },
-    /// Keys that mean nothing.
+    /// The argument has unknown keys.
     #[error("Unknown SCRAM configurations: {0}")]
     Unknown(String),
 }
@@ -138,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_password_or_a_salted_one_makes_a_credential() {
+    fn password_or_salted_password_yields_credential() {
         let record = parse("SCRAM-SHA-256=[name=alice,password=alice-secret]").unwrap();
         let salted = ScramMechanism::Sha256.salted_password("alice-secret", b"fresh", 4096);
         assert_eq!(record, ScramMechanism::Sha256.credential("alice", b"fresh", &salted, 4096));
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn bad_arguments_are_refused_in_kafkas_words() {
+    fn invalid_arguments_are_rejected_with_kafka_messages() {
         for (argument, reason) in [
             ("SCRAM", "Failed to find equals sign in SCRAM argument 'SCRAM'"),
             ("SCRAM-SHA-1=[name=a]", "The add-scram mechanism SCRAM-SHA-1 is not supported."),

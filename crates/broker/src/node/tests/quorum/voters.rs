@@ -1,4 +1,4 @@
-//! Nodes with one role each, and voters that come and go (KIP-853).
+//! Tests of separate broker and controller roles, and of voter changes (KIP-853).
 
 use ottla_protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
@@ -9,28 +9,28 @@ use crate::node::format::{FormatOptions, InitialQuorum, format};
 
 const UPGRADE: i8 = 1;
 
-/// Nodes 1 to 3 are controllers, the others brokers.
-fn apart(id: i32) -> NodeSetup {
-    member_setup(id, if id <= 3 { "controller" } else { "broker" }, STATIC_VOTERS)
+/// Nodes 1 to 3 are controllers, and the others are brokers.
+fn separate_roles(id: i32) -> NodeSetup {
+    node_setup(id, if id <= 3 { "controller" } else { "broker" }, STATIC_VOTERS)
 }
 
-/// Controllers that know where to ask; all but the first join by themselves.
+/// Controllers with bootstrap servers. All but the first join the quorum automatically.
 fn joining(id: i32) -> NodeSetup {
     let quorum = format!(
         "controller.quorum.bootstrap.servers=localhost:2001,localhost:2002\n\
          controller.quorum.auto.join.enable={}\n",
         id > 1
     );
-    member_setup(id, "controller", &quorum)
+    node_setup(id, "controller", &quorum)
 }
 
-/// The same, but the first was started alone and knows of nobody.
+/// Like [`joining`], but the first controller has no bootstrap servers.
 fn joining_the_first(id: i32) -> NodeSetup {
-    if id > 1 { joining(id) } else { member_setup(id, "controller", "") }
+    if id > 1 { joining(id) } else { node_setup(id, "controller", "") }
 }
 
-/// Formats the disk of a controller that is no voter yet.
-fn format_newcomer(disk: &SimulatedDisk, id: i32) {
+/// Formats the disk of a controller that is not yet a voter.
+fn format_observer(disk: &SimulatedDisk, id: i32) {
     let version = ottla_metadata::features::MetadataVersion::LATEST_PRODUCTION;
     format_with(disk, id, version, InitialQuorum::Unknown);
 }
@@ -58,15 +58,15 @@ fn format_with(
 impl Cluster {
     fn join(&mut self, id: i32) {
         let disk = SimulatedDisk::new(id as u64);
-        format_newcomer(&disk, id);
+        format_observer(&disk, id);
         self.disks.insert(id, disk);
         self.boot(id);
     }
 
-    /// Whether these are the voters, and every node knows.
-    fn votes(&self, ids: &[i32]) -> bool {
-        self.members.values().all(|member| {
-            let quorum = member.node.control.as_ref().unwrap().quorum.quorum();
+    /// Returns `true` if every node has exactly these voters.
+    fn has_voters(&self, ids: &[i32]) -> bool {
+        self.nodes.values().all(|running| {
+            let quorum = running.node.control.as_ref().unwrap().metadata_log.quorum();
             quorum.membership().voters().ids().map(|id| id.0).collect::<Vec<_>>() == ids
         })
     }
@@ -77,30 +77,30 @@ impl Cluster {
     }
 
     fn key(&self, id: i32) -> ottla_replication::quorum::ReplicaKey {
-        self.members[&id].node.control.as_ref().unwrap().quorum.quorum().local().key
+        self.nodes[&id].node.control.as_ref().unwrap().metadata_log.quorum().local().key
     }
 }
 
 #[test]
-fn brokers_live_with_controllers_that_are_other_nodes() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5, 6], apart);
+fn brokers_survive_failover_of_separate_controllers() {
+    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5, 6], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.create_topic(5, "a");
     let killed = cluster.leader().unwrap();
     cluster.kill(killed, None);
-    cluster.run_until("another leader", |cluster| cluster.leader().is_some());
+    cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
     cluster.create_topic(6, "b");
-    cluster.run_until("everybody knows", |cluster| cluster.knows_topics(&["a", "b"]));
+    cluster.run_until("all nodes have the topics", |cluster| cluster.knows_topics(&["a", "b"]));
 }
 
-/// A request that changes nothing waits for all that was decided before it: here for the record with which the epoch begins.
+/// A request that changes nothing still waits for all earlier records: here, the first record of the epoch.
 #[test]
-fn a_new_active_controller_answers_what_changes_nothing() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5, 6], apart);
+fn new_active_controller_responds_to_request_without_records() {
+    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5, 6], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     cluster.create_topic(5, "a");
     cluster.kill(cluster.leader().unwrap(), None);
-    cluster.run_until("another leader", |cluster| cluster.leader().is_some());
+    cluster.run_until("another node leads", |cluster| cluster.leader().is_some());
     let elected_at = cluster.now.mono;
     let response = cluster.call_by(cluster.leader().unwrap(), "CONTROLLER", &create_topics(&[("a", 3)]), 7);
     assert_eq!(ErrorCode::from(response.topics[0].error_code), ErrorCode::TOPIC_ALREADY_EXISTS);
@@ -109,30 +109,30 @@ fn a_new_active_controller_answers_what_changes_nothing() {
 }
 
 #[test]
-fn a_quorum_grows_by_controllers_that_join_and_shrinks_by_request() {
+fn quorum_grows_by_auto_join_and_shrinks_by_request() {
     grow_and_shrink(joining);
 }
 
 #[test]
-fn a_first_controller_that_votes_no_more_finds_those_that_joined_it() {
+fn removed_first_controller_finds_new_leader() {
     let mut cluster = grow_and_shrink(joining_the_first);
     cluster.run_until("it follows", |cluster| {
-        let quorum = cluster.members[&1].node.control.as_ref().unwrap().quorum.quorum();
+        let quorum = cluster.nodes[&1].node.control.as_ref().unwrap().metadata_log.quorum();
         quorum.leader().is_some_and(|leader| Some(leader.0) == cluster.leader())
     });
 }
 
-/// Leaves two voters that the first one does not belong to.
+/// Adds two voters and removes the first one.
 fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
     let mut cluster = Cluster::start(&[1], setup);
     cluster.run_until("the first leads", |cluster| cluster.leader() == Some(1));
     cluster.join(2);
-    cluster.run_until("two vote", |cluster| cluster.votes(&[1, 2]));
+    cluster.run_until("two vote", |cluster| cluster.has_voters(&[1, 2]));
     cluster.join(3);
-    cluster.run_until("three vote", |cluster| cluster.votes(&[1, 2, 3]));
-    // One change at a time: the last one must be committed.
+    cluster.run_until("three vote", |cluster| cluster.has_voters(&[1, 2, 3]));
+    // Only one voter change may be uncommitted at a time.
     cluster.pass(Duration::from_secs(1));
-    // Through a node that does not lead, as a client of a broker would ask.
+    // Send the request through a follower, as a broker's client would.
     let first = cluster.key(1);
     let through = if cluster.leader() == Some(2) { 3 } else { 2 };
     let request = RemoveRaftVoterRequest {
@@ -142,15 +142,15 @@ fn grow_and_shrink(setup: fn(i32) -> NodeSetup) -> Cluster {
     };
     let response = cluster.call(through, &request, 0);
     assert_eq!((response.error_code, response.error_message), (0, None));
-    cluster.run_until("two vote", |cluster| cluster.votes(&[2, 3]));
+    cluster.run_until("two vote", |cluster| cluster.has_voters(&[2, 3]));
     cluster.run_until("one of them leads", |cluster| cluster.leader().is_some_and(|id| id > 1));
-    assert_eq!(cluster.members[&2].node.kraft_version.get(), 1);
+    assert_eq!(cluster.nodes[&2].node.kraft_version.get(), 1);
     cluster
 }
 
-/// Else nobody would hear that one of them failed, until the broker starts again.
+/// Otherwise a directory failure could not be reported until the broker restarts.
 #[test]
-fn brokers_register_their_directories_once_the_metadata_version_knows_of_them() {
+fn brokers_register_directories_after_metadata_version_upgrade() {
     let mut cluster = Cluster::start(&[], combined);
     for id in 1..=3 {
         let disk = SimulatedDisk::new(id as u64);
@@ -161,7 +161,7 @@ fn brokers_register_their_directories_once_the_metadata_version_knows_of_them() 
     }
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     let knows_directories = |cluster: &Cluster| {
-        let mut images = cluster.members.values().map(|member| member.node.image());
+        let mut images = cluster.nodes.values().map(|running| running.node.image());
         images.all(|image| image.cluster.brokers.values().all(|broker| broker.log_dirs.len() == 1))
     };
     assert!(!knows_directories(&cluster));
@@ -182,8 +182,8 @@ fn brokers_register_their_directories_once_the_metadata_version_knows_of_them() 
 }
 
 #[test]
-fn fixed_voters_become_changeable_when_the_feature_is_upgraded() {
-    let mut cluster = three();
+fn static_quorum_becomes_dynamic_after_kraft_version_upgrade() {
+    let mut cluster = three_node_cluster();
     let add = |voter_id| AddRaftVoterRequest { cluster_id: None, voter_id, ..Default::default() };
     let (unsupported, invalid) = (ErrorCode::UNSUPPORTED_VERSION, ErrorCode::INVALID_REQUEST);
     let remove = |cluster: &Cluster| RemoveRaftVoterRequest {
@@ -192,8 +192,8 @@ fn fixed_voters_become_changeable_when_the_feature_is_upgraded() {
         cluster_id: None,
     };
     assert_eq!(ErrorCode::from(cluster.call(1, &add(-1), 1).error_code), invalid);
-    let refused = remove(&cluster);
-    assert_eq!(ErrorCode::from(cluster.call(1, &refused, 0).error_code), unsupported);
+    let rejected = remove(&cluster);
+    assert_eq!(ErrorCode::from(cluster.call(1, &rejected, 0).error_code), unsupported);
     let upgrade = UpdateFeaturesRequest {
         timeout_ms: 10_000,
         feature_updates: vec![FeatureUpdateKey {
@@ -204,38 +204,40 @@ fn fixed_voters_become_changeable_when_the_feature_is_upgraded() {
         }],
         ..Default::default()
     };
-    // The leader must have heard from every voter that it supports the level; each speaks within a fetch timeout.
+    // Every voter must have reported its supported levels to the leader, which takes at most one fetch
+    // timeout.
     cluster.pass(Duration::from_secs(5));
     let response = cluster.call(2, &upgrade, 2);
     assert_eq!(response.error_code, 0, "{:?}", response.error_message);
-    cluster.run_until("all know", |cluster| {
-        cluster.members.values().all(|member| member.node.kraft_version.get() == 1)
+    cluster.run_until("all nodes have the new level", |cluster| {
+        cluster.nodes.values().all(|running| running.node.kraft_version.get() == 1)
     });
     let request = remove(&cluster);
     let response = cluster.call(1, &request, 0);
     assert_eq!((response.error_code, response.error_message), (0, None));
-    cluster.run_until("two vote", |cluster| cluster.votes(&[1, 2]));
+    cluster.run_until("two vote", |cluster| cluster.has_voters(&[1, 2]));
 }
 
 #[test]
-fn a_broker_stops_soon_when_the_controllers_have_stopped_before() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5], apart);
+fn broker_stops_soon_after_controllers_have_stopped() {
+    let mut cluster = Cluster::start(&[1, 2, 3, 4, 5], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     for id in 1..=3 {
         cluster.kill(id, None);
     }
-    cluster.tell(4, NodeInput::Stop);
-    let is_stopping =
-        |cluster: &Cluster| !matches!(cluster.members[&4].node.phase, Phase::Running | Phase::Departing(_));
+    cluster.handle(4, NodeInput::Stop);
+    let is_stopping = |cluster: &Cluster| {
+        !matches!(cluster.nodes[&4].node.phase, Phase::Running | Phase::ControlledShutdown(_))
+    };
     let took = cluster.run_until("it stops", is_stopping);
     assert!(took < Duration::from_secs(5), "{took:?}");
 }
 
 #[test]
-fn a_broker_that_no_controller_registers_gives_up_when_its_time_is_over() {
+fn unregistered_broker_fails_after_registration_timeout() {
     let quorum = format!("{STATIC_VOTERS}initial.broker.registration.timeout.ms=5000\n");
     let (disk, mut now) = (SimulatedDisk::new(4), start_time());
-    let mut node = Node::boot(disk.shared(), &member_setup(4, "broker", &quorum), now, 1).unwrap().node;
+    let mut node = Node::boot(disk.shared(), &node_setup(4, "broker", &quorum), now, 1).unwrap().node;
     let failure = loop {
         assert!(now.mono.since(start_time().mono) < Duration::from_secs(10));
         match node.poll_effect() {
@@ -257,25 +259,25 @@ fn a_broker_that_no_controller_registers_gives_up_when_its_time_is_over() {
 }
 
 #[test]
-fn a_broker_without_room_for_the_metadata_log_waits_and_does_not_spin() {
+fn broker_with_full_metadata_disk_waits_without_spinning() {
     for after in 0..15 {
-        let mut cluster = Cluster::start(&[1, 2, 3, 4], apart);
+        let mut cluster = Cluster::start(&[1, 2, 3, 4], separate_roles);
         cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
-        cluster.disks[&4].inject(Fault { after, ..no_room() });
+        cluster.disks[&4].inject(Fault { after, ..disk_full() });
         for round in 0..5 {
             let request = create_topics(&[(&format!("t{round}"), 1)]);
             let (id, body) = (cluster.request_id(), request.to_vec(7));
             let leader = cluster.leader().unwrap();
-            cluster.tell(leader, node_request(id, (ApiKey::CreateTopics, 7), "CONTROLLER", body.into()));
+            cluster.handle(leader, node_request(id, (ApiKey::CreateTopics, 7), "CONTROLLER", body.into()));
             cluster.pass(Duration::from_millis(100));
         }
-        // Another epoch.
+        // Force a new epoch.
         let killed = cluster.leader().unwrap();
         cluster.kill(killed, None);
         let (until, steps) = (cluster.now.mono + Duration::from_secs(15), std::cell::Cell::new(0));
         cluster.run_until("time passes", |cluster| {
             steps.set(steps.get() + 1);
-            assert!(steps.get() < 50_000, "it spins");
+            assert!(steps.get() < 50_000, "the broker spins");
             cluster.now.mono >= until
         });
         cluster.disks[&4].lift_faults();
@@ -285,31 +287,31 @@ fn a_broker_without_room_for_the_metadata_log_waits_and_does_not_spin() {
 }
 
 #[test]
-fn a_stalled_broker_is_fenced_until_it_recovers() {
-    let mut cluster = Cluster::start(&[1, 2, 3, 4], apart);
+fn stalled_broker_is_fenced_until_it_recovers() {
+    let mut cluster = Cluster::start(&[1, 2, 3, 4], separate_roles);
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
-    cluster.tell(4, NodeInput::Stalled { is_stalled: true });
+    cluster.handle(4, NodeInput::Stalled { is_stalled: true });
     cluster.run_until("it is fenced", |cluster| {
-        cluster.members[&1].node.image().cluster.broker(BrokerId(4)).is_some_and(|broker| broker.fenced)
+        cluster.nodes[&1].node.image().cluster.broker(BrokerId(4)).is_some_and(|broker| broker.fenced)
     });
-    cluster.tell(4, NodeInput::Stalled { is_stalled: false });
+    cluster.handle(4, NodeInput::Stalled { is_stalled: false });
     cluster.run_until("it is unfenced", Cluster::is_every_broker_unfenced);
 }
 
 #[test]
-fn a_broker_shuts_down_if_no_controller_acknowledges_a_failed_directory() {
+fn broker_shuts_down_if_no_controller_acknowledges_failed_directory() {
     let mut cluster = Cluster::start(&[1, 2, 3, 4], |id| match id {
-        4 => member_setup(
+        4 => node_setup(
             id,
             "broker",
             &format!("{STATIC_VOTERS}log.dirs=/a,/b\nlog.dir.failure.timeout.ms=5000"),
         ),
-        _ => apart(id),
+        _ => separate_roles(id),
     });
     cluster.run_until("every broker serves", Cluster::is_every_broker_unfenced);
     (1..=3).for_each(|controller| cluster.kill(controller, None));
-    cluster.tell(4, NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
+    cluster.handle(4, NodeInput::FromShard(NodeMessage::LogDirFailed { log_dir: 1 }));
     let waited =
-        cluster.run_until("the shutdown", |cluster| cluster.members[&4].node.phase != Phase::Running);
+        cluster.run_until("the shutdown begins", |cluster| cluster.nodes[&4].node.phase != Phase::Running);
     assert_eq!(waited.as_secs(), 5);
 }

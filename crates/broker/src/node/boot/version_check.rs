@@ -1,6 +1,7 @@
-//! A look at a log directory that changes nothing: what a newer version wrote, or one from before KRaft, is refused as it is.
+//! Read-only compatibility check of a log directory. A directory from a newer version or from a
+//! ZooKeeper-based cluster is rejected unchanged.
 //!
-//! Opening the metadata log settles what a crash has left, and a first start creates it: both come after this.
+//! The check runs before the metadata log is opened, because opening recovers or creates the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -20,12 +21,12 @@ use ottla_storage::log_dir::LogDir;
 use super::BootError;
 use crate::quorum_host::{BatchContent, batch_content};
 
-/// Bytes that are read at once; a larger batch is left to whoever opens the log.
+/// Size of one read in bytes. A larger batch ends the scan and is checked when the log is opened.
 const CHUNK_SIZE: usize = 8 << 20;
 
-/// Refuses a metadata directory whose records or features this version does not know, and one with replicas that no metadata
-/// log knows of. Returns the names of the topics that use tiered storage.
-pub(super) fn refuse_unknown(dir: &LogDir) -> Result<BTreeSet<String>, BootError> {
+/// Rejects a metadata directory with unknown records or feature levels, and a ZooKeeper-era directory that
+/// has replicas but no metadata log. Returns the names of the topics that use tiered storage.
+pub(super) fn check_compatibility(dir: &LogDir) -> Result<BTreeSet<String>, BootError> {
     let (disk, metadata) = (&**dir.disk(), dir.path().join(CLUSTER_METADATA_DIR));
     let names: Vec<String> = match disk.list(&metadata) {
         Ok(entries) => entries.into_iter().map(|entry| entry.name).collect(),
@@ -80,15 +81,15 @@ pub(super) fn reject_tiered_replicas(
 /// The parts of the metadata that decide whether the node may start.
 #[derive(Default)]
 struct Scan {
-    /// The level of each feature that the records set last.
+    /// The latest level of each feature.
     levels: BTreeMap<String, i16>,
     topic_names: BTreeMap<Uuid, String>,
     tiered_topics: BTreeSet<String>,
 }
 
 impl Scan {
-    /// Takes in the records of a file from an offset on. Ends at the first thing that is no batch: whoever opens the log knows
-    /// what to make of it.
+    /// Scans the records of a file from offset `from`. Stops at the first invalid batch, which log recovery
+    /// handles later.
     fn read(&mut self, disk: &dyn Disk, path: &Path, from: Offset) -> Result<(), BootError> {
         let file = match disk.open(path, OpenMode::ReadOnly) {
             Ok(file) => file,
@@ -100,27 +101,27 @@ impl Scan {
         let mut position = 0;
         loop {
             let read = file.read_at(&mut buffer, position)?;
-            let mut taken = 0;
+            let mut consumed = 0;
             for batch in batches(&buffer[..read]).map_while(Result::ok) {
-                taken += batch.header().size_bytes;
+                consumed += batch.header().size_bytes;
                 if batch.header().next_offset() <= from {
                     continue;
                 }
                 match batch_content(&batch, path) {
-                    Ok(BatchContent::Data(records)) => self.take(records),
+                    Ok(BatchContent::Data(records)) => self.apply(records),
                     Ok(BatchContent::Control(_)) => {}
                     Err(error) if error.is_newer() => return Err(error.into()),
                     Err(_) => return Ok(()),
                 }
             }
-            if taken == 0 {
+            if consumed == 0 {
                 return Ok(());
             }
-            position += taken as u64;
+            position += consumed as u64;
         }
     }
 
-    fn take(&mut self, records: Vec<(Offset, MetadataRecord)>) {
+    fn apply(&mut self, records: Vec<(Offset, MetadataRecord)>) {
         for (_, record) in records {
             match record {
                 MetadataRecord::FeatureLevel(feature) => {
@@ -151,7 +152,7 @@ impl Scan {
 
     fn check_features(&mut self) -> Result<(), BootError> {
         let all = supported_features();
-        for (name, level) in std::mem::take(&mut self.levels).into_iter().filter(|(_, level)| *level != 0) {
+        for (name, level) in std::mem::apply(&mut self.levels).into_iter().filter(|(_, level)| *level != 0) {
             let supported = all.get(name.as_str()).copied().unwrap_or_default();
             if !supported.contains(level) {
                 return Err(BootError::Feature { name, level, supported });

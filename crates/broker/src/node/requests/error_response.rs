@@ -1,4 +1,4 @@
-//! Requests that fail as a whole: the same code for everything that they ask for.
+//! Error responses for a whole request: every item gets the same error code.
 //!
 //! Source: Kafka `getErrorResponse` of each request class.
 
@@ -54,19 +54,23 @@ use ottla_protocol::wire::Reader;
 use super::response_frame;
 use crate::message::NodeRequest;
 
-/// The response frame that refuses all of a request; `None` closes the connection.
+/// Returns the response frame that fails the whole request with `code`. `None` closes the connection.
 pub(super) fn frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
     match request.context.api_key {
-        ApiKey::CreateTopics => refuse(request, code, create_topics),
-        ApiKey::DeleteTopics => refuse(request, code, delete_topics),
-        ApiKey::CreatePartitions => refuse(request, code, create_partitions),
-        ApiKey::AlterConfigs => refuse(request, code, alter_configs),
-        ApiKey::IncrementalAlterConfigs => refuse(request, code, incremental_alter_configs),
-        ApiKey::ElectLeaders => refuse(request, code, elect_leaders),
-        ApiKey::AlterClientQuotas => refuse(request, code, alter_client_quotas),
-        ApiKey::AlterUserScramCredentials => refuse(request, code, alter_user_scram_credentials),
-        ApiKey::CreateAcls => refuse(request, code, |body, code| refuse_create_acls(&body, &code.into())),
-        ApiKey::DeleteAcls => refuse(request, code, |body, code| refuse_delete_acls(&body, &code.into())),
+        ApiKey::CreateTopics => error_frame(request, code, create_topics),
+        ApiKey::DeleteTopics => error_frame(request, code, delete_topics),
+        ApiKey::CreatePartitions => error_frame(request, code, create_partitions),
+        ApiKey::AlterConfigs => error_frame(request, code, alter_configs),
+        ApiKey::IncrementalAlterConfigs => error_frame(request, code, incremental_alter_configs),
+        ApiKey::ElectLeaders => error_frame(request, code, elect_leaders),
+        ApiKey::AlterClientQuotas => error_frame(request, code, alter_client_quotas),
+        ApiKey::AlterUserScramCredentials => error_frame(request, code, alter_user_scram_credentials),
+        ApiKey::CreateAcls => {
+            error_frame(request, code, |body, code| refuse_create_acls(&body, &code.into()))
+        }
+        ApiKey::DeleteAcls => {
+            error_frame(request, code, |body, code| refuse_delete_acls(&body, &code.into()))
+        }
         ApiKey::UpdateFeatures => {
             let (error_code, error_message) = (code.into(), message(code));
             let response = UpdateFeaturesResponse { error_code, error_message, ..Default::default() };
@@ -77,12 +81,12 @@ pub(super) fn frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
             let response = UnregisterBrokerResponse { error_code, error_message, ..Default::default() };
             response_frame(request, &response)
         }
-        ApiKey::AlterPartitionReassignments => refuse(request, code, alter_partition_reassignments),
+        ApiKey::AlterPartitionReassignments => error_frame(request, code, alter_partition_reassignments),
         key => cluster_frame(request, key, code),
     }
 }
 
-/// What nodes ask each other has one code for the whole.
+/// Builds the error response of an inter-node API, which has one top-level error code.
 fn cluster_frame(request: &NodeRequest, key: ApiKey, code: ErrorCode) -> Option<Vec<u8>> {
     macro_rules! whole {
         ($response:ident) => {{
@@ -104,13 +108,13 @@ fn cluster_frame(request: &NodeRequest, key: ApiKey, code: ErrorCode) -> Option<
     }
 }
 
-fn refuse<R: Request>(
+fn error_frame<R: Request>(
     request: &NodeRequest,
     code: ErrorCode,
-    answer: impl FnOnce(R, ErrorCode) -> R::Response,
+    build: impl FnOnce(R, ErrorCode) -> R::Response,
 ) -> Option<Vec<u8>> {
     let body = R::decode(&mut Reader::new(&request.body), request.context.api_version).ok()?;
-    response_frame(request, &answer(body, code))
+    response_frame(request, &build(body, code))
 }
 
 fn message(code: ErrorCode) -> Option<String> {
@@ -228,7 +232,7 @@ fn alter_partition_reassignments(
     };
     let responses = request.topics.into_iter().map(|topic| ReassignableTopicResponse {
         name: topic.name,
-        partitions: topic.partitions.iter().map(|asked| partition(asked.partition_index)).collect(),
+        partitions: topic.partitions.iter().map(|requested| partition(requested.partition_index)).collect(),
     });
     AlterPartitionReassignmentsResponse { responses: responses.collect(), ..Default::default() }
 }
