@@ -23,7 +23,7 @@ use ottla_storage::log::Thoroughness;
 
 pub use finding::{Finding, Repair, Severity};
 
-use crate::quorum_host::read_image;
+use crate::node::read_image;
 
 /// Summary of one log directory.
 #[derive(Clone, Debug)]

@@ -13,7 +13,6 @@ mod coordinator_host;
 pub mod doctor;
 mod fetch_session;
 mod fetcher;
-pub mod forward;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod kraft_level;
@@ -24,7 +23,6 @@ mod partition;
 pub mod peer;
 mod producer_ids;
 mod purgatory;
-mod quorum_host;
 pub mod quota;
 mod replica_copy;
 pub mod request;

@@ -12,6 +12,13 @@
 //! host:  Node::boot ──► image ──► shards open their logs ──► NodeMessage::ShardReady (each) ──► NodeEffect::Ready
 //!        NodeInput::Stop ──► NodeEffect::StopShards ──► NodeMessage::ShardStopped (each) ──► NodeEffect::Stopped
 //! ```
+//!
+//! * `api`: request handlers.
+//! * `boot`: startup, from the log directories to a running node.
+//! * `controller`: the controller and the committed state, the failure detector, and the snapshot schedule.
+//! * [`lifecycle`]: the broker's registration, heartbeats, directory reports and shutdown.
+//! * `metadata_log`: the Raft log with its snapshots.
+//! * [`forward`]: forwarding of requests to the active controller.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::path::{Path, PathBuf};
@@ -38,36 +45,31 @@ use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{BootedLogDir, NodeMessage, ProducerIdBlock};
 use crate::peer::{PeerChannel, PeerResponse};
-use crate::quorum_host::{QuorumEvent, QuorumJobDone};
 use crate::request::ShardId;
+use api::DelayedResponse;
 use boot::{
     Directories, Identity, NodeParts, booted_log_dirs, check_no_duplicate_replicas, inventory_or_offline,
     take_inventory,
 };
 use checkpoints::CheckpointWriter;
-use control_plane::{Committed, QuorumController, with_context};
-use controller_channel::{ControllerChannel, RegistrationInfo};
-use failure_detector::{FailureDetector, ReachableBrokers};
+use controller::failure_detector::{FailureDetector, ReachableBrokers};
+use controller::size_limit::MetadataSizeLimit;
+use controller::snapshot_schedule::SnapshotSchedule;
+use controller::{Committed, QuorumController, with_context};
 use job::{Work, WorkDone};
-use requests::DelayedResponse;
-use snapshots::SnapshotSchedule;
+use lifecycle::controller_channel::{self, ControllerChannel, RegistrationInfo};
+use metadata_log::{QuorumEvent, QuorumJobDone};
 
+mod api;
 mod boot;
-mod brokers;
 mod checkpoints;
-mod control_plane;
-mod controller_channel;
-mod directories;
-pub mod failure_detector;
+mod controller;
 pub mod format;
+pub mod forward;
 mod job;
 pub mod lifecycle;
 mod messages;
-mod registration;
-mod requests;
-mod size_limit;
-mod snapshots;
-mod stop;
+mod metadata_log;
 #[cfg(test)]
 mod tests;
 mod warnings;
@@ -75,8 +77,9 @@ mod warnings;
 pub use boot::{AutoFormat, BootError, Booted, NodeSetup, recover_interrupted_moves};
 pub(crate) use boot::{repair_topic_id, stray_reason};
 pub use job::{NodeJob, NodeJobDone};
+pub use lifecycle::registration::{JoiningNode, claim};
 pub use messages::{BrokerStart, NodeEffect, NodeFailure, NodeInput};
-pub use registration::{JoiningNode, claim};
+pub(crate) use metadata_log::read_image;
 
 /// Stage of the node between startup and shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -147,7 +150,7 @@ pub struct Node {
     /// See [`NodeInput::Stalled`].
     is_stalled: bool,
     snapshots: SnapshotSchedule,
-    size_limit: size_limit::MetadataSizeLimit,
+    size_limit: MetadataSizeLimit,
     failure_detector: FailureDetector,
     rejection_log: crate::log_throttle::LogThrottle,
     reachable_brokers: ReachableBrokers,
@@ -201,7 +204,7 @@ impl Node {
                 last: now.mono,
                 clean_at: Monotonic::NEVER,
             },
-            size_limit: size_limit::MetadataSizeLimit::new(parts.process_memory),
+            size_limit: MetadataSizeLimit::new(parts.process_memory),
             failure_detector: FailureDetector::default(),
             rejection_log: Default::default(),
             reachable_brokers: ReachableBrokers::default(),
@@ -511,7 +514,7 @@ impl Node {
             (PeerChannel::Quorum, Some(control)) => {
                 Ok(control.metadata_log.on_peer_response(response, now)?)
             }
-            (PeerChannel::Lifecycle, Some(_)) if brokers::is_probe(response) => {
+            (PeerChannel::Lifecycle, Some(_)) if controller::brokers::is_probe(response) => {
                 self.on_probe_response(response);
                 Ok(())
             }
@@ -716,7 +719,7 @@ impl Node {
             Some((response, end_offset)) => (Err(ErrorCode::from(response.error_code)), end_offset),
             None => (Err(ErrorCode::UNKNOWN_SERVER_ERROR), Offset::ZERO),
         };
-        let deadline = self.now.mono + requests::TIMEOUT_DEFAULT;
+        let deadline = self.now.mono + api::TIMEOUT_DEFAULT;
         self.respond_after_commit(DelayedResponse::producer_ids(end_offset, deadline, shard, block));
         Ok(())
     }

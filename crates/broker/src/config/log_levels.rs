@@ -20,7 +20,7 @@ const LOGGERS: [(&str, &str); 11] = [
     ("ottla.broker.coordinator_host", "ottla_broker::coordinator_host"),
     ("ottla.broker.node", "ottla_broker::node"),
     ("ottla.broker.partition", "ottla_broker::partition"),
-    ("ottla.broker.quorum_host", "ottla_broker::quorum_host"),
+    ("ottla.broker.quorum_host", "ottla_broker::node::metadata_log"),
     ("ottla.broker.shard", "ottla_broker::shard"),
     ("ottla.client", "ottla_client"),
     ("ottla.serve", "ottla::serve"),

@@ -29,10 +29,10 @@ use ottla_storage::io::Disk;
 
 use self::directories::open_directories;
 use self::previous_incarnation::{PreviousIncarnation, common_epoch};
-use super::control_plane::QuorumController;
-use super::controller_channel::{ControllerChannel, RegistrationInfo, UnscannedDirectories};
-use super::lifecycle::LifecycleConfig;
-use super::{Node, registration};
+use super::Node;
+use super::controller::QuorumController;
+use super::lifecycle::controller_channel::{ControllerChannel, RegistrationInfo, UnscannedDirectories};
+use super::lifecycle::{LifecycleConfig, registration};
 use crate::budget::ProcessMemory;
 use crate::config::log_levels::LogLevels;
 use crate::kraft_level::KRaftLevel;

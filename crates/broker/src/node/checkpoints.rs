@@ -303,8 +303,8 @@ mod tests {
         let jobs = writer.poll(now);
         let count = jobs.len();
         for job in jobs {
-            let super::super::job::WorkDone::Checkpoints { log_dir, result } =
-                super::super::job::NodeJob(job).run().0
+            let crate::node::job::WorkDone::Checkpoints { log_dir, result } =
+                crate::node::job::NodeJob(job).run().0
             else {
                 panic!("not a checkpoint job")
             };

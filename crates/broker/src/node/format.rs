@@ -28,7 +28,7 @@ use ottla_storage::io::{Disk, replace_file};
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR};
 use ottla_storage::log_dir::{LogDir, LogDirError, MetaProperties, MetaPropertiesError};
 
-use crate::quorum_host::BOOTSTRAP_SNAPSHOT;
+use crate::node::metadata_log::BOOTSTRAP_SNAPSHOT;
 
 pub use info::{StorageInfo, StoredIdentity, info, stored_identity};
 pub use ottla_replication::quorum::{ReplicaKey, VoterEndpoint};

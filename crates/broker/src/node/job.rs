@@ -11,7 +11,7 @@ use ottla_storage::log_dir::{CheckpointKind, LogDir};
 use ottla_storage::{StorageError, broker_life};
 
 use crate::message::JobQueue;
-use crate::quorum_host::{QuorumJob, QuorumJobDone};
+use crate::node::metadata_log::{QuorumJob, QuorumJobDone};
 
 /// A blocking disk job. The host runs it on another thread.
 #[derive(Debug)]

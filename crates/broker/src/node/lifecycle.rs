@@ -7,6 +7,10 @@
 //! At most one request is in flight. The caller finds the active controller and sends the requests. Source:
 //! Kafka `BrokerLifecycleManager`.
 
+pub(super) mod controller_channel;
+mod directories;
+pub(super) mod registration;
+mod shutdown;
 #[cfg(test)]
 mod tests;
 

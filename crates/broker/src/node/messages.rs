@@ -11,11 +11,11 @@ use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 
 use super::boot::BootError;
-use super::control_plane::{ActivationError, ReplayFailure};
+use super::controller::{ActivationError, ReplayFailure};
 use super::job::{NodeJob, NodeJobDone};
 use crate::message::{BootedLogDir, NodeMessage, NodeResponse, ProducerIdBlock};
+use crate::node::metadata_log::{MetadataReadError, QuorumError};
 use crate::peer::{PeerRequest, PeerResponse};
-use crate::quorum_host::{MetadataReadError, QuorumError};
 use crate::request::ShardId;
 
 /// An input to the control plane.

@@ -1,14 +1,14 @@
 //! Scenarios of the whole control plane on a simulated disk.
 
+mod api;
 mod boot;
 mod cluster;
 mod configs;
 mod crash;
 mod directories;
 mod quorum;
-mod requests;
+mod shutdown;
 mod snapshots;
-mod stop;
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

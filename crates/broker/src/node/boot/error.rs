@@ -12,9 +12,9 @@ use ottla_replication::quorum::Fault;
 use ottla_storage::StorageError;
 use ottla_storage::log_dir::{LogDirError, MetaPropertiesError};
 
-use super::super::control_plane::ActivationError;
-use super::super::format::FormatError;
-use crate::quorum_host::{MetadataReadError, OpenMetadataLogError, QuorumError, TooLarge};
+use crate::node::controller::ActivationError;
+use crate::node::format::FormatError;
+use crate::node::metadata_log::{MetadataReadError, OpenMetadataLogError, QuorumError, TooLarge};
 
 /// An error that prevents a node from starting.
 #[derive(Debug, thiserror::Error)]

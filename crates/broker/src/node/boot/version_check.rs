@@ -19,7 +19,7 @@ use ottla_storage::layout::{
 use ottla_storage::log_dir::LogDir;
 
 use super::BootError;
-use crate::quorum_host::{BatchContent, batch_content};
+use crate::node::metadata_log::{BatchContent, batch_content};
 
 /// Size of one read in bytes. A larger batch ends the scan and is checked when the log is opened.
 const CHUNK_SIZE: usize = 8 << 20;

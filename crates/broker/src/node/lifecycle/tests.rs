@@ -12,7 +12,7 @@ use ottla_protocol::time::{Now, Timestamp};
 use ottla_protocol::types::{BrokerId, LeaderEpoch};
 
 use super::*;
-use crate::node::control_plane::with_context;
+use crate::node::controller::with_context;
 
 const CONFIG: LifecycleConfig = LifecycleConfig {
     heartbeat_interval: Duration::from_secs(2),

@@ -11,7 +11,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use ottla_protocol::types::{BrokerId, Uuid};
 
 use super::*;
-use crate::forward::envelope;
+use crate::node::forward::envelope;
 use crate::peer::{PeerError, PeerResponse};
 
 const OTHER: BrokerId = BrokerId(2);

@@ -3,7 +3,7 @@
 use ottla_storage::io::simulated::Survival;
 
 use super::*;
-use crate::quorum_host::{BOOTSTRAP_SNAPSHOT, QuorumJobDone, SnapshotWritten};
+use crate::node::metadata_log::{BOOTSTRAP_SNAPSHOT, QuorumJobDone, SnapshotWritten};
 
 fn checkpoints(disk: &SimulatedDisk) -> Vec<String> {
     let entries = disk.shared().list(Path::new("/a/__cluster_metadata-0")).unwrap();

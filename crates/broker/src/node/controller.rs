@@ -8,6 +8,11 @@
 //! records. A new leader builds its controller from the committed state plus the uncommitted records in its
 //! log.
 
+pub(super) mod brokers;
+pub(super) mod failure_detector;
+pub(super) mod size_limit;
+pub(super) mod snapshot_schedule;
+
 use std::collections::VecDeque;
 use std::path::Path;
 use std::sync::Arc;
@@ -36,8 +41,10 @@ use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
 
 use super::boot::{BootError, Directories, Identity, NodeSetup, voter_endpoint};
 use super::format::KRAFT_VERSIONS;
-use super::registration;
-use crate::quorum_host::{Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge};
+use super::lifecycle::registration;
+use crate::node::metadata_log::{
+    Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge,
+};
 
 /// Maximum size in bytes of `bootstrap.checkpoint`, which holds feature levels and credentials.
 const BOOTSTRAP_SIZE_MAX: u64 = 64 << 20;

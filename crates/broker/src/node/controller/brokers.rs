@@ -9,8 +9,8 @@ use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
-use super::failure_detector::{FailureDetector, ProbeResult};
-use super::{Node, NodeEffect, Phase};
+use crate::node::controller::failure_detector::{FailureDetector, ProbeResult};
+use crate::node::{Node, NodeEffect, Phase};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
 use crate::request::ConnectionId;
 
@@ -27,7 +27,7 @@ const REACHABILITY_PROBE_ID_BASE: u64 = 1 << 62;
 impl Node {
     /// Runs the controller's periodic tasks if they are due. Brokers that the metadata log lists from an
     /// earlier run are fenced when their sessions expire.
-    pub(super) fn run_periodic_tasks(&mut self) {
+    pub(in crate::node) fn run_periodic_tasks(&mut self) {
         if self.periodic_tasks_deadline() > self.now.mono {
             return;
         }
@@ -45,7 +45,7 @@ impl Node {
         }
     }
 
-    pub(super) fn periodic_tasks_deadline(&self) -> Monotonic {
+    pub(in crate::node) fn periodic_tasks_deadline(&self) -> Monotonic {
         let may_decide = self.controller_channel.is_some() || self.phase == Phase::Running;
         let Some(control) = self.control.as_ref().filter(|control| may_decide && control.is_active()) else {
             return Monotonic::NEVER;
@@ -62,14 +62,14 @@ impl Node {
     }
 
     /// Handles the closing of a connection that carried a broker's heartbeats.
-    pub(super) fn on_heartbeat_connection_closed(&mut self, connection: ConnectionId) {
+    pub(in crate::node) fn on_heartbeat_connection_closed(&mut self, connection: ConnectionId) {
         self.failure_detector.connection_closed(connection, self.now.mono);
         self.probe_brokers();
     }
 
     /// Probes all unfenced brokers. A new active controller has no connection to the brokers that crashed
     /// together with its predecessor, so no closed connection would reveal them.
-    pub(super) fn suspect_brokers(&mut self) {
+    pub(in crate::node) fn suspect_brokers(&mut self) {
         // Connections recorded in an earlier epoch are out of date.
         self.failure_detector = FailureDetector::default();
         let (own, now) = (self.identity.node_id, self.now.mono);
@@ -81,7 +81,7 @@ impl Node {
     }
 
     /// Sends the failure probes that are due.
-    pub(super) fn probe_brokers(&mut self) {
+    pub(in crate::node) fn probe_brokers(&mut self) {
         while let Some(id) = self.failure_detector.poll_probe(self.now.mono) {
             if !self.probe(id, 0) {
                 self.failure_detector.on_probe_result(id, ProbeResult::Inconclusive, self.now.mono);
@@ -92,7 +92,7 @@ impl Node {
     /// Probes newly unfenced brokers to learn whether this node can reach them; otherwise a refused
     /// connection proves nothing later. Every controller does this, because any of them may become the active
     /// one.
-    pub(super) fn probe_new_brokers(&mut self) {
+    pub(in crate::node) fn probe_new_brokers(&mut self) {
         let own = self.identity.node_id;
         let is_controller = self.registration_info.as_ref().is_some_and(|own| own.controller.is_some())
             || self.controller_channel.as_ref().is_some_and(|own| own.controller.is_some());
@@ -108,7 +108,7 @@ impl Node {
     }
 
     /// Handles an accepted broker heartbeat.
-    pub(super) fn on_heartbeat(&mut self, broker: BrokerId, connection: ConnectionId) {
+    pub(in crate::node) fn on_heartbeat(&mut self, broker: BrokerId, connection: ConnectionId) {
         self.failure_detector.on_heartbeat(broker, connection);
         if broker != self.identity.node_id && self.reachable_brokers.should_retry(broker) {
             self.send_probe(broker, 0, REACHABILITY_PROBE_ID_BASE);
@@ -141,7 +141,7 @@ impl Node {
     }
 
     /// Handles the result of a probe, and fences the broker if its process is gone.
-    pub(super) fn on_probe_response(&mut self, response: &PeerResponse) {
+    pub(in crate::node) fn on_probe_response(&mut self, response: &PeerResponse) {
         let Ok(id) = i32::try_from(response.id % FAILURE_PROBE_ID_BASE).map(BrokerId) else { return };
         let (is_reachability_probe, endpoint) = (
             response.id >= REACHABILITY_PROBE_ID_BASE,
@@ -179,7 +179,7 @@ impl Node {
 }
 
 /// Returns `true` if `response` belongs to a probe.
-pub(super) fn is_probe(response: &PeerResponse) -> bool {
+pub(in crate::node) fn is_probe(response: &PeerResponse) -> bool {
     response.id >= FAILURE_PROBE_ID_BASE
 }
 

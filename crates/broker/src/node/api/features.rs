@@ -6,10 +6,10 @@ use ottla_protocol::messages::Message;
 use ottla_protocol::messages::update_features_request::UpdateFeaturesRequest;
 use ottla_protocol::wire::Reader;
 
-use super::super::control_plane::with_context;
-use super::super::{Node, NodeFailure};
 use super::respond;
 use crate::message::NodeRequest;
+use crate::node::controller::with_context;
+use crate::node::{Node, NodeFailure};
 
 impl Node {
     pub(super) fn update_features(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {

@@ -6,9 +6,9 @@ use ottla_protocol::messages::Message;
 use ottla_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use ottla_protocol::wire::Reader;
 
-use super::super::Node;
 use super::{respond, response_frame};
 use crate::message::NodeRequest;
+use crate::node::Node;
 use crate::request::describe_cluster;
 
 impl Node {

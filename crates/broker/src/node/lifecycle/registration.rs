@@ -7,10 +7,13 @@ use ottla_protocol::messages::controller_registration_request::ControllerRegistr
 use ottla_protocol::messages::{broker_registration_request, controller_registration_request};
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 
-use super::boot::{Identity, NodeSetup};
+use crate::node::boot::{Identity, NodeSetup};
 
 /// Builds the registration of this controller incarnation.
-pub(super) fn of_controller(setup: &NodeSetup, identity: &Identity) -> ControllerRegistrationRequest {
+pub(in crate::node) fn of_controller(
+    setup: &NodeSetup,
+    identity: &Identity,
+) -> ControllerRegistrationRequest {
     let listener = |listener: &Listener| controller_registration_request::Listener {
         name: listener.name.clone(),
         host: listener.host.clone(),
@@ -33,7 +36,7 @@ pub(super) fn of_controller(setup: &NodeSetup, identity: &Identity) -> Controlle
 
 /// Builds the registration of this broker incarnation. `previous_epoch` is the epoch of the previous
 /// incarnation, if that lost no data.
-pub(super) fn of_broker(
+pub(in crate::node) fn of_broker(
     setup: &NodeSetup,
     config: &BrokerConfig,
     identity: &Identity,

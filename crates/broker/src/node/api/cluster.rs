@@ -12,10 +12,10 @@ use ottla_protocol::messages::broker_registration_request::BrokerRegistrationReq
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_protocol::wire::Reader;
 
-use super::super::control_plane::with_context;
-use super::super::{Node, NodeFailure};
 use super::{Completion, DelayedResponse, TIMEOUT_DEFAULT, error_response, respond, response_frame};
 use crate::message::NodeRequest;
+use crate::node::controller::with_context;
+use crate::node::{Node, NodeFailure};
 
 impl Node {
     /// Handles a request from another node.

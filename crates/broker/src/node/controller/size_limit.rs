@@ -11,7 +11,7 @@ use crate::budget::ProcessMemory;
 
 /// Tracks the encoded size of the metadata against a sixteenth of the node's memory.
 #[derive(Debug)]
-pub(super) struct MetadataSizeLimit {
+pub(in crate::node) struct MetadataSizeLimit {
     bytes_max: u64,
     /// The size at the last measurement plus all bytes committed since, so an upper bound.
     bytes_estimate: u64,
@@ -19,18 +19,18 @@ pub(super) struct MetadataSizeLimit {
 }
 
 impl MetadataSizeLimit {
-    pub(super) fn new(memory: ProcessMemory) -> Self {
+    pub(in crate::node) fn new(memory: ProcessMemory) -> Self {
         Self { bytes_max: memory.0 as u64 / 16, bytes_estimate: u64::MAX, is_exact: false }
     }
 
     /// Accounts for committed records of `bytes` bytes.
-    pub(super) fn add_committed(&mut self, bytes: u64) {
+    pub(in crate::node) fn add_committed(&mut self, bytes: u64) {
         self.bytes_estimate = self.bytes_estimate.saturating_add(bytes);
         self.is_exact &= bytes == 0;
     }
 
     /// Returns `false` if `records` add to the metadata and `image` is at the limit. Deletions are always allowed.
-    pub(super) fn allows(&mut self, records: &[MetadataRecord], image: &MetadataImage) -> bool {
+    pub(in crate::node) fn allows(&mut self, records: &[MetadataRecord], image: &MetadataImage) -> bool {
         if self.bytes_estimate < self.bytes_max || !records.iter().any(is_addition) {
             return true;
         }

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use ottla_storage::log::FlushTicket;
 
-use super::controller_channel::UnscannedDirectories;
-use super::job::{CloseLogDir, Work};
-use super::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
+use crate::node::job::{CloseLogDir, Work};
+use crate::node::lifecycle::controller_channel::UnscannedDirectories;
+use crate::node::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
 
 /// Timeout of controlled shutdown. Kafka waits for five minutes, which is longer than most supervisors do.
 const CONTROLLED_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(25);
@@ -20,7 +20,7 @@ const RESIGN_TIMEOUT: Duration = Duration::from_secs(3);
 impl Node {
     /// Begins the shutdown: a controlled shutdown first if the node is in cluster mode, then the shards are
     /// stopped.
-    pub(super) fn stop(&mut self) {
+    pub(in crate::node) fn stop(&mut self) {
         match self.phase {
             Phase::Starting | Phase::Running => {
                 if self.begin_controlled_shutdown() {
@@ -35,7 +35,7 @@ impl Node {
         }
     }
 
-    pub(super) fn stop_shards(&mut self) {
+    pub(in crate::node) fn stop_shards(&mut self) {
         if matches!(self.phase, Phase::Starting | Phase::Running | Phase::ControlledShutdown(_)) {
             if self.shard_count == 0 {
                 self.leave_quorum();
@@ -48,7 +48,7 @@ impl Node {
 
     /// Advances the shutdown, and closes the log directories once the shards have stopped and no work is in
     /// progress.
-    pub(super) fn maybe_close(&mut self) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn maybe_close(&mut self) -> Result<(), NodeFailure> {
         let now = self.now.mono;
         if let Phase::ControlledShutdown(until) = self.phase
             && (until <= now || self.is_leaderless_for(LEADERLESS_TIMEOUT))

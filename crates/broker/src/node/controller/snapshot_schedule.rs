@@ -6,20 +6,20 @@ use std::time::Duration;
 use ottla_metadata::config::MetadataLogConfig;
 use ottla_protocol::time::Monotonic;
 
-use super::{Node, NodeFailure};
+use crate::node::{Node, NodeFailure};
 
 /// State that determines when the next snapshot and the next retention check are due.
 #[derive(Debug)]
-pub(super) struct SnapshotSchedule {
-    pub(super) config: MetadataLogConfig,
-    pub(super) bytes_since: u64,
-    pub(super) last: Monotonic,
+pub(in crate::node) struct SnapshotSchedule {
+    pub(in crate::node) config: MetadataLogConfig,
+    pub(in crate::node) bytes_since: u64,
+    pub(in crate::node) last: Monotonic,
     /// The time at which the oldest snapshot may exceed `metadata.max.retention.ms`.
-    pub(super) clean_at: Monotonic,
+    pub(in crate::node) clean_at: Monotonic,
 }
 
 impl Node {
-    pub(super) fn snapshot_deadline(&self) -> Monotonic {
+    pub(in crate::node) fn snapshot_deadline(&self) -> Monotonic {
         let interval = u64::try_from(self.snapshots.config.snapshot_interval_ms).unwrap_or(0);
         let by_time = if interval == 0 || self.snapshots.bytes_since == 0 {
             Monotonic::NEVER
@@ -31,7 +31,7 @@ impl Node {
 
     /// Takes a snapshot if enough bytes were committed since the last one, or if the interval has passed and
     /// there are new records.
-    pub(super) fn maybe_snapshot(&mut self) {
+    pub(in crate::node) fn maybe_snapshot(&mut self) {
         let bytes_max = u64::try_from(self.snapshots.config.snapshot_bytes_between).unwrap_or(u64::MAX);
         let interval =
             Duration::from_millis(u64::try_from(self.snapshots.config.snapshot_interval_ms).unwrap_or(0));
@@ -56,14 +56,14 @@ impl Node {
         self.snapshots.last = now.mono;
     }
 
-    pub(super) fn clean(&mut self) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn clean(&mut self) -> Result<(), NodeFailure> {
         let now = self.now;
         self.control().metadata_log.clean(now)?;
         self.schedule_cleaning();
         Ok(())
     }
 
-    pub(super) fn schedule_cleaning(&mut self) {
+    pub(in crate::node) fn schedule_cleaning(&mut self) {
         let now = self.now;
         let at = self.control().metadata_log.clean_at();
         self.snapshots.clean_at = at.map_or(Monotonic::NEVER, |at| {

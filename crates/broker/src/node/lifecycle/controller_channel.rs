@@ -29,16 +29,16 @@ use ottla_protocol::wire::Reader;
 use ottla_storage::StorageError;
 use ottla_storage::clean_shutdown::CleanShutdown;
 
-use super::boot::Directories;
-use super::control_plane::QuorumController;
-use super::lifecycle::{
+use crate::message::{NodeRequest, ProducerIdBlock};
+use crate::node::api::TIMEOUT_DEFAULT;
+use crate::node::boot::Directories;
+use crate::node::controller::QuorumController;
+use crate::node::forward::{Forwarded, Forwarder};
+use crate::node::lifecycle::{
     Lifecycle, LifecycleConfig, LifecycleEvent, LifecycleRequest, LifecycleResponse, LifecycleState,
 };
-use super::messages::BrokerStart;
-use super::requests::TIMEOUT_DEFAULT;
-use super::{Node, NodeEffect, NodeFailure, Phase};
-use crate::forward::{Forwarded, Forwarder};
-use crate::message::{NodeRequest, ProducerIdBlock};
+use crate::node::messages::BrokerStart;
+use crate::node::{Node, NodeEffect, NodeFailure, Phase};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerRequest, PeerResponse, PeerResponseBody};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
@@ -50,31 +50,31 @@ const LEADERLESS_INTERVAL: Duration = Duration::from_millis(50);
 const BROKER_REQUEST_ID: u64 = 0;
 const CONTROLLER_REGISTRATION_ID: u64 = 1;
 /// Pseudo shard id of the requests that the control plane itself sends to the active controller.
-pub(super) const OWN: ShardId = ShardId(u16::MAX);
+pub(in crate::node) const OWN: ShardId = ShardId(u16::MAX);
 /// Maximum time that a broker stays fenced only because its node is not a voter yet.
 const VOTER_WAIT_MAX: Duration = Duration::from_secs(10);
 
 /// State of a node's communication with the active controller in cluster mode.
 #[derive(Debug)]
-pub(super) struct ControllerChannel {
+pub(in crate::node) struct ControllerChannel {
     /// `None` without the broker role.
-    pub(super) broker: Option<Lifecycle>,
+    pub(in crate::node) broker: Option<Lifecycle>,
     /// `None` without the controller role.
-    pub(super) controller: Option<ControllerRegistrationState>,
+    pub(in crate::node) controller: Option<ControllerRegistrationState>,
     /// Timeout of registrations and heartbeats: at most half a session, so that a heartbeat to an
     /// unresponsive controller leaves time for one to its successor.
     lifecycle_timeout: Duration,
     /// `controller.socket.timeout.ms`: the timeout of one attempt of a forwarded request.
     request_timeout: Duration,
-    pub(super) forwarder: Forwarder,
+    pub(in crate::node) forwarder: Forwarder,
     /// Id and address of the active controller, if known.
-    pub(super) active: Option<(BrokerId, PeerAddress)>,
+    pub(in crate::node) active: Option<(BrokerId, PeerAddress)>,
     /// The quorum epoch of `active`.
-    pub(super) active_epoch: LeaderEpoch,
+    pub(in crate::node) active_epoch: LeaderEpoch,
     /// Time of the last change of `active`.
-    pub(super) active_since: Monotonic,
+    pub(in crate::node) active_since: Monotonic,
     /// The log directories, until the broker opens its logs.
-    pub(super) unscanned: Option<UnscannedDirectories>,
+    pub(in crate::node) unscanned: Option<UnscannedDirectories>,
     /// `true` between the heartbeat response that unfences the broker and the image that shows it unfenced.
     is_about_to_serve: bool,
     /// Set while the logs are open and the broker stays fenced until this node is a voter, or until this time.
@@ -83,17 +83,17 @@ pub(super) struct ControllerChannel {
 
 /// The registration requests and lifecycle config of this incarnation.
 #[derive(Debug)]
-pub(super) struct RegistrationInfo {
-    pub(super) lifecycle: LifecycleConfig,
+pub(in crate::node) struct RegistrationInfo {
+    pub(in crate::node) lifecycle: LifecycleConfig,
     /// `None` without the broker role.
-    pub(super) broker: Option<BrokerRegistrationRequest>,
+    pub(in crate::node) broker: Option<BrokerRegistrationRequest>,
     /// `None` without the controller role.
-    pub(super) controller: Option<ControllerRegistrationRequest>,
+    pub(in crate::node) controller: Option<ControllerRegistrationRequest>,
 }
 
 impl RegistrationInfo {
     /// Creates the channel, which registers the node as soon as an active controller is known.
-    pub(super) fn into_controller_channel(
+    pub(in crate::node) fn into_controller_channel(
         self,
         unscanned: Option<UnscannedDirectories>,
         now: Monotonic,
@@ -122,25 +122,25 @@ impl RegistrationInfo {
 
 /// Progress of this controller incarnation's registration.
 #[derive(Debug)]
-pub(super) struct ControllerRegistrationState {
-    pub(super) registration: ControllerRegistrationRequest,
+pub(in crate::node) struct ControllerRegistrationState {
+    pub(in crate::node) registration: ControllerRegistrationRequest,
     is_in_flight: bool,
     next_at: Monotonic,
 }
 
 /// Log directories that are locked but not yet scanned.
 #[derive(Debug)]
-pub(super) struct UnscannedDirectories {
-    pub(super) config: BrokerConfig,
-    pub(super) directories: Directories,
+pub(in crate::node) struct UnscannedDirectories {
+    pub(in crate::node) config: BrokerConfig,
+    pub(in crate::node) directories: Directories,
     /// The clean shutdown marker of each directory.
-    pub(super) clean_shutdowns: Vec<Result<Option<CleanShutdown>, StorageError>>,
+    pub(in crate::node) clean_shutdowns: Vec<Result<Option<CleanShutdown>, StorageError>>,
 }
 
 impl Node {
     /// Enters cluster mode once another broker is unfenced, so that this broker can later do a controlled
     /// shutdown like the others.
-    pub(super) fn maybe_enter_cluster_mode(&mut self) {
+    pub(in crate::node) fn maybe_enter_cluster_mode(&mut self) {
         let own = self.identity.node_id;
         if self.phase == Phase::Running
             && self.registration_info.is_some()
@@ -151,7 +151,7 @@ impl Node {
     }
 
     /// Switches from single-node mode to cluster mode. Does nothing in cluster mode.
-    pub(super) fn enter_cluster_mode(&mut self) {
+    pub(in crate::node) fn enter_cluster_mode(&mut self) {
         let Some(registration_info) = self.registration_info.take() else { return };
         let mut channel =
             registration_info.into_controller_channel(None, self.now.mono, self.random.next_u64());
@@ -164,7 +164,7 @@ impl Node {
     }
 
     /// Sends the registrations, heartbeats and forwarded requests that are due to the active controller.
-    pub(super) fn send_due_requests(&mut self) {
+    pub(in crate::node) fn send_due_requests(&mut self) {
         // This node now handles the requests that did not reach the previous controller.
         if self.control.as_ref().is_some_and(QuorumController::is_active)
             && let Err(failure) = self.handle_unsent_forwards()
@@ -241,7 +241,7 @@ impl Node {
     }
 
     /// Returns the next time at which a request is due or expires.
-    pub(super) fn controller_channel_deadline(&self) -> Monotonic {
+    pub(in crate::node) fn controller_channel_deadline(&self) -> Monotonic {
         let Some(channel) = &self.controller_channel else { return Monotonic::NEVER };
         let broker = channel.broker.as_ref().map_or(Monotonic::NEVER, Lifecycle::poll_deadline);
         let controller = channel.controller.as_ref().filter(|state| !state.is_in_flight);
@@ -255,7 +255,7 @@ impl Node {
     }
 
     /// Handles expired lifecycle deadlines and forwarded requests.
-    pub(super) fn tick_controller_channel(&mut self) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn tick_controller_channel(&mut self) -> Result<(), NodeFailure> {
         let (now, suppresses_heartbeats) = (self.now.mono, self.suppresses_heartbeats());
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
         if let Some(broker) = channel.broker.as_mut().filter(|_| suppresses_heartbeats) {
@@ -273,7 +273,10 @@ impl Node {
     }
 
     /// Handles a response from the active controller, or the failure of a request to it.
-    pub(super) fn on_controller_response(&mut self, response: &PeerResponse) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn on_controller_response(
+        &mut self,
+        response: &PeerResponse,
+    ) -> Result<(), NodeFailure> {
         let now = self.now.mono;
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
         match (response.channel, response.id) {
@@ -358,7 +361,7 @@ impl Node {
 
     /// Emits `Ready` once the published image shows this broker as unfenced. A client that receives a
     /// Metadata response without brokers may forget all the brokers that it knows.
-    pub(super) fn maybe_serve(&mut self) {
+    pub(in crate::node) fn maybe_serve(&mut self) {
         let Some(channel) = self.controller_channel.as_mut().filter(|channel| channel.is_about_to_serve)
         else {
             return;
@@ -390,7 +393,7 @@ impl Node {
     }
 
     /// Handles the last `ShardReady` in cluster mode.
-    pub(super) fn logs_are_open(&mut self) {
+    pub(in crate::node) fn logs_are_open(&mut self) {
         if self.controller_channel.is_none() {
             return;
         }
@@ -417,7 +420,7 @@ impl Node {
     }
 
     /// Returns `true` if no active controller has been known, or reachable, for at least `time`.
-    pub(super) fn is_leaderless_for(&self, time: Duration) -> bool {
+    pub(in crate::node) fn is_leaderless_for(&self, time: Duration) -> bool {
         let Some(channel) = &self.controller_channel else { return false };
         let now = self.now.mono;
         match channel.active {
@@ -427,7 +430,7 @@ impl Node {
     }
 
     /// Requests a controlled shutdown. Returns `true` if the broker must wait for the controller's approval.
-    pub(super) fn begin_controlled_shutdown(&mut self) -> bool {
+    pub(in crate::node) fn begin_controlled_shutdown(&mut self) -> bool {
         let now = self.now.mono;
         let Some(broker) = self.controller_channel.as_mut().and_then(|channel| channel.broker.as_mut())
         else {
@@ -439,7 +442,7 @@ impl Node {
     /// Registers again if the registration predates a metadata version with directory ids. Such a
     /// registration lists no directories, so their failures could not be reported. Source: Kafka
     /// `BrokerRegistrationTracker`.
-    pub(super) fn register_directories(&mut self) {
+    pub(in crate::node) fn register_directories(&mut self) {
         let (own, now) = (self.identity.node_id, self.now.mono);
         let image = &self.published;
         let unknown = image.cluster.broker(own).filter(|broker| broker.log_dirs.is_empty());
@@ -456,7 +459,7 @@ impl Node {
 
     /// Sends a heartbeat at once if another broker is in controlled shutdown, which completes only when all
     /// brokers have seen its leaderships move.
-    pub(super) fn acknowledge_controlled_shutdowns(&mut self) {
+    pub(in crate::node) fn acknowledge_controlled_shutdowns(&mut self) {
         let (own, now) = (self.identity.node_id, self.now.mono);
         let mut brokers = self.published.cluster.unfenced_brokers();
         if let Some(broker) = self.controller_channel.as_mut().and_then(|channel| channel.broker.as_mut())
@@ -467,7 +470,7 @@ impl Node {
     }
 
     /// Forwards a request to the active controller on another node.
-    pub(super) fn forward(&mut self, request: NodeRequest) {
+    pub(in crate::node) fn forward(&mut self, request: NodeRequest) {
         let Some(channel) = &mut self.controller_channel else { return };
         // The deadline covers all attempts, so it is at least as long as one.
         let deadline = self.now.mono + TIMEOUT_DEFAULT.max(channel.request_timeout);
@@ -477,7 +480,7 @@ impl Node {
     }
 
     /// Sends an internal request to the active controller. `shard` receives the result, if there is one.
-    pub(super) fn send_to_controller<R: Request>(&mut self, shard: Option<ShardId>, request: &R) {
+    pub(in crate::node) fn send_to_controller<R: Request>(&mut self, shard: Option<ShardId>, request: &R) {
         // Apache Kafka 4.3 may lead the quorum.
         let api = R::API_KEY.api();
         let version = api.newest_in_4_3.unwrap_or_else(|| R::API_KEY.max_stable_version());
@@ -509,11 +512,11 @@ impl Node {
             }
             return;
         }
-        self.effects.push_back(super::requests::forwarded(&request, result));
+        self.effects.push_back(crate::node::api::forwarded(&request, result));
     }
 
     /// Handles the queued forwarded requests locally, after this node has become the active controller.
-    pub(super) fn handle_unsent_forwards(&mut self) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn handle_unsent_forwards(&mut self) -> Result<(), NodeFailure> {
         let Some(channel) = &mut self.controller_channel else { return Ok(()) };
         for request in channel.forwarder.take_unsent() {
             match request.context.api_key {

@@ -19,8 +19,8 @@ use ottla_storage::log::ReadRequest;
 
 use super::batch::MetadataReadError;
 use super::{MetadataLog, QuorumError, QuorumEvent};
-use crate::forward::envelope;
 use crate::message::NodeRequest;
+use crate::node::forward::envelope;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
 
 /// The first version of Vote that supports pre-votes (KIP-996).

@@ -17,15 +17,15 @@ use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId, Uuid};
 use ottla_storage::broker_life::BrokerLife;
 use ottla_storage::{StorageError, broker_life};
 
-use super::control_plane::with_context;
-use super::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
+use crate::node::controller::with_context;
+use crate::node::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
 
 const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// The value of `cordoned.log.dirs` that matches every directory.
 const ALL: &str = "*";
 
 impl Node {
-    pub(super) fn directory_error(
+    pub(in crate::node) fn directory_error(
         &mut self,
         log_dir: usize,
         error: &StorageError,
@@ -35,7 +35,7 @@ impl Node {
         self.log_dir_failed(log_dir)
     }
 
-    pub(super) fn log_dir_failed(&mut self, log_dir: usize) -> Result<(), NodeFailure> {
+    pub(in crate::node) fn log_dir_failed(&mut self, log_dir: usize) -> Result<(), NodeFailure> {
         self.checkpoints.fail(log_dir);
         let Some(handle) =
             self.log_dirs.iter_mut().find(|handle| handle.index == log_dir && !handle.has_failed)
@@ -59,7 +59,7 @@ impl Node {
     }
 
     /// Records this incarnation in every log directory, unless a directory has failed.
-    pub(super) fn write_incarnation_files(&self) {
+    pub(in crate::node) fn write_incarnation_files(&self) {
         if self.log_dirs.iter().any(|handle| handle.has_failed) {
             return self.remove_incarnation_files();
         }
@@ -77,7 +77,7 @@ impl Node {
 
     /// Removes the incarnation files because data may have been lost. After an unclean shutdown, the next
     /// incarnation must not claim to have every record.
-    pub(super) fn remove_incarnation_files(&self) {
+    pub(in crate::node) fn remove_incarnation_files(&self) {
         for handle in &self.log_dirs {
             // A disk that rejects the removal must be remounted, which also invalidates the file.
             if let Err(error) = broker_life::forget(&*self.disk, &handle.path) {
@@ -87,7 +87,7 @@ impl Node {
     }
 
     /// Reports the failed and the cordoned directories to the controller.
-    pub(super) fn report_directories(&mut self) {
+    pub(in crate::node) fn report_directories(&mut self) {
         let (now, cordoned, failed) = (self.now.mono, self.cordoned_log_dirs(), self.failed_log_dirs());
         match &mut self.controller_channel {
             None => {
@@ -104,14 +104,14 @@ impl Node {
     }
 
     /// Returns the ids of the registered directories that have failed.
-    pub(super) fn failed_log_dirs(&self) -> Vec<Uuid> {
+    pub(in crate::node) fn failed_log_dirs(&self) -> Vec<Uuid> {
         let failed = self.log_dirs.iter().filter(|handle| handle.has_failed);
         failed.map(|handle| handle.directory_id.0).collect()
     }
 
     /// Returns the ids of the directories that must not get new replicas, or `None` if there are none and the
     /// controller has none on record.
-    pub(super) fn cordoned_log_dirs(&self) -> Option<Vec<Uuid>> {
+    pub(in crate::node) fn cordoned_log_dirs(&self) -> Option<Vec<Uuid>> {
         let control = self.control.as_ref()?;
         let value = broker_def(CORDONED_LOG_DIRS).and_then(|def| control.layers(&self.published).value(def));
         let Some(ConfigValue::List(paths)) = value else { return None };
@@ -125,7 +125,7 @@ impl Node {
     }
 
     /// Reports the directories of replicas to the controller. Unchanged assignments produce no record.
-    pub(super) fn assign_replicas(&mut self, replicas: &[(PartitionId, DirectoryId)]) {
+    pub(in crate::node) fn assign_replicas(&mut self, replicas: &[(PartitionId, DirectoryId)]) {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
         }
@@ -161,7 +161,7 @@ impl Node {
     ///
     /// Kafka's leaders report this with their next ISR change, which never happens for a partition with one
     /// replica.
-    pub(super) fn leaders_recovered(&mut self, partitions: &[PartitionId]) {
+    pub(in crate::node) fn leaders_recovered(&mut self, partitions: &[PartitionId]) {
         if !matches!(self.phase, Phase::Starting | Phase::Running) {
             return;
         }

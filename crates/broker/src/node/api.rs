@@ -32,11 +32,11 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::Offset;
 use ottla_protocol::wire::{Reader, Writer};
 
-use super::control_plane::with_context;
+use super::controller::with_context;
 use super::{Node, NodeEffect, NodeFailure, Phase};
-use crate::forward::envelope;
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
-use crate::quorum_host::MetadataLog;
+use crate::node::forward::envelope;
+use crate::node::metadata_log::MetadataLog;
 use crate::request::ShardId;
 use crate::security::scram;
 
