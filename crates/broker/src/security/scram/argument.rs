@@ -3,12 +3,22 @@
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::{GeneralPurpose, general_purpose};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
+use ottla_protocol::random::SecretRandom;
 
 use super::ScramMechanism;
 
 /// Default number of iterations.
 const ITERATIONS_DEFAULT: i64 = 4096;
+/// Size of a generated salt in bytes.
+const SALT_SIZE: usize = 32;
+/// Padded base64 that ignores the unused bits of the last character, as Java's decoder does.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    general_purpose::PAD.with_decode_allow_trailing_bits(true),
+);
 
 /// Error from parsing an `--add-scram` argument. The messages are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -59,18 +69,17 @@ pub enum ScramArgumentError {
     Unknown(String),
 }
 
-/// The credential that an argument describes. `fresh_salt` is for one that names no salt, and `decode_base64` reads those
-/// that it names.
+/// Parses an `--add-scram` argument into a credential. If the argument has no salt, one is drawn from `random`,
+/// which the caller must seed from the operating system.
 pub fn credential_of_argument(
     argument: &str,
-    fresh_salt: &[u8],
-    decode_base64: impl Fn(&str) -> Option<Vec<u8>>,
+    random: &mut SecretRandom,
 ) -> Result<UserScramCredentialRecord, ScramArgumentError> {
     use ScramArgumentError as Error;
     let (mechanism, mut parts) = mechanism_and_parts(argument.trim())?;
     let name = parts.remove("name").ok_or(Error::NoName)?;
     let salt = match parts.remove("salt") {
-        Some(text) => Some(decode_base64(text).ok_or_else(|| Error::Salt(text.to_owned()))?),
+        Some(text) => Some(BASE64.decode(text).map_err(|_| Error::Salt(text.to_owned()))?),
         None => None,
     };
     let iterations = match parts.remove("iterations") {
@@ -83,7 +92,7 @@ pub fn credential_of_argument(
         (None, None, _) => return Err(Error::NoPassword),
         (None, Some(_), None) => return Err(Error::NoSalt),
         (None, Some(text), Some(_)) => {
-            Some(decode_base64(text).ok_or_else(|| Error::SaltedPassword(text.to_owned()))?)
+            Some(BASE64.decode(text).map_err(|_| Error::SaltedPassword(text.to_owned()))?)
         }
     };
     if !parts.is_empty() {
@@ -91,7 +100,7 @@ pub fn credential_of_argument(
         return Err(Error::Unknown(unknown.join(", ")));
     }
     let iterations = checked(mechanism, iterations)?;
-    let salt = salt.unwrap_or_else(|| fresh_salt.to_vec());
+    let salt = salt.unwrap_or_else(|| random.bytes::<SALT_SIZE>().to_vec());
     let salted_password = salted_password
         .unwrap_or_else(|| mechanism.salted_password(password.unwrap_or_default(), &salt, iterations));
     Ok(mechanism.credential(name, &salt, &salted_password, iterations))
@@ -132,19 +141,20 @@ fn checked(mechanism: ScramMechanism, iterations: i64) -> Result<u32, ScramArgum
 mod tests {
     use super::*;
 
+    const SEED: [u8; 32] = [7; 32];
+
     fn parse(argument: &str) -> Result<UserScramCredentialRecord, String> {
-        // In the place of base64, so that arguments can be read.
-        let decode = |text: &str| (text != "bad").then(|| text.as_bytes().to_vec());
-        credential_of_argument(argument, b"fresh", decode).map_err(|error| error.to_string())
+        credential_of_argument(argument, &mut SecretRandom::new(SEED)).map_err(|error| error.to_string())
     }
 
     #[test]
     fn password_or_salted_password_yields_credential() {
         let record = parse("SCRAM-SHA-256=[name=alice,password=alice-secret]").unwrap();
-        let salted = ScramMechanism::Sha256.salted_password("alice-secret", b"fresh", 4096);
-        assert_eq!(record, ScramMechanism::Sha256.credential("alice", b"fresh", &salted, 4096));
+        let salt = SecretRandom::new(SEED).bytes::<SALT_SIZE>();
+        let salted = ScramMechanism::Sha256.salted_password("alice-secret", &salt, 4096);
+        assert_eq!(record, ScramMechanism::Sha256.credential("alice", &salt, &salted, 4096));
         let record = parse(r#"SCRAM-SHA-512=[name=alice,iterations=8192,salt="N3E=",saltedpassword="YCE="]"#);
-        assert_eq!(record.unwrap(), ScramMechanism::Sha512.credential("alice", b"N3E=", b"YCE=", 8192));
+        assert_eq!(record.unwrap(), ScramMechanism::Sha512.credential("alice", b"7q", b"`!", 8192));
     }
 
     #[test]
@@ -163,7 +173,7 @@ mod tests {
             ),
             ("SCRAM-SHA-256=[name=a,password=x,salt=bad]", "Failed to decode given salt: bad"),
             (
-                "SCRAM-SHA-256=[name=a,salt=x,saltedpassword=bad]",
+                "SCRAM-SHA-256=[name=a,salt=eA==,saltedpassword=bad]",
                 "Failed to decode given saltedPassword: bad",
             ),
             ("SCRAM-SHA-256=[name=a,password=x,iterations=y]", "Failed to parse iterations count: y"),
