@@ -1,8 +1,8 @@
 //! Resource budgets that all shards of a broker share.
 //!
-//! A limit that is divided among the shards starves a busy shard, and a limit that each shard has in full grows with the
-//! number of CPUs. So usage is counted once per broker. The counters are atomic and never block; on the simulator's single
-//! thread they are deterministic.
+//! A limit that is divided among the shards starves a busy shard, and a limit that each shard has in full
+//! grows with the number of CPUs. So usage is counted once per broker. The counters are atomic and never
+//! block; on the simulator's single thread they are deterministic.
 
 use ottla_metadata::config::BrokerConfig;
 
@@ -88,7 +88,8 @@ impl ProcessMemory {
         (self.for_connections(config) / 4).max(32 << 20)
     }
 
-    /// Limit of [`BrokerBudgets::coordinator_state`]: `ottla.coordinator.memory.max.bytes`, or a quarter of the memory.
+    /// Limit of [`BrokerBudgets::coordinator_state`]: `ottla.coordinator.memory.max.bytes`, or a quarter of
+    /// the memory.
     pub(crate) fn for_coordinators(self, config: &BrokerConfig) -> usize {
         config.groups.coordinator_memory_bytes_max.unwrap_or(self.0 / 4)
     }

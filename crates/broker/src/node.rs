@@ -9,8 +9,8 @@
 //! network, even if that is the same node.
 //!
 //! ```text
-//! host:  Node::boot ──► image ──► shards open their logs ──► NodeMessage::ShardReady (each) ──► NodeEffect::Ready
-//!        NodeInput::Stop ──► NodeEffect::StopShards ──► NodeMessage::ShardStopped (each) ──► NodeEffect::Stopped
+//! Node::boot ─► image ─► shards open their logs ─► NodeMessage::ShardReady (each) ─► NodeEffect::Ready
+//! NodeInput::Stop ─► NodeEffect::StopShards ─► NodeMessage::ShardStopped (each) ─► NodeEffect::Stopped
 //! ```
 //!
 //! * `api`: request handlers.
@@ -414,7 +414,7 @@ impl Node {
     /// Returns the quorum epoch if this node is the quorum leader.
     #[must_use]
     pub fn quorum_leader_epoch(&self) -> Option<LeaderEpoch> {
-        let quorum = self.control.as_ref()?.quorum.quorum();
+        let quorum = self.control.as_ref()?.metadata_log.quorum();
         quorum.is_leader().then(|| quorum.epoch())
     }
 

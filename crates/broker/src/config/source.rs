@@ -95,7 +95,8 @@ impl EffectiveTopicConfig {
     pub fn of_topic(name: &str, image: &MetadataImage, broker: &BrokerConfig) -> Self {
         let overrides = image.configs.get_or_empty(&ConfigResource::topic(name));
         let mut config = Self::new(broker.topic_config.with_overrides(&overrides), broker);
-        // Without eligible leader replicas, the last member of the ISR is elected even after it has lost power.
+        // Without eligible leader replicas, the last member of the ISR is elected even after it has lost
+        // power.
         config.ack_waits_for_sync |=
             config.topic.ack_durability == AckDurability::Auto && !image.features.is_elr_enabled();
         // Kafka's tools read the coordinator logs, and report preallocated zeros after the last batch as an
@@ -125,7 +126,8 @@ impl EffectiveTopicConfig {
 fn log_config(topic: &TopicConfig, broker: &BrokerConfig) -> LogConfig {
     LogConfig {
         segment_bytes: non_negative(topic.segment_bytes),
-        // The active segment is never compacted, so it must roll within the lag (Kafka `LogConfig.maxSegmentMs`).
+        // The active segment is never compacted, so it must roll within the lag (Kafka
+        // `LogConfig.maxSegmentMs`).
         segment_ms: if topic.cleanup_policy.compact {
             topic.segment_ms.min(topic.max_compaction_lag_ms)
         } else {

@@ -41,7 +41,8 @@ impl ReplicaCheck<'_> {
         let found = Log::examine(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
         let is_tiered = self.is_tiered(&found);
         if is_tiered {
-            // No repair is offered: files that look stale here, such as the leader epochs, describe remote data.
+            // No repair is offered: files that look stale here, such as the leader epochs, describe remote
+            // data.
             findings.push(
                 Finding::problem(
                     self.path,
@@ -56,7 +57,7 @@ impl ReplicaCheck<'_> {
             name: self.partition.to_string(),
             size: found.size,
             segment_count: found.segment_count,
-            offsets: found.offsets.filter(|_| !is_tiered).map(|(at_start, end)| (at_start.0, end.0)),
+            offsets: found.offsets.filter(|_| !is_tiered).map(|(start, end)| (start.0, end.0)),
         })
     }
 
@@ -66,7 +67,7 @@ impl ReplicaCheck<'_> {
     fn is_tiered(&self, found: &LogExamination) -> bool {
         let Some(image) = self.image else {
             return self.checkpoints.log_start_offsets.get(self.partition) == Some(&Offset::ZERO)
-                && found.offsets.is_some_and(|(at_start, _)| at_start > Offset::ZERO);
+                && found.offsets.is_some_and(|(start, _)| start > Offset::ZERO);
         };
         let configs = image.configs.get_or_empty(&ConfigResource::topic(&self.partition.topic));
         configs.get("remote.storage.enable").is_some_and(|value| is_true(value))

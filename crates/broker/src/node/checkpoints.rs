@@ -130,7 +130,8 @@ impl CheckpointWriter {
         }
     }
 
-    /// Returns `true` if a file has an entry that no shard reports: its replica was deleted before the first report.
+    /// Returns `true` if a file has an entry that no shard reports: its replica was deleted before the first
+    /// report.
     fn has_stale_entries(&self) -> bool {
         let entries = self.by_shard.values().flatten();
         let reported: BTreeSet<_> = entries.map(|it| (it.log_dir, &*it.topic, it.partition)).collect();

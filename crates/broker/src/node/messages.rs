@@ -27,8 +27,8 @@ pub enum NodeInput {
     JobDone(NodeJobDone),
     /// The result of a [`NodeEffect::SendToPeer`].
     PeerResponse(PeerResponse),
-    /// A shard's thread or a sync of the metadata log has been blocked for too long, or no longer is. Meanwhile
-    /// the broker sends no heartbeats, so that the controller fences it and moves its leaderships.
+    /// A shard's thread or a sync of the metadata log has been blocked for too long, or no longer is.
+    /// Meanwhile the broker sends no heartbeats, so that the controller fences it and moves its leaderships.
     Stalled {
         /// `false` if the node has recovered.
         is_stalled: bool,

@@ -6,7 +6,7 @@
 //! cannot leave a hole that is followed by a valid batch. A log with such a hole is corrupt and is rejected.
 //!
 //! ```text
-//! append ──► pending ──► one batch ──► Sync job ──► Synced ──► quorum ──► high watermark (all below is committed)
+//! append ─► pending ─► one batch ─► Sync job ─► Synced ─► quorum ─► high watermark (committed)
 //! ```
 //!
 //! The vote and the epoch in `quorum-state` are synced independently of the log. Messages that depend on them

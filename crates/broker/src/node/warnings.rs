@@ -43,8 +43,9 @@ pub(super) fn warn_of_ignored(
     }
 }
 
-/// Warns if `min.insync.replicas` in the configuration file is hidden by a dynamic value. The first controller
-/// stores its own value as the cluster default, so a later edit of the file changes nothing, as in Kafka.
+/// Warns if `min.insync.replicas` in the configuration file is hidden by a dynamic value. The first
+/// controller stores its own value as the cluster default, so a later edit of the file changes nothing, as in
+/// Kafka.
 pub(super) fn warn_of_overridden_min_isr(layers: &ConfigLayers) {
     let values: Vec<_> = layers.set_in("min.insync.replicas").collect();
     if let [(_, dynamic), .., (ConfigSource::StaticBroker, configured)] = values[..]

@@ -39,8 +39,8 @@ impl ReplicationQuota {
         let _ = self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, extend);
     }
 
-    /// Returns the time at which to check again if nothing may be copied now. A long wait is split up, because the
-    /// rate may change meanwhile.
+    /// Returns the time at which to check again if nothing may be copied now. A long wait is split up,
+    /// because the rate may change meanwhile.
     pub fn exceeded_until(&self, now: Monotonic) -> Option<Monotonic> {
         const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
         let throttled_until = Monotonic(self.0.load(Ordering::Relaxed));

@@ -56,8 +56,8 @@ pub(super) fn is_rejected_by_broker(request: &AlterConfigsRequest, local: &Local
     })
 }
 
-/// Returns a predicate that is `true` the first time it sees a broker resource. Validation is too expensive to
-/// repeat for duplicates, which the controller rejects anyway.
+/// Returns a predicate that is `true` the first time it sees a broker resource. Validation is too expensive
+/// to repeat for duplicates, which the controller rejects anyway.
 fn first_of_each() -> impl FnMut(i8, &str) -> bool {
     let mut seen = BTreeSet::new();
     move |resource_type, name| {

@@ -1,7 +1,7 @@
 //! Size limits of controller requests (docs/decisions/0032).
 //!
-//! One thread decides all requests and also runs the quorum and the broker heartbeats. A request that is far too large
-//! for one batch of the metadata log is therefore rejected before it is decided.
+//! One thread decides all requests and also runs the quorum and the broker heartbeats. A request that is far
+//! too large for one batch of the metadata log is therefore rejected before it is decided.
 
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Monotonic;

@@ -152,7 +152,7 @@ impl Scan {
 
     fn check_features(&mut self) -> Result<(), BootError> {
         let all = supported_features();
-        for (name, level) in std::mem::apply(&mut self.levels).into_iter().filter(|(_, level)| *level != 0) {
+        for (name, level) in std::mem::take(&mut self.levels).into_iter().filter(|(_, level)| *level != 0) {
             let supported = all.get(name.as_str()).copied().unwrap_or_default();
             if !supported.contains(level) {
                 return Err(BootError::Feature { name, level, supported });

@@ -1,7 +1,7 @@
 //! The limit on the size of the cluster metadata (docs/decisions/0032).
 //!
-//! Every node holds all metadata in memory, and several copies of it while it writes or loads a snapshot. Without a
-//! limit, clients could create more than a node can load.
+//! Every node holds all metadata in memory, and several copies of it while it writes or loads a snapshot.
+//! Without a limit, clients could create more than a node can load.
 
 use ottla_metadata::image::MetadataImage;
 use ottla_metadata::record::MetadataRecord;
@@ -29,7 +29,8 @@ impl MetadataSizeLimit {
         self.is_exact &= bytes == 0;
     }
 
-    /// Returns `false` if `records` add to the metadata and `image` is at the limit. Deletions are always allowed.
+    /// Returns `false` if `records` add to the metadata and `image` is at the limit. Deletions are always
+    /// allowed.
     pub(in crate::node) fn allows(&mut self, records: &[MetadataRecord], image: &MetadataImage) -> bool {
         if self.bytes_estimate < self.bytes_max || !records.iter().any(is_addition) {
             return true;

@@ -77,7 +77,8 @@ pub(in crate::node) struct ControllerChannel {
     pub(in crate::node) unscanned: Option<UnscannedDirectories>,
     /// `true` between the heartbeat response that unfences the broker and the image that shows it unfenced.
     is_about_to_serve: bool,
-    /// Set while the logs are open and the broker stays fenced until this node is a voter, or until this time.
+    /// Set while the logs are open and the broker stays fenced until this node is a voter, or until this
+    /// time.
     voter_deadline: Option<Monotonic>,
 }
 
@@ -405,8 +406,8 @@ impl Node {
         self.maybe_unfence();
     }
 
-    /// Requests unfencing once a joining node is a voter. Before that, topics with a replica here would appear to
-    /// survive the loss of any node, while the metadata does not.
+    /// Requests unfencing once a joining node is a voter. Before that, topics with a replica here would
+    /// appear to survive the loss of any node, while the metadata does not.
     fn maybe_unfence(&mut self) {
         let (Some(channel), Some(control)) = (&mut self.controller_channel, &self.control) else { return };
         let now = self.now.mono;

@@ -69,8 +69,8 @@ pub enum ScramArgumentError {
     Unknown(String),
 }
 
-/// Parses an `--add-scram` argument into a credential. If the argument has no salt, one is drawn from `random`,
-/// which the caller must seed from the operating system.
+/// Parses an `--add-scram` argument into a credential. If the argument has no salt, one is drawn from
+/// `random`, which the caller must seed from the operating system.
 pub fn credential_of_argument(
     argument: &str,
     random: &mut SecretRandom,
