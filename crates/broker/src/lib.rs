@@ -9,7 +9,6 @@ pub mod budget;
 mod cluster_id;
 pub mod config;
 pub mod doctor;
-pub mod forward;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod fuzzing;
 pub mod kraft_level;
@@ -17,7 +16,6 @@ pub mod log_throttle;
 pub mod message;
 pub mod node;
 pub mod peer;
-mod quorum_host;
 pub mod quota;
 pub mod request;
 pub mod security;

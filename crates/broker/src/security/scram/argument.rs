@@ -1,75 +1,85 @@
-//! `SCRAM-SHA-256=[name=alice,password=alice-secret]`: one credential on a command line.
+//! Parser of a SCRAM credential on the command line, such as
+//! `SCRAM-SHA-256=[name=alice,password=alice-secret]`.
 
 use std::collections::BTreeMap;
 
+use base64::Engine;
+use base64::engine::{GeneralPurpose, general_purpose};
 use ottla_protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
+use ottla_protocol::random::SecretRandom;
 
 use super::ScramMechanism;
 
-/// Iterations where the argument names none.
+/// Default number of iterations.
 const ITERATIONS_DEFAULT: i64 = 4096;
+/// Size of a generated salt in bytes.
+const SALT_SIZE: usize = 32;
+/// Padded base64 that ignores the unused bits of the last character, as Java's decoder does.
+const BASE64: GeneralPurpose = GeneralPurpose::new(
+    &base64::alphabet::STANDARD,
+    general_purpose::PAD.with_decode_allow_trailing_bits(true),
+);
 
-/// Why an argument is no credential.
+/// Error from parsing an `--add-scram` argument. The messages are Kafka's.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ScramArgumentError {
-    /// No mechanism before an equals sign.
+    /// The argument has no equals sign after the mechanism.
     #[error("Failed to find equals sign in SCRAM argument '{0}'")]
     NoMechanism(String),
-    /// A mechanism that is not known.
+    /// The mechanism is unknown.
     #[error("The add-scram mechanism {0} is not supported.")]
     UnknownMechanism(String),
-    /// No opening bracket.
+    /// The opening bracket is missing.
     #[error("Expected configuration string to start with [")]
     NoOpeningBracket,
-    /// No closing bracket.
+    /// The closing bracket is missing.
     #[error("Expected configuration string to end with ]")]
     NoClosingBracket,
-    /// A part that is not `key=value`.
+    /// A component is not of the form `key=value`.
     #[error("No equals sign found in SCRAM component: {0}")]
     NoValue(String),
-    /// No user.
+    /// `name` is missing.
     #[error("You must supply 'name' to add-scram")]
     NoName,
-    /// No password in any form.
+    /// Both `password` and `saltedpassword` are missing.
     #[error("You must supply one of 'password' or 'saltedpassword' to add-scram")]
     NoPassword,
-    /// A salted password whose salt is not known.
+    /// `saltedpassword` is given without `salt`.
     #[error("You must supply 'salt' with 'saltedpassword' to add-scram")]
     NoSalt,
-    /// A salt that is no base64.
+    /// `salt` is not valid base64.
     #[error("Failed to decode given salt: {0}")]
     Salt(String),
-    /// A salted password that is no base64.
+    /// `saltedpassword` is not valid base64.
     #[error("Failed to decode given saltedPassword: {0}")]
     SaltedPassword(String),
-    /// Iterations that are no number.
+    /// `iterations` is not an integer.
     #[error("Failed to parse iterations count: {0}")]
     Iterations(String),
-    /// Too few or too many iterations.
+    /// `iterations` is out of range.
     #[error("The 'iterations' value must be {bound} for add-scram using {mechanism}")]
     IterationsOutOfRange {
-        /// What they must be.
+        /// The violated bound, such as `>= 4096`.
         bound: String,
         /// The mechanism, as Kafka's messages name it.
         mechanism: String,
     },
-    /// Keys that mean nothing.
+    /// The argument has unknown keys.
     #[error("Unknown SCRAM configurations: {0}")]
     Unknown(String),
 }
 
-/// The credential that an argument describes. `fresh_salt` is for one that names no salt, and `decode_base64` reads those
-/// that it names.
+/// Parses an `--add-scram` argument into a credential. If the argument has no salt, one is drawn from
+/// `random`, which the caller must seed from the operating system.
 pub fn credential_of_argument(
     argument: &str,
-    fresh_salt: &[u8],
-    decode_base64: impl Fn(&str) -> Option<Vec<u8>>,
+    random: &mut SecretRandom,
 ) -> Result<UserScramCredentialRecord, ScramArgumentError> {
     use ScramArgumentError as Error;
     let (mechanism, mut parts) = mechanism_and_parts(argument.trim())?;
     let name = parts.remove("name").ok_or(Error::NoName)?;
     let salt = match parts.remove("salt") {
-        Some(text) => Some(decode_base64(text).ok_or_else(|| Error::Salt(text.to_owned()))?),
+        Some(text) => Some(BASE64.decode(text).map_err(|_| Error::Salt(text.to_owned()))?),
         None => None,
     };
     let iterations = match parts.remove("iterations") {
@@ -82,7 +92,7 @@ pub fn credential_of_argument(
         (None, None, _) => return Err(Error::NoPassword),
         (None, Some(_), None) => return Err(Error::NoSalt),
         (None, Some(text), Some(_)) => {
-            Some(decode_base64(text).ok_or_else(|| Error::SaltedPassword(text.to_owned()))?)
+            Some(BASE64.decode(text).map_err(|_| Error::SaltedPassword(text.to_owned()))?)
         }
     };
     if !parts.is_empty() {
@@ -90,7 +100,7 @@ pub fn credential_of_argument(
         return Err(Error::Unknown(unknown.join(", ")));
     }
     let iterations = checked(mechanism, iterations)?;
-    let salt = salt.unwrap_or_else(|| fresh_salt.to_vec());
+    let salt = salt.unwrap_or_else(|| random.bytes::<SALT_SIZE>().to_vec());
     let salted_password = salted_password
         .unwrap_or_else(|| mechanism.salted_password(password.unwrap_or_default(), &salt, iterations));
     Ok(mechanism.credential(name, &salt, &salted_password, iterations))
@@ -131,23 +141,24 @@ fn checked(mechanism: ScramMechanism, iterations: i64) -> Result<u32, ScramArgum
 mod tests {
     use super::*;
 
+    const SEED: [u8; 32] = [7; 32];
+
     fn parse(argument: &str) -> Result<UserScramCredentialRecord, String> {
-        // In the place of base64, so that arguments can be read.
-        let decode = |text: &str| (text != "bad").then(|| text.as_bytes().to_vec());
-        credential_of_argument(argument, b"fresh", decode).map_err(|error| error.to_string())
+        credential_of_argument(argument, &mut SecretRandom::new(SEED)).map_err(|error| error.to_string())
     }
 
     #[test]
-    fn a_password_or_a_salted_one_makes_a_credential() {
+    fn password_or_salted_password_yields_credential() {
         let record = parse("SCRAM-SHA-256=[name=alice,password=alice-secret]").unwrap();
-        let salted = ScramMechanism::Sha256.salted_password("alice-secret", b"fresh", 4096);
-        assert_eq!(record, ScramMechanism::Sha256.credential("alice", b"fresh", &salted, 4096));
+        let salt = SecretRandom::new(SEED).bytes::<SALT_SIZE>();
+        let salted = ScramMechanism::Sha256.salted_password("alice-secret", &salt, 4096);
+        assert_eq!(record, ScramMechanism::Sha256.credential("alice", &salt, &salted, 4096));
         let record = parse(r#"SCRAM-SHA-512=[name=alice,iterations=8192,salt="N3E=",saltedpassword="YCE="]"#);
-        assert_eq!(record.unwrap(), ScramMechanism::Sha512.credential("alice", b"N3E=", b"YCE=", 8192));
+        assert_eq!(record.unwrap(), ScramMechanism::Sha512.credential("alice", b"7q", b"`!", 8192));
     }
 
     #[test]
-    fn bad_arguments_are_refused_in_kafkas_words() {
+    fn invalid_arguments_are_rejected_with_kafka_messages() {
         for (argument, reason) in [
             ("SCRAM", "Failed to find equals sign in SCRAM argument 'SCRAM'"),
             ("SCRAM-SHA-1=[name=a]", "The add-scram mechanism SCRAM-SHA-1 is not supported."),
@@ -162,7 +173,7 @@ mod tests {
             ),
             ("SCRAM-SHA-256=[name=a,password=x,salt=bad]", "Failed to decode given salt: bad"),
             (
-                "SCRAM-SHA-256=[name=a,salt=x,saltedpassword=bad]",
+                "SCRAM-SHA-256=[name=a,salt=eA==,saltedpassword=bad]",
                 "Failed to decode given saltedPassword: bad",
             ),
             ("SCRAM-SHA-256=[name=a,password=x,iterations=y]", "Failed to parse iterations count: y"),

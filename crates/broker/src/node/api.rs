@@ -1,0 +1,448 @@
+//! Request handlers of the control plane. A request is decoded and decided, and its response is sent once its
+//! records are committed.
+
+mod acls;
+mod cluster;
+mod configs;
+mod error_response;
+mod features;
+mod limits;
+mod quorum;
+mod reassignments;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::controller::{Controller, Outcome, RequestContext};
+use ottla_protocol::api::{ApiKey, Listener};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::frame;
+use ottla_protocol::messages::alter_configs_request::AlterConfigsRequest;
+use ottla_protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
+use ottla_protocol::messages::create_partitions_request::CreatePartitionsRequest;
+use ottla_protocol::messages::create_topics_request::CreateTopicsRequest;
+use ottla_protocol::messages::delete_topics_request::DeleteTopicsRequest;
+use ottla_protocol::messages::describe_client_quotas_request::DescribeClientQuotasRequest;
+use ottla_protocol::messages::elect_leaders_request::ElectLeadersRequest;
+use ottla_protocol::messages::envelope_request::EnvelopeRequest;
+use ottla_protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
+use ottla_protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
+use ottla_protocol::messages::{Message, Request};
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::Offset;
+use ottla_protocol::wire::{Reader, Writer};
+
+use super::controller::with_context;
+use super::{Node, NodeEffect, NodeFailure, Phase};
+use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
+use crate::node::forward::envelope;
+use crate::node::metadata_log::MetadataLog;
+use crate::request::ShardId;
+use crate::security::scram;
+
+/// Commit timeout of a request that has no timeout field.
+pub(super) const TIMEOUT_DEFAULT: Duration = Duration::from_millis(TIMEOUT_DEFAULT_MS as u64);
+const TIMEOUT_DEFAULT_MS: i32 = 30_000;
+
+/// Minimum time that a request waits for its records to be committed. In Kafka a request's timeout only
+/// limits its wait in the controller's queue, so a short timeout does not fail a change that is being made.
+const COMMIT_TIMEOUT_MIN: Duration = Duration::from_secs(5);
+
+/// A response that is delayed until records are committed.
+#[derive(Debug)]
+pub(super) struct DelayedResponse {
+    /// The offset that the high watermark must reach.
+    pub(super) end_offset: Offset,
+    /// The time at which the request times out.
+    pub(super) deadline: Monotonic,
+    completion: Completion,
+}
+
+#[derive(Debug)]
+enum Completion {
+    Respond { request: NodeRequest, frame: Vec<u8> },
+    ProducerIds { shard: ShardId, block: Result<ProducerIdBlock, ErrorCode> },
+    Ready,
+}
+
+impl DelayedResponse {
+    /// Creates a delayed [`NodeEffect::Ready`].
+    pub(super) fn ready(end_offset: Offset) -> Self {
+        Self { end_offset, deadline: Monotonic::NEVER, completion: Completion::Ready }
+    }
+
+    /// Creates a delayed [`NodeEffect::ProducerIds`].
+    pub(super) fn producer_ids(
+        end_offset: Offset,
+        deadline: Monotonic,
+        shard: ShardId,
+        block: Result<ProducerIdBlock, ErrorCode>,
+    ) -> Self {
+        Self { end_offset, deadline, completion: Completion::ProducerIds { shard, block } }
+    }
+
+    /// Returns the effect to emit once the records are committed.
+    pub(super) fn into_effect(self) -> NodeEffect {
+        match self.completion {
+            Completion::Respond { request, frame } => respond(&request, Some(frame)),
+            Completion::ProducerIds { shard, block } => NodeEffect::ProducerIds { shard, block },
+            Completion::Ready => NodeEffect::Ready,
+        }
+    }
+
+    /// Completes the request after this node has resigned as the active controller, when it is unknown
+    /// whether the records will commit. Clients must not see `NOT_CONTROLLER`, so their requests are retried
+    /// at the next controller: by the forwarding broker, or by this node if `Err` returns the request.
+    pub(super) fn on_resign(self, is_on_controller_listener: bool) -> Result<NodeEffect, Box<NodeRequest>> {
+        match self.completion {
+            Completion::Respond { request, .. } if request.envelope.is_some() => {
+                let outer = request.envelope.as_ref().expect("checked by the match guard");
+                let frame = envelope::seal_response(outer, Err(ErrorCode::NOT_CONTROLLER));
+                Ok(NodeEffect::Respond(NodeResponse {
+                    shard: request.shard,
+                    request: request.request,
+                    frame,
+                }))
+            }
+            Completion::Respond { request, .. } if !is_on_controller_listener => Err(Box::new(request)),
+            _ => Ok(self.into_error(ErrorCode::NOT_CONTROLLER)),
+        }
+    }
+
+    /// Returns the listener on which the request arrived.
+    pub(super) fn listener(&self) -> Option<&str> {
+        match &self.completion {
+            Completion::Respond { request, .. } => Some(&request.context.listener),
+            Completion::ProducerIds { .. } | Completion::Ready => None,
+        }
+    }
+
+    /// Returns the effect that fails the request with `code`. After a timeout the records may still commit.
+    pub(super) fn into_error(self, code: ErrorCode) -> NodeEffect {
+        match self.completion {
+            Completion::Respond { request, .. } => {
+                let frame = error_response::frame(&request, code);
+                respond(&request, frame)
+            }
+            Completion::ProducerIds { shard, .. } => NodeEffect::ProducerIds { shard, block: Err(code) },
+            Completion::Ready => NodeEffect::Fatal(NodeFailure::Fenced(code)),
+        }
+    }
+}
+
+/// Returns the effect that sends `frame` to the requester. `None` closes the client's connection.
+fn respond(request: &NodeRequest, frame: Option<Vec<u8>>) -> NodeEffect {
+    NodeEffect::Respond(envelope::respond(request, frame))
+}
+
+/// Returns the effect that relays the result of a forwarded request to the requester.
+pub(super) fn forwarded(request: &NodeRequest, result: Result<Vec<u8>, ErrorCode>) -> NodeEffect {
+    let frame = match result {
+        Ok(frame) => Some(frame),
+        Err(ErrorCode::UNSUPPORTED_VERSION) => None,
+        Err(code) => error_response::frame(request, code),
+    };
+    respond(request, frame)
+}
+
+/// Returns `true` if every node serves the API from its committed state.
+fn is_served_by_any_node(api: ApiKey) -> bool {
+    matches!(api, ApiKey::DescribeAcls | ApiKey::DescribeClientQuotas | ApiKey::DescribeCluster)
+}
+
+/// Encodes a complete response frame. Returns `None` if the response is too large for a frame.
+fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec<u8>> {
+    let context = &request.context;
+    let mut writer = Writer::new();
+    let start =
+        frame::begin_response(&mut writer, context.api_key, context.api_version, context.correlation_id);
+    response.encode(&mut writer, context.api_version);
+    frame::end_frame(&mut writer, start, 0).ok()?;
+    Some(writer.into_vec())
+}
+
+impl Node {
+    /// Returns `true` if the control plane serves `api` on this kind of listener. Shards pass such requests
+    /// on as [`NodeMessage::Request`](super::NodeInput).
+    #[must_use]
+    pub fn serves(api: ApiKey, listener: Listener) -> bool {
+        if listener == Listener::Controller && (MetadataLog::answers(api) || Self::serves_nodes(api)) {
+            return true;
+        }
+        matches!(
+            api,
+            ApiKey::CreateTopics
+                | ApiKey::DeleteTopics
+                | ApiKey::CreatePartitions
+                | ApiKey::AlterConfigs
+                | ApiKey::IncrementalAlterConfigs
+                | ApiKey::ElectLeaders
+                | ApiKey::DescribeAcls
+                | ApiKey::CreateAcls
+                | ApiKey::DeleteAcls
+                | ApiKey::DescribeClientQuotas
+                | ApiKey::AlterClientQuotas
+                | ApiKey::AlterUserScramCredentials
+                | ApiKey::UpdateFeatures
+                | ApiKey::UnregisterBroker
+                | ApiKey::DescribeQuorum
+                | ApiKey::AddRaftVoter
+                | ApiKey::RemoveRaftVoter
+                | ApiKey::AlterPartitionReassignments
+                | ApiKey::ListPartitionReassignments
+        )
+    }
+
+    /// Returns `true` for the APIs that other nodes call on the active controller, and for DescribeCluster,
+    /// which every controller serves.
+    fn serves_nodes(api: ApiKey) -> bool {
+        matches!(
+            api,
+            ApiKey::BrokerRegistration
+                | ApiKey::BrokerHeartbeat
+                | ApiKey::ControllerRegistration
+                | ApiKey::AlterPartition
+                | ApiKey::AssignReplicasToDirs
+                | ApiKey::AllocateProducerIds
+                | ApiKey::Envelope
+                | ApiKey::DescribeCluster
+        )
+    }
+
+    pub(super) fn request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+        let api = request.context.api_key;
+        let is_on_controller_listener =
+            self.controller_listeners.iter().any(|name| **name == *request.context.listener);
+        let Some(control) = &mut self.control else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        if limits::is_too_large(&request, &mut self.rejection_log, self.now.mono) {
+            let frame = error_response::frame(&request, ErrorCode::POLICY_VIOLATION);
+            self.effects.push_back(respond(&request, frame));
+            return Ok(());
+        }
+        if is_on_controller_listener && MetadataLog::answers(api) {
+            control.metadata_log.know_controllers(self.published.cluster.controllers.keys().copied());
+            return Ok(control.metadata_log.request(request, self.now)?);
+        }
+        if self.controller_channel.is_none() && self.phase != Phase::Running {
+            // The broker is about to close its connections.
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        }
+        if acls::is_malformed(&request) {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        }
+        let is_from_client = request.envelope.is_none() && !is_on_controller_listener;
+        let is_active = control.is_active();
+        let is_served_here = is_active
+            || is_served_by_any_node(api)
+            || (is_from_client && self.responds_without_controller(&request));
+        if !is_served_here {
+            if is_on_controller_listener {
+                let frame = error_response::frame(&request, ErrorCode::NOT_CONTROLLER);
+                self.effects.push_back(respond(&request, frame));
+            } else {
+                self.forward(request);
+            }
+            return Ok(());
+        }
+        match request.context.api_key {
+            ApiKey::CreateTopics => {
+                let timeout = |request: &CreateTopicsRequest| request.timeout_ms;
+                self.decide_within(request, timeout, Controller::create_topics)
+            }
+            ApiKey::DeleteTopics => {
+                let timeout = |request: &DeleteTopicsRequest| request.timeout_ms;
+                self.decide_within(request, timeout, Controller::delete_topics)
+            }
+            ApiKey::CreatePartitions => {
+                let timeout = |request: &CreatePartitionsRequest| request.timeout_ms;
+                self.decide_within(request, timeout, Controller::create_partitions)
+            }
+            ApiKey::ElectLeaders => {
+                let timeout = |request: &ElectLeadersRequest| request.timeout_ms;
+                self.decide_within(request, timeout, |controller, request, _| {
+                    controller.elect_leaders(request)
+                })
+            }
+            ApiKey::AlterPartitionReassignments => {
+                let timeout = |request: &AlterPartitionReassignmentsRequest| request.timeout_ms;
+                self.decide_within(request, timeout, |controller, request, _| {
+                    controller.alter_partition_reassignments(request)
+                })
+            }
+            ApiKey::UpdateFeatures => self.update_features(request),
+            ApiKey::AlterConfigs => {
+                let local = self.local_configs(is_from_client);
+                self.decide(request, |controller, request, context| {
+                    configs::alter_configs(controller, &local, request, context)
+                })
+            }
+            ApiKey::IncrementalAlterConfigs => {
+                let local = self.local_configs(is_from_client);
+                let decided = self.decide(request, |controller, request, context| {
+                    configs::incremental_alter_configs(controller, &local, request, context)
+                });
+                self.effects.extend(self.log_levels.take_directives().map(NodeEffect::SetLogFilter));
+                decided
+            }
+            ApiKey::AlterClientQuotas => {
+                self.decide(request, |controller, request, _| controller.alter_client_quotas(request))
+            }
+            ApiKey::AlterUserScramCredentials => self.decide(request, |controller, request, _| {
+                controller.alter_user_scram_credentials(request, scram::credential_of_upsertion)
+            }),
+            ApiKey::CreateAcls => self.decide(request, Controller::create_acls),
+            ApiKey::DeleteAcls => {
+                self.decide(request, |controller, request, _| controller.delete_acls(request))
+            }
+            ApiKey::DescribeAcls => {
+                self.describe_acls(&request);
+                Ok(())
+            }
+            ApiKey::UnregisterBroker => {
+                self.decide(request, |controller, request, _| controller.unregister_broker(request))
+            }
+            ApiKey::DescribeClientQuotas => {
+                self.describe_client_quotas(&request);
+                Ok(())
+            }
+            ApiKey::DescribeQuorum => {
+                self.describe_quorum(&request);
+                Ok(())
+            }
+            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
+                let now = self.now;
+                Ok(self.control().metadata_log.request(request, now)?)
+            }
+            ApiKey::DescribeCluster => {
+                self.describe_controllers(&request);
+                Ok(())
+            }
+            ApiKey::ListPartitionReassignments => {
+                let image = Arc::clone(&self.published);
+                self.read(&request, |body: &ListPartitionReassignmentsRequest| {
+                    reassignments::list(&image, body)
+                });
+                Ok(())
+            }
+            ApiKey::Envelope => self.open_envelope(&request),
+            _ => self.cluster_request(request),
+        }
+    }
+
+    /// Returns `true` if this broker responds to the client's request without the active controller.
+    fn responds_without_controller(&mut self, request: &NodeRequest) -> bool {
+        let (mut reader, version) = (Reader::new(&request.body), request.context.api_version);
+        match request.context.api_key {
+            ApiKey::IncrementalAlterConfigs => IncrementalAlterConfigsRequest::decode(&mut reader, version)
+                .is_ok_and(|body| configs::is_for_broker_alone(&body, &self.local_configs(true))),
+            ApiKey::AlterConfigs => AlterConfigsRequest::decode(&mut reader, version)
+                .is_ok_and(|body| configs::is_rejected_by_broker(&body, &self.local_configs(true))),
+            _ => false,
+        }
+    }
+
+    fn local_configs(&mut self, is_from_client: bool) -> configs::Local {
+        let (node_id, log_levels) = (self.identity.node_id, Arc::clone(&self.log_levels));
+        let published = Arc::clone(&self.published);
+        let control = self.control();
+        let is_active = control.is_active();
+        let layers = control.layers(if is_active { control.controller.image() } else { &published });
+        configs::Local { node_id, is_from_client, is_active, layers, log_levels }
+    }
+
+    /// Unwraps a request that another broker has forwarded, and handles it as if the client had sent it to
+    /// this node.
+    fn open_envelope(&mut self, request: &NodeRequest) -> Result<(), NodeFailure> {
+        let version = request.context.api_version;
+        let Ok(sealed) = EnvelopeRequest::decode(&mut Reader::shared(&request.body), version) else {
+            self.effects.push_back(respond(request, None));
+            return Ok(());
+        };
+        match envelope::open(&sealed, &request.context.listener) {
+            Ok((context, body)) if Self::serves(context.api_key, Listener::Broker) => {
+                let envelope = Some(Box::new(request.context.clone()));
+                self.request(NodeRequest { context, body, envelope, ..request.clone() })
+            }
+            rejected => {
+                let code = rejected.err().unwrap_or(ErrorCode::INVALID_REQUEST);
+                let frame = envelope::seal_response(&request.context, Err(code));
+                self.effects.push_back(respond(request, frame));
+                Ok(())
+            }
+        }
+    }
+
+    fn describe_client_quotas(&mut self, request: &NodeRequest) {
+        let quotas = self.published.client_quotas.clone();
+        self.read(request, |body: &DescribeClientQuotasRequest| {
+            ottla_metadata::controller::describe_client_quotas(&quotas, body)
+        });
+    }
+
+    fn describe_acls(&mut self, request: &NodeRequest) {
+        let image = Arc::clone(&self.published);
+        let layers = self.control().layers(&image);
+        self.read(request, |body| {
+            ottla_metadata::controller::describe_acls(layers.static_config(), &image.acls, body)
+        });
+    }
+
+    /// Responds at once to a read-only request.
+    fn read<R: Request>(&mut self, request: &NodeRequest, handler: impl FnOnce(&R) -> R::Response) {
+        let decoded = R::decode(&mut Reader::new(&request.body), request.context.api_version);
+        let frame = decoded.ok().and_then(|body| response_frame(request, &handler(&body)));
+        self.effects.push_back(respond(request, frame));
+    }
+
+    fn decide<R: Request>(
+        &mut self,
+        request: NodeRequest,
+        decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
+    ) -> Result<(), NodeFailure> {
+        self.decide_within(request, |_| TIMEOUT_DEFAULT_MS, decide)
+    }
+
+    /// Decides a request, appends its records, and responds when they are committed or after `timeout_ms`.
+    /// With a timeout of 0 or less the request times out without any effect, as in Kafka's
+    /// `QuorumController`.
+    fn decide_within<R: Request>(
+        &mut self,
+        request: NodeRequest,
+        timeout_ms: impl FnOnce(&R) -> i32,
+        decide: impl FnOnce(&Controller, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
+    ) -> Result<(), NodeFailure> {
+        let version = request.context.api_version;
+        // A body that cannot be decoded closes the connection, as in Kafka.
+        let Ok(body) = R::decode(&mut Reader::new(&request.body), version) else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        let Ok(timeout_ms @ 1..) = u64::try_from(timeout_ms(&body)) else {
+            let frame = error_response::frame(&request, ErrorCode::REQUEST_TIMED_OUT);
+            self.effects.push_back(respond(&request, frame));
+            return Ok(());
+        };
+        let (now, seed) = (self.now, self.random.next_u64());
+        let controller = &self.control().controller;
+        let outcome = with_context(now, seed, version, |context| decide(controller, &body, context));
+        let is_allowed = self.size_limit.allows(&outcome.records, &self.published);
+        let Some((response, end_offset)) = is_allowed.then(|| self.append(outcome)).flatten() else {
+            let frame = error_response::frame(&request, ErrorCode::POLICY_VIOLATION);
+            self.effects.push_back(respond(&request, frame));
+            return Ok(());
+        };
+        let Some(frame) = response_frame(&request, &response) else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        let timeout = Duration::from_millis(timeout_ms).max(COMMIT_TIMEOUT_MIN);
+        let completion = Completion::Respond { request, frame };
+        self.respond_after_commit(DelayedResponse { end_offset, deadline: now.mono + timeout, completion });
+        Ok(())
+    }
+}

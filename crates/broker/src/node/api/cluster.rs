@@ -1,0 +1,122 @@
+//! Requests from brokers and controllers to the active controller: registrations, heartbeats and partition
+//! changes. They are served on the controller listeners.
+//!
+//! Source: Kafka `ControllerApis`.
+
+use ottla_metadata::controller::{Controller, Outcome, RequestContext};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::Request;
+use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::types::{BrokerId, Offset};
+use ottla_protocol::wire::Reader;
+
+use super::{Completion, DelayedResponse, TIMEOUT_DEFAULT, error_response, respond, response_frame};
+use crate::message::NodeRequest;
+use crate::node::controller::with_context;
+use crate::node::{Node, NodeFailure};
+
+impl Node {
+    /// Handles a request from another node.
+    pub(super) fn cluster_request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+        match request.context.api_key {
+            ApiKey::BrokerRegistration => self.register_broker(request),
+            ApiKey::BrokerHeartbeat => self.broker_heartbeat(request),
+            ApiKey::ControllerRegistration => {
+                self.decide(request, |controller, request, _| controller.register_controller(request))
+            }
+            ApiKey::AlterPartition => self
+                .decide(request, |controller, request, context| controller.alter_partition(request, context)),
+            ApiKey::AssignReplicasToDirs => {
+                self.decide(request, |controller, request, _| controller.assign_replicas_to_dirs(request))
+            }
+            ApiKey::AllocateProducerIds => {
+                self.decide(request, |controller, request, _| controller.allocate_producer_ids(request))
+            }
+            _ => {
+                self.effects.push_back(respond(&request, None));
+                Ok(())
+            }
+        }
+    }
+
+    fn register_broker(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+        let now = self.now.mono;
+        let mut registered = None;
+        let (origin, mut cluster_id) = (request.context.clone(), None);
+        // In single-node mode the local broker sends no heartbeats, and is alive as long as this process.
+        let local_broker = self.controller_channel.is_none().then_some(self.identity.node_id);
+        let failure_detector = std::mem::take(&mut self.failure_detector);
+        let changed = self.decide_mut(request, |controller, next_offset, body: &BrokerRegistrationRequest, context| {
+            let id = BrokerId(body.broker_id);
+            cluster_id = Some(body.cluster_id.clone());
+            if local_broker == Some(id) {
+                controller.broker_registered(id, now);
+            } else if !failure_detector.is_connected(id) && controller.succeeds_itself(body) {
+                tracing::info!(broker = %id, "broker restarted with the same directories; ending its previous session");
+                controller.end_session(id);
+            }
+            let outcome = controller.register_broker(body, next_offset, context);
+            registered = (outcome.response.error_code == 0).then_some(id);
+            outcome
+        });
+        self.failure_detector = failure_detector;
+        changed?;
+        self.control().metadata_log.mismatches.check_request(&origin, cluster_id.as_deref(), now);
+        if let Some(id) = registered {
+            self.control().controller.broker_registered(id, now);
+        }
+        Ok(())
+    }
+
+    fn broker_heartbeat(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+        let connection = request.request.connection;
+        let mut sender = None;
+        self.decide_mut(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
+            let outcome = controller.broker_heartbeat(body, context);
+            sender = (outcome.response.error_code == 0).then_some(BrokerId(body.broker_id));
+            outcome
+        })?;
+        if let Some(broker) = sender {
+            self.on_heartbeat(broker, connection);
+        }
+        Ok(())
+    }
+
+    /// Decides a request that also changes the controller's unlogged state, such as broker sessions. The
+    /// response waits until every record that the decision may have seen is committed.
+    fn decide_mut<R: Request>(
+        &mut self,
+        request: NodeRequest,
+        decide: impl FnOnce(&mut Controller, Offset, &R, &mut RequestContext<'_>) -> Outcome<R::Response>,
+    ) -> Result<(), NodeFailure> {
+        let version = request.context.api_version;
+        let Ok(body) = R::decode(&mut Reader::new(&request.body), version) else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        let (now, seed) = (self.now, self.random.next_u64());
+        let control = self.control();
+        let next_offset = control.metadata_log.next_offset();
+        let controller = &mut control.controller;
+        let outcome =
+            with_context(now, seed, version, |context| decide(controller, next_offset, &body, context));
+        let Some((response, end_offset)) = self.append(outcome) else {
+            let frame = error_response::frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
+            self.effects.push_back(respond(&request, frame));
+            return Ok(());
+        };
+        let Some(frame) = response_frame(&request, &response) else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        let completion = Completion::Respond { request, frame };
+        self.respond_after_commit(DelayedResponse {
+            end_offset,
+            deadline: now.mono + TIMEOUT_DEFAULT,
+            completion,
+        });
+        Ok(())
+    }
+}

@@ -1,0 +1,42 @@
+//! UpdateFeatures. The controller decides on all features except `kraft.version`, which the quorum stores.
+
+use ottla_metadata::controller::KRaftFeature;
+use ottla_metadata::features::KRAFT_VERSION;
+use ottla_protocol::messages::Message;
+use ottla_protocol::messages::update_features_request::UpdateFeaturesRequest;
+use ottla_protocol::wire::Reader;
+
+use super::respond;
+use crate::message::NodeRequest;
+use crate::node::controller::with_context;
+use crate::node::{Node, NodeFailure};
+
+impl Node {
+    pub(super) fn update_features(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+        let (now, version) = (self.now, request.context.api_version);
+        let Ok(body) = UpdateFeaturesRequest::decode(&mut Reader::new(&request.body), version) else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        let control = self.control();
+        let level = control.metadata_log.quorum().membership().kraft_version().level();
+        let update = body.feature_updates.iter().find(|update| update.feature == KRAFT_VERSION);
+        let wanted = update.map(|update| update.max_version_level).filter(|wanted| *wanted > level);
+        let rejection = wanted.and_then(|wanted| control.metadata_log.upgrade_rejection(wanted));
+        let kraft = KRaftFeature { level, refusal: rejection };
+        if let Some(wanted) = wanted.filter(|_| !body.validate_only) {
+            // The update is atomic: upgrade the quorum only if no feature is rejected, and before appending
+            // the record that the response waits for.
+            let decided = with_context(now, 0, version, |context| {
+                control.controller.update_features(&body, &kraft, context)
+            });
+            if decided.response.error_code == 0 {
+                control.metadata_log.upgrade(wanted, now)?;
+            }
+        }
+        // Kafka ignores the timeout of this request.
+        self.decide(request, |controller, request, context| {
+            controller.update_features(request, &kraft, context)
+        })
+    }
+}

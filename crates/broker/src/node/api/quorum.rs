@@ -1,0 +1,31 @@
+//! DescribeQuorum and DescribeCluster on controllers, which are served from the quorum's state.
+
+use std::sync::Arc;
+
+use ottla_protocol::messages::Message;
+use ottla_protocol::messages::describe_quorum_request::DescribeQuorumRequest;
+use ottla_protocol::wire::Reader;
+
+use super::{respond, response_frame};
+use crate::message::NodeRequest;
+use crate::node::Node;
+use crate::request::describe_cluster;
+
+impl Node {
+    pub(super) fn describe_quorum(&mut self, request: &NodeRequest) {
+        let Some(control) = &self.control else { return };
+        let version = request.context.api_version;
+        let decoded = DescribeQuorumRequest::decode(&mut Reader::new(&request.body), version);
+        let frame = decoded.ok().and_then(|body| {
+            response_frame(request, &control.metadata_log.quorum().describe(&body, self.now))
+        });
+        self.effects.push_back(respond(request, frame));
+    }
+
+    pub(super) fn describe_controllers(&mut self, request: &NodeRequest) {
+        let Some(control) = &self.control else { return };
+        let (leader, image) = (control.metadata_log.quorum().leader(), Arc::clone(&self.published));
+        let cluster_id = self.identity.cluster_id.clone();
+        self.read(request, |body| describe_cluster::controllers(&cluster_id, &image, leader, body));
+    }
+}

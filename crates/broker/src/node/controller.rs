@@ -1,0 +1,541 @@
+//! The controller on top of the metadata log: records are decided, appended, and replayed into the next
+//! state.
+//!
+//! There are two states. The controller's state contains every appended record. The committed state, from
+//! which images are built, receives a record once the high watermark has passed it.
+//!
+//! Only the quorum leader's controller is active. Other nodes advance only the committed state, from fetched
+//! records. A new leader builds its controller from the committed state plus the uncommitted records in its
+//! log.
+
+pub(super) mod brokers;
+pub(super) mod failure_detector;
+pub(super) mod size_limit;
+pub(super) mod snapshot_schedule;
+
+use std::collections::VecDeque;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::api_error::ApiError;
+use ottla_metadata::bootstrap::BootstrapMetadata;
+use ottla_metadata::config::{BrokerConfig, ConfigLayers};
+use ottla_metadata::controller::{
+    AllowAll, Controller, ControllerConfig, Outcome, RequestContext, Unlimited,
+};
+use ottla_metadata::delta::{DeltaError, MetadataChanges, MetadataDelta};
+use ottla_metadata::features::supported_features;
+use ottla_metadata::image::{MetadataImage, Provenance};
+use ottla_metadata::record::MetadataRecord;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::Message;
+use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::random::Random;
+use ottla_protocol::time::{Now, Timestamp};
+use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
+use ottla_replication::quorum::{QuorumConfig, QuorumLimits, ReplicaKey, Voter, VoterSet};
+use ottla_storage::StorageError;
+use ottla_storage::io::{Disk, read_file};
+use ottla_storage::layout::BOOTSTRAP_CHECKPOINT;
+
+use super::boot::{BootError, Directories, Identity, NodeSetup, voter_endpoint};
+use super::format::KRAFT_VERSIONS;
+use super::lifecycle::registration;
+use crate::node::metadata_log::{
+    Appended, LoadedBatch, MetadataLog, MetadataLogOptions, QuorumError, TooLarge,
+};
+
+/// Maximum size in bytes of `bootstrap.checkpoint`, which holds feature levels and credentials.
+const BOOTSTRAP_SIZE_MAX: u64 = 64 << 20;
+/// A duration after which the session of the broker's previous incarnation has certainly expired.
+const LONGER_THAN_ANY_SESSION: Duration = Duration::from_secs(1 << 30);
+
+/// Records that were appended and are not yet committed.
+#[derive(Debug)]
+struct Uncommitted {
+    records: Vec<MetadataRecord>,
+    appended: Appended,
+}
+
+impl From<LoadedBatch> for Uncommitted {
+    fn from(batch: LoadedBatch) -> Self {
+        let LoadedBatch { records, provenance, size } = batch;
+        let base_offset = records.first().map_or(provenance.last_contained_offset, |(offset, _)| *offset);
+        let appended = Appended { base_offset, provenance, size };
+        Self { records: records.into_iter().map(|(_, record)| record).collect(), appended }
+    }
+}
+
+impl Uncommitted {
+    /// Returns the records, each with its position in the log.
+    fn with_provenance(&self) -> impl Iterator<Item = (Provenance, &MetadataRecord)> {
+        let Appended { base_offset, provenance, .. } = self.appended;
+        let provenance_at =
+            move |at| Provenance { last_contained_offset: base_offset.plus(at), ..provenance };
+        (0..).map(provenance_at).zip(&self.records)
+    }
+}
+
+/// A metadata record that cannot be applied to the preceding state.
+#[derive(Debug, thiserror::Error)]
+#[error("cannot replay the metadata log at offset {offset}: {reason}")]
+pub struct ReplayFailure {
+    /// Offset of the record.
+    offset: Offset,
+    /// The cause.
+    reason: DeltaError,
+}
+
+/// Error from activating the controller on a new quorum leader.
+#[derive(Debug, thiserror::Error)]
+pub enum ActivationError {
+    /// A record in the log cannot be replayed.
+    #[error(transparent)]
+    Replay(#[from] ReplayFailure),
+    /// The activation records do not fit one batch.
+    #[error("cannot append to the metadata log: {0}")]
+    TooLarge(String),
+}
+
+impl From<TooLarge> for ActivationError {
+    fn from(error: TooLarge) -> Self {
+        Self::TooLarge(error.to_string())
+    }
+}
+
+/// The result of a commit.
+#[derive(Debug)]
+pub(super) struct Committed {
+    /// The image after the last committed record.
+    pub(super) image: MetadataImage,
+    /// The differences from the previous committed image.
+    pub(super) changes: MetadataChanges,
+    /// Size of the committed records in bytes.
+    pub(super) bytes: u64,
+}
+
+/// The metadata log, the controller and the committed state (Kafka `QuorumController` and `MetadataLoader`).
+#[derive(Debug)]
+pub(super) struct QuorumController {
+    pub(super) metadata_log: MetadataLog,
+    /// The controller. Its state is stale unless it [is active](Self::is_active).
+    pub(super) controller: Controller,
+    controller_config: ControllerConfig,
+    is_active: bool,
+    /// The initial records of a new cluster.
+    bootstrap: BootstrapMetadata,
+    committed: MetadataDelta,
+    /// The committed records of the open metadata transaction, which a new controller must replay.
+    open_transaction: Vec<(Provenance, MetadataRecord)>,
+    /// Position of the last committed record.
+    provenance: Provenance,
+    uncommitted: VecDeque<Uncommitted>,
+    /// Size in bytes of the log after the newest snapshot, at startup.
+    bytes_after_snapshot: u64,
+}
+
+impl QuorumController {
+    /// Opens the metadata log, and replays the newest snapshot and the records after it.
+    pub(super) fn open(
+        disk: &Arc<dyn Disk>,
+        setup: &NodeSetup,
+        config: &BrokerConfig,
+        directories: &Directories,
+        now: Now,
+        random: &mut Random,
+    ) -> Result<Self, BootError> {
+        let options = MetadataLogOptions {
+            log_dir: directories.metadata.clone(),
+            quorum: quorum_config(setup, config, directories),
+            static_voters: static_voters(config),
+            config: config.metadata_log,
+            seed: random.next_u64(),
+        };
+        let (mut metadata_log, image) = MetadataLog::open(Arc::clone(disk), options, now)?;
+        let mut loading = Loading::new(&image);
+        let end = image.provenance.last_contained_offset.next();
+        metadata_log.load(end, |batch| loading.replay(batch))?;
+        let mut uncommitted = VecDeque::new();
+        if !metadata_log.is_only_voter() {
+            // Records after the snapshot may still be truncated. They count as committed only once a leader
+            // reports a high watermark above them.
+            loading = Loading::new(&image);
+            metadata_log.read_again(end, |batch| uncommitted.push_back(Uncommitted::from(batch)))?;
+        }
+        let controller_config = ControllerConfig {
+            node_id: config.node.id,
+            cluster_id: directories.cluster_id.clone(),
+            static_config: Arc::clone(&setup.static_config),
+            quorum_node_ids: metadata_log.quorum().membership().voters().ids().collect(),
+        };
+        let controller = Controller::new(controller_config.clone(), &loading.delta.apply(), now);
+        let Loading { delta: committed, provenance, bytes: bytes_after_snapshot, open_transaction } = loading;
+        Ok(Self {
+            metadata_log,
+            controller,
+            controller_config,
+            is_active: false,
+            bootstrap: read_bootstrap(&**disk, &directories.metadata)?,
+            committed,
+            open_transaction,
+            provenance,
+            uncommitted,
+            bytes_after_snapshot,
+        })
+    }
+
+    /// Returns `true` if this node is the active controller.
+    pub(super) fn is_active(&self) -> bool {
+        self.is_active
+    }
+
+    /// Returns `true` if a broker other than `own` is registered.
+    pub(super) fn has_other_brokers(&self, own: BrokerId) -> bool {
+        self.committed.latest().cluster.brokers.keys().any(|id| *id != own)
+    }
+
+    /// Starts participating in the quorum.
+    pub(super) fn start(&mut self, now: Now) -> Result<(), QuorumError> {
+        self.metadata_log.start(now)
+    }
+
+    /// Activates the controller after this node has won an election. The controller replays the whole log,
+    /// then writes the bootstrap records of a new cluster or ends a transaction that its predecessor left
+    /// open.
+    pub(super) fn activate(&mut self, now: Now) -> Result<(), ActivationError> {
+        self.controller_config.quorum_node_ids =
+            self.metadata_log.quorum().membership().voters().ids().collect();
+        self.controller = self.rebuild_controller(now)?;
+        self.is_active = true;
+        self.append(self.controller.activate(&self.bootstrap), now.wall)?;
+        Ok(())
+    }
+
+    /// Deactivates the controller and discards the records that were appended but not written. `end` is the
+    /// log end offset.
+    pub(super) fn resign(&mut self, end: Offset) {
+        self.is_active = false;
+        self.truncate(end);
+    }
+
+    /// Builds a controller that has replayed every record in the log.
+    fn rebuild_controller(&self, now: Now) -> Result<Controller, ReplayFailure> {
+        let mut controller = Controller::new(self.controller_config.clone(), &self.committed.apply(), now);
+        let committed = self.open_transaction.iter().map(|(at, record)| (*at, record));
+        for (at, record) in committed.chain(self.uncommitted.iter().flat_map(Uncommitted::with_provenance)) {
+            let offset = at.last_contained_offset;
+            controller.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
+        }
+        controller.begin_sessions(now.mono);
+        if let Some((predecessor, last_contact)) = self.metadata_log.quorum().last_heard() {
+            controller.count_silence(predecessor, last_contact, now.mono);
+        }
+        Ok(controller)
+    }
+
+    /// Records a batch that was fetched from the leader and appended to the log.
+    pub(super) fn fetched(&mut self, batch: LoadedBatch) {
+        self.uncommitted.push_back(batch.into());
+    }
+
+    /// Discards the uncommitted records at or above `end`, which were truncated or never written.
+    pub(super) fn truncate(&mut self, end: Offset) {
+        self.uncommitted.retain(|uncommitted| uncommitted.appended.provenance.last_contained_offset < end);
+    }
+
+    /// Replaces the committed state with the image of a fetched snapshot.
+    pub(super) fn reload(&mut self, image: MetadataImage, published: &MetadataImage) -> Committed {
+        self.uncommitted.clear();
+        self.open_transaction.clear();
+        self.committed = MetadataDelta::new(&image);
+        self.provenance = image.provenance;
+        let changes = MetadataChanges::between(published, &image);
+        Committed { image, changes, bytes: 0 }
+    }
+
+    /// Returns this node's config layers with the dynamic configs of `image`.
+    pub(super) fn layers(&self, image: &MetadataImage) -> ConfigLayers {
+        let ControllerConfig { static_config, node_id, .. } = &self.controller_config;
+        ConfigLayers::new(Arc::clone(static_config), &image.configs, *node_id)
+    }
+
+    /// Registers this incarnation of the controller, if the metadata version supports controller
+    /// registration.
+    pub(super) fn register_controller(
+        &mut self,
+        setup: &NodeSetup,
+        identity: &Identity,
+        now: Now,
+    ) -> Result<(), BootError> {
+        if !self.controller.metadata_version().is_controller_registration_supported() {
+            return Ok(());
+        }
+        let request = registration::of_controller(setup, identity);
+        self.append(self.controller.register_controller(&request), now.wall)?;
+        Ok(())
+    }
+
+    /// Registers this incarnation of the broker as fenced. Returns the broker epoch.
+    pub(super) fn register_broker(
+        &mut self,
+        setup: &NodeSetup,
+        config: &BrokerConfig,
+        identity: &Identity,
+        log_dirs: Vec<DirectoryId>,
+        previous_epoch: Option<i64>,
+        now: Now,
+    ) -> Result<i64, BootError> {
+        let request = registration::of_broker(setup, config, identity, log_dirs, previous_epoch);
+        self.check_features()?;
+        // The previous incarnation is gone, because this process holds the locks on its directories. Register
+        // at a time when its session has expired.
+        let after_session = Now { mono: now.mono + LONGER_THAN_ANY_SESSION, ..now };
+        let outcome = with_context(after_session, 0, *BrokerRegistrationRequest::VERSIONS.end(), |context| {
+            self.controller.register_broker(&request, self.metadata_log.next_offset(), context)
+        });
+        let (response, _) = self.append(outcome, now.wall)?;
+        let code = ErrorCode::from(response.error_code);
+        if code != ErrorCode::NONE {
+            return Err(BootError::Registration(ApiError::from(code)));
+        }
+        self.controller.broker_registered(identity.node_id, now.mono);
+        Ok(response.broker_epoch)
+    }
+
+    /// Errors: the cluster uses a feature at a level that this program does not support.
+    fn check_features(&self) -> Result<(), BootError> {
+        let supported = supported_features();
+        for (name, level) in self.controller.image().features.finalized() {
+            let supported = supported.get(name.as_str()).copied().unwrap_or_default();
+            if !supported.contains(level) {
+                return Err(BootError::Feature { name, level, supported });
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the image of all appended records and treats them as committed from now on. They will be
+    /// committed before any later record.
+    pub(super) fn adopt(&mut self) -> MetadataImage {
+        let mut image = self.controller.image().clone();
+        if let Some(last) = self.uncommitted.back() {
+            self.provenance = last.appended.provenance;
+        }
+        image.provenance = self.provenance;
+        self.bytes_after_snapshot +=
+            self.uncommitted.iter().map(|uncommitted| uncommitted.appended.size).sum::<u64>();
+        self.uncommitted.clear();
+        self.open_transaction.clear();
+        self.committed = MetadataDelta::new(&image);
+        image
+    }
+
+    /// Returns the image of the committed state.
+    pub(super) fn committed_image(&self) -> MetadataImage {
+        let mut image = self.committed.apply();
+        image.provenance = self.provenance;
+        image
+    }
+
+    /// Returns the size in bytes of the log after the newest snapshot, at startup. It counts toward the next
+    /// snapshot, so that frequent restarts do not let the log grow without bound.
+    pub(super) fn bytes_after_snapshot(&self) -> u64 {
+        self.bytes_after_snapshot
+    }
+
+    /// Appends the records of a decision and replays them into the controller. Returns the response and the
+    /// offset that the high watermark must reach before the response is sent, which covers every record that
+    /// the decision may have seen.
+    ///
+    /// Errors: the records are atomic and do not fit one batch. Nothing is appended then.
+    pub(super) fn append<R>(&mut self, outcome: Outcome<R>, now: Timestamp) -> Result<(R, Offset), TooLarge> {
+        let Outcome { records, response, atomic } = outcome;
+        if !records.is_empty() {
+            let version = self.controller.metadata_version();
+            let sizes =
+                if atomic { vec![records.len()] } else { MetadataLog::batch_lengths(&records, version) };
+            let mut rest = records;
+            for size in sizes {
+                let after = rest.split_off(size);
+                self.append_batch(std::mem::replace(&mut rest, after), now)?;
+            }
+        }
+        Ok((response, self.metadata_log.next_offset()))
+    }
+
+    fn append_batch(&mut self, records: Vec<MetadataRecord>, now: Timestamp) -> Result<(), TooLarge> {
+        let appended = self.metadata_log.append(&records, self.controller.metadata_version(), now)?;
+        let uncommitted = Uncommitted { records, appended };
+        for (at, record) in uncommitted.with_provenance() {
+            let replayed = self.controller.replay(at, record);
+            replayed.unwrap_or_else(|error| {
+                panic!("cannot replay the controller's own record at {at:?}: {error}")
+            });
+        }
+        self.uncommitted.push_back(uncommitted);
+        Ok(())
+    }
+
+    /// Writes pending records to the log, unless an earlier batch is still unsynced.
+    ///
+    /// Errors: the write failed. After a transient error, such as a full disk, the unwritten records are
+    /// rolled back as if they had never been decided, and later appends can succeed.
+    pub(super) fn write(&mut self, now: Now) -> Result<(), StorageError> {
+        let written = self.metadata_log.maybe_write(now);
+        if written.as_ref().is_err_and(StorageError::is_passing) {
+            self.metadata_log.discard_pending(now);
+            self.truncate(self.metadata_log.next_offset());
+            self.controller = self.rebuild_controller(now).expect("these records were replayed before");
+        }
+        written
+    }
+
+    /// Applies to the committed state the records that the high watermark has passed since the last call.
+    ///
+    /// Errors: a record written by another leader cannot be replayed.
+    pub(super) fn commit(&mut self) -> Result<Option<Committed>, ReplayFailure> {
+        let high_watermark = self.metadata_log.high_watermark();
+        let mut bytes = 0;
+        while let Some(next) = self
+            .uncommitted
+            .pop_front_if(|next| next.appended.provenance.last_contained_offset < high_watermark)
+        {
+            for (at, record) in next.with_provenance() {
+                let offset = at.last_contained_offset;
+                self.committed.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
+                if self.committed.in_transaction() {
+                    self.open_transaction.push((at, record.clone()));
+                } else {
+                    self.open_transaction.clear();
+                }
+            }
+            self.provenance = next.appended.provenance;
+            bytes += next.appended.size;
+        }
+        if bytes == 0 {
+            return Ok(None);
+        }
+        let mut image = self.committed.apply();
+        image.provenance = self.provenance;
+        let changes = self.committed.changes().clone();
+        self.committed = self.committed.next();
+        Ok(Some(Committed { image, changes, bytes }))
+    }
+
+    /// Returns `true` if the committed state has an open metadata transaction, which rules out a snapshot.
+    pub(super) fn in_transaction(&self) -> bool {
+        self.committed.in_transaction()
+    }
+}
+
+/// Calls `decide` with the context of a forwarded request that has full access and no quota.
+pub(super) fn with_context<R>(
+    now: Now,
+    seed: u64,
+    api_version: i16,
+    decide: impl FnOnce(&mut RequestContext<'_>) -> R,
+) -> R {
+    let mut quota = Unlimited;
+    decide(&mut RequestContext {
+        now,
+        seed,
+        api_version,
+        is_forwarded: true,
+        access: &AllowAll,
+        quota: &mut quota,
+    })
+}
+
+/// State that is being replayed from the log at startup.
+struct Loading {
+    delta: MetadataDelta,
+    provenance: Provenance,
+    /// The records of the open transaction.
+    open_transaction: Vec<(Provenance, MetadataRecord)>,
+    bytes: u64,
+}
+
+impl Loading {
+    fn new(image: &MetadataImage) -> Self {
+        let delta = MetadataDelta::new(image);
+        Self { delta, provenance: image.provenance, open_transaction: Vec::new(), bytes: 0 }
+    }
+
+    fn replay(&mut self, batch: LoadedBatch) -> Result<(), BootError> {
+        for (offset, record) in batch.records {
+            let at = Provenance { last_contained_offset: offset, ..batch.provenance };
+            self.delta.replay(at, &record).map_err(|reason| BootError::Replay { offset, reason })?;
+            if self.delta.in_transaction() {
+                self.open_transaction.push((at, record));
+            } else {
+                self.open_transaction.clear();
+            }
+        }
+        self.provenance = batch.provenance;
+        self.bytes += batch.size;
+        Ok(())
+    }
+}
+
+fn read_bootstrap(disk: &dyn Disk, metadata_dir: &Path) -> Result<BootstrapMetadata, BootError> {
+    let path = metadata_dir.join(BOOTSTRAP_CHECKPOINT);
+    match read_file(disk, &path, BOOTSTRAP_SIZE_MAX)? {
+        Some(bytes) => {
+            BootstrapMetadata::decode(&bytes).map_err(|reason| BootError::Bootstrap { path, reason })
+        }
+        None => Ok(BootstrapMetadata::missing()),
+    }
+}
+
+fn quorum_config(setup: &NodeSetup, config: &BrokerConfig, directories: &Directories) -> QuorumConfig {
+    let millis = |ms: i32| Duration::from_millis(u64::try_from(ms).unwrap_or(0));
+    let server = |server: &String| {
+        let (host, port) = server.rsplit_once(':')?;
+        let host = host.strip_prefix('[').and_then(|host| host.strip_suffix(']')).unwrap_or(host);
+        Some((host.to_string(), port.parse().ok()?))
+    };
+    let quorum = &config.quorum;
+    QuorumConfig {
+        cluster_id: directories.cluster_id.clone(),
+        local: Voter {
+            key: ReplicaKey { id: config.node.id, directory_id: Some(directories.metadata_id()) },
+            endpoints: setup.controller_listeners.iter().map(voter_endpoint).collect(),
+            kraft_versions: KRAFT_VERSIONS,
+        },
+        can_become_voter: config.node.roles.controller,
+        listener: controller_listener(config),
+        bootstrap_servers: quorum.bootstrap_servers.iter().filter_map(server).collect(),
+        auto_join: quorum.auto_join,
+        limits: QuorumLimits {
+            election_timeout: millis(quorum.election_timeout_ms),
+            election_backoff_max: millis(quorum.election_backoff_ms_max),
+            fetch_timeout: millis(quorum.fetch_timeout_ms),
+            request_timeout: millis(quorum.request_timeout_ms),
+            retry_backoff: millis(quorum.retry_backoff_ms),
+            fetch_bytes_max: quorum.fetch_bytes_max,
+            fetch_snapshot_bytes_max: quorum.fetch_snapshot_bytes_max,
+            ..QuorumLimits::default()
+        },
+    }
+}
+
+/// Returns the name of the listener that controllers use to reach each other.
+fn controller_listener(config: &BrokerConfig) -> String {
+    config.node.controller_listener_names.first().cloned().unwrap_or_default()
+}
+
+fn static_voters(config: &BrokerConfig) -> VoterSet {
+    let listener = controller_listener(config);
+    let voter = |voter: &ottla_metadata::config::QuorumVoter| Voter {
+        key: ReplicaKey { id: voter.id, directory_id: None },
+        endpoints: vec![ottla_replication::quorum::VoterEndpoint {
+            listener: listener.clone(),
+            host: voter.host.clone(),
+            port: voter.port,
+        }],
+        // The supported versions of a static voter are unknown.
+        kraft_versions: (0, 0),
+    };
+    config.quorum.voters.iter().map(voter).collect()
+}

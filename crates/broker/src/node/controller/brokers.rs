@@ -1,0 +1,194 @@
+//! Periodic tasks of the active controller and probes of broker listeners: crashed or unresponsive brokers
+//! are fenced, which triggers leader elections.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_metadata::image::BrokerRegistration;
+use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
+use ottla_protocol::time::Monotonic;
+use ottla_protocol::types::BrokerId;
+
+use crate::node::controller::failure_detector::{FailureDetector, ProbeResult};
+use crate::node::{Node, NodeEffect, Phase};
+use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerError, PeerRequest, PeerResponse};
+use crate::request::ConnectionId;
+
+/// Timeout of one probe of a broker's listener.
+const PROBE_TIMEOUT: Duration = Duration::from_secs(1);
+/// First request id of failure probes; the broker id is added. Lower ids belong to the other requests on the
+/// lifecycle channel.
+const FAILURE_PROBE_ID_BASE: u64 = 1 << 32;
+/// Amount added to a probe's request id for each endpoint index.
+const ENDPOINT_ID_STEP: u64 = 1 << 33;
+/// First request id of reachability probes, which go to live brokers.
+const REACHABILITY_PROBE_ID_BASE: u64 = 1 << 62;
+
+impl Node {
+    /// Runs the controller's periodic tasks if they are due. Brokers that the metadata log lists from an
+    /// earlier run are fenced when their sessions expire.
+    pub(in crate::node) fn run_periodic_tasks(&mut self) {
+        if self.periodic_tasks_deadline() > self.now.mono {
+            return;
+        }
+        let (id, now) = (self.identity.node_id, self.now.mono);
+        if self.controller_channel.is_none() {
+            // In single-node mode the local broker sends no heartbeats, so its session is renewed here.
+            self.control().controller.broker_registered(id, now);
+        }
+        loop {
+            let outcome = self.control().controller.upkeep(now);
+            let has_more = outcome.response;
+            if self.append(outcome).is_none() || !has_more {
+                return;
+            }
+        }
+    }
+
+    pub(in crate::node) fn periodic_tasks_deadline(&self) -> Monotonic {
+        let may_decide = self.controller_channel.is_some() || self.phase == Phase::Running;
+        let Some(control) = self.control.as_ref().filter(|control| may_decide && control.is_active()) else {
+            return Monotonic::NEVER;
+        };
+        let mut unfenced = control.controller.image().cluster.unfenced_brokers();
+        let of_brokers = if unfenced
+            .any(|broker| self.controller_channel.is_some() || broker.id != self.identity.node_id)
+        {
+            control.controller.next_upkeep()
+        } else {
+            control.controller.next_round()
+        };
+        of_brokers.min(self.failure_detector.poll_deadline())
+    }
+
+    /// Handles the closing of a connection that carried a broker's heartbeats.
+    pub(in crate::node) fn on_heartbeat_connection_closed(&mut self, connection: ConnectionId) {
+        self.failure_detector.connection_closed(connection, self.now.mono);
+        self.probe_brokers();
+    }
+
+    /// Probes all unfenced brokers. A new active controller has no connection to the brokers that crashed
+    /// together with its predecessor, so no closed connection would reveal them.
+    pub(in crate::node) fn suspect_brokers(&mut self) {
+        // Connections recorded in an earlier epoch are out of date.
+        self.failure_detector = FailureDetector::default();
+        let (own, now) = (self.identity.node_id, self.now.mono);
+        let brokers = self.control().controller.image().cluster.unfenced_brokers().map(|broker| broker.id);
+        for id in brokers.filter(|id| *id != own).collect::<Vec<_>>() {
+            self.failure_detector.suspect(id, now);
+        }
+        self.probe_brokers();
+    }
+
+    /// Sends the failure probes that are due.
+    pub(in crate::node) fn probe_brokers(&mut self) {
+        while let Some(id) = self.failure_detector.poll_probe(self.now.mono) {
+            if !self.probe(id, 0) {
+                self.failure_detector.on_probe_result(id, ProbeResult::Inconclusive, self.now.mono);
+            }
+        }
+    }
+
+    /// Probes newly unfenced brokers to learn whether this node can reach them; otherwise a refused
+    /// connection proves nothing later. Every controller does this, because any of them may become the active
+    /// one.
+    pub(in crate::node) fn probe_new_brokers(&mut self) {
+        let own = self.identity.node_id;
+        let is_controller = self.registration_info.as_ref().is_some_and(|own| own.controller.is_some())
+            || self.controller_channel.as_ref().is_some_and(|own| own.controller.is_some());
+        if !is_controller {
+            return;
+        }
+        let published = Arc::clone(&self.published);
+        for broker in published.cluster.unfenced_brokers().filter(|broker| broker.id != own) {
+            if self.reachable_brokers.track(broker.id, broker.epoch.0) {
+                self.send_probe(broker.id, 0, REACHABILITY_PROBE_ID_BASE);
+            }
+        }
+    }
+
+    /// Handles an accepted broker heartbeat.
+    pub(in crate::node) fn on_heartbeat(&mut self, broker: BrokerId, connection: ConnectionId) {
+        self.failure_detector.on_heartbeat(broker, connection);
+        if broker != self.identity.node_id && self.reachable_brokers.should_retry(broker) {
+            self.send_probe(broker, 0, REACHABILITY_PROBE_ID_BASE);
+        }
+    }
+
+    /// Probes one endpoint of a suspected broker. Returns `false` if the broker has no endpoint with that
+    /// index.
+    fn probe(&mut self, id: BrokerId, endpoint: u64) -> bool {
+        self.send_probe(id, endpoint, FAILURE_PROBE_ID_BASE)
+    }
+
+    fn send_probe(&mut self, id: BrokerId, endpoint: u64, id_base: u64) -> bool {
+        let image = if id_base == FAILURE_PROBE_ID_BASE {
+            self.control().controller.image()
+        } else {
+            &*self.published
+        };
+        let Some(to) = image.cluster.broker(id).and_then(|broker| address(broker, endpoint)) else {
+            return false;
+        };
+        self.effects.push_back(NodeEffect::SendToPeer(PeerRequest {
+            to,
+            channel: PeerChannel::Lifecycle,
+            id: id_base + u64::from(id.0.unsigned_abs()) + endpoint * ENDPOINT_ID_STEP,
+            body: PeerBody::new(ApiVersionsRequest::default()),
+            timeout: PROBE_TIMEOUT,
+        }));
+        true
+    }
+
+    /// Handles the result of a probe, and fences the broker if its process is gone.
+    pub(in crate::node) fn on_probe_response(&mut self, response: &PeerResponse) {
+        let Ok(id) = i32::try_from(response.id % FAILURE_PROBE_ID_BASE).map(BrokerId) else { return };
+        let (is_reachability_probe, endpoint) = (
+            response.id >= REACHABILITY_PROBE_ID_BASE,
+            response.id % REACHABILITY_PROBE_ID_BASE / ENDPOINT_ID_STEP,
+        );
+        let is_refused = match response.result {
+            Err(PeerError::Refused | PeerError::Unreachable) if is_reachability_probe => {
+                self.send_probe(id, endpoint + 1, REACHABILITY_PROBE_ID_BASE);
+                return;
+            }
+            Err(PeerError::Refused) => true,
+            Err(PeerError::Unreachable | PeerError::Overloaded) => false,
+            _ => {
+                self.reachable_brokers.mark_reached(id);
+                false
+            }
+        };
+        if is_reachability_probe || !self.control().is_active() {
+            return;
+        }
+        let result = match is_refused {
+            // Some endpoints are meant for clients on other networks, and do not lead to the broker from
+            // here. Try the next one.
+            true if self.probe(id, endpoint + 1) => return,
+            true if self.reachable_brokers.has_reached(id) => ProbeResult::Refused,
+            _ => ProbeResult::Inconclusive,
+        };
+        if !self.failure_detector.on_probe_result(id, result, self.now.mono) {
+            return;
+        }
+        tracing::info!(broker = %id, "broker process is gone (connection refused); ending its session");
+        self.control().controller.end_session(id);
+        self.run_periodic_tasks();
+    }
+}
+
+/// Returns `true` if `response` belongs to a probe.
+pub(in crate::node) fn is_probe(response: &PeerResponse) -> bool {
+    response.id >= FAILURE_PROBE_ID_BASE
+}
+
+/// Returns the address of the broker's endpoint with this index.
+fn address(broker: &BrokerRegistration, endpoint: u64) -> Option<PeerAddress> {
+    let endpoint = broker.endpoints.get(usize::try_from(endpoint).ok()?)?;
+    Some(PeerAddress {
+        host: endpoint.host.as_str().into(),
+        port: endpoint.port,
+        listener: endpoint.listener.as_str().into(),
+    })
+}

@@ -1,0 +1,104 @@
+//! Registration requests of brokers and controllers.
+
+use ottla_metadata::config::{BrokerConfig, Listener};
+use ottla_metadata::features::{VersionRange, supported_features};
+use ottla_protocol::messages::broker_registration_request::BrokerRegistrationRequest;
+use ottla_protocol::messages::controller_registration_request::ControllerRegistrationRequest;
+use ottla_protocol::messages::{broker_registration_request, controller_registration_request};
+use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
+
+use crate::node::boot::{Identity, NodeSetup};
+
+/// Builds the registration of this controller incarnation.
+pub(in crate::node) fn of_controller(
+    setup: &NodeSetup,
+    identity: &Identity,
+) -> ControllerRegistrationRequest {
+    let listener = |listener: &Listener| controller_registration_request::Listener {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port,
+        security_protocol: listener.security_protocol.0,
+    };
+    let feature = |(name, range): (&str, VersionRange)| controller_registration_request::Feature {
+        name: name.to_string(),
+        min_supported_version: range.min,
+        max_supported_version: range.max,
+    };
+    ControllerRegistrationRequest {
+        controller_id: identity.node_id.0,
+        incarnation_id: identity.incarnation_id,
+        zk_migration_ready: false,
+        listeners: setup.controller_listeners.iter().map(listener).collect(),
+        features: supported_features().into_iter().map(feature).collect(),
+    }
+}
+
+/// Builds the registration of this broker incarnation. `previous_epoch` is the epoch of the previous
+/// incarnation, if that lost no data.
+pub(in crate::node) fn of_broker(
+    setup: &NodeSetup,
+    config: &BrokerConfig,
+    identity: &Identity,
+    log_dirs: Vec<DirectoryId>,
+    previous_epoch: Option<i64>,
+) -> BrokerRegistrationRequest {
+    BrokerRegistrationRequest {
+        broker_id: identity.node_id.0,
+        cluster_id: identity.cluster_id.clone(),
+        incarnation_id: identity.incarnation_id,
+        listeners: setup.advertised_listeners.iter().map(listener).collect(),
+        features: supported_features().into_iter().map(feature).collect(),
+        rack: config.node.rack.clone(),
+        is_migrating_zk_broker: false,
+        log_dirs: log_dirs.into_iter().map(|id| id.0).collect(),
+        previous_broker_epoch: previous_epoch.unwrap_or(-1),
+    }
+}
+
+/// A new node that is about to claim a node id.
+#[derive(Clone, Debug)]
+pub struct JoiningNode<'a> {
+    /// The cluster id.
+    pub cluster_id: &'a str,
+    /// The node id to claim.
+    pub node_id: BrokerId,
+    /// A unique incarnation id.
+    pub incarnation: Uuid,
+    /// The ids of the node's log directories, by which the controller recognizes its next registration.
+    pub directories: Vec<DirectoryId>,
+    /// The node's advertised listeners.
+    pub listeners: &'a [Listener],
+}
+
+/// Builds the registration that claims a node id. It is sent to the active controller before the node starts.
+#[must_use]
+pub fn claim(node: &JoiningNode<'_>) -> BrokerRegistrationRequest {
+    BrokerRegistrationRequest {
+        broker_id: node.node_id.0,
+        cluster_id: node.cluster_id.to_owned(),
+        incarnation_id: node.incarnation,
+        listeners: node.listeners.iter().map(listener).collect(),
+        features: supported_features().into_iter().map(feature).collect(),
+        log_dirs: node.directories.iter().map(|id| id.0).collect(),
+        previous_broker_epoch: -1,
+        ..BrokerRegistrationRequest::default()
+    }
+}
+
+fn listener(listener: &Listener) -> broker_registration_request::Listener {
+    broker_registration_request::Listener {
+        name: listener.name.clone(),
+        host: listener.host.clone(),
+        port: listener.port,
+        security_protocol: listener.security_protocol.0,
+    }
+}
+
+fn feature((name, range): (&str, VersionRange)) -> broker_registration_request::Feature {
+    broker_registration_request::Feature {
+        name: name.to_string(),
+        min_supported_version: range.min,
+        max_supported_version: range.max,
+    }
+}

@@ -1,0 +1,187 @@
+//! Log operations of a follower or observer: appending fetched batches, truncating, and restarting from a
+//! fetched snapshot.
+
+use std::io::IoSlice;
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use ottla_metadata::snapshot::{self, Snapshot};
+use ottla_protocol::record::{BatchView, batches};
+use ottla_protocol::time::Now;
+use ottla_protocol::types::Offset;
+use ottla_replication::quorum::{ControlRecord, Input, KRaftVersion, OffsetAndEpoch};
+use ottla_storage::StorageError;
+use ottla_storage::append::{AppendError, FollowerContext};
+use ottla_storage::io::{Disk, DiskFile, OpenMode, read_file};
+use ottla_storage::layout::{CHECKPOINT_SUFFIX, PART_SUFFIX, SnapshotName};
+use ottla_storage::log::Unlink;
+
+use super::open::snapshot_image;
+use super::snapshots::{SNAPSHOT_SIZE_MAX, SnapshotWritten};
+use super::{MetadataLog, QuorumError, QuorumEvent, QuorumJob};
+
+/// A snapshot that is being fetched from the leader in chunks.
+#[derive(Debug)]
+pub(super) struct Receiving {
+    name: SnapshotName,
+    /// Path of the temporary file. It is unique, because a task may still be reading an abandoned one.
+    part: PathBuf,
+    file: Arc<dyn DiskFile>,
+}
+
+/// A blocking task that completes a snapshot whose last chunk was written.
+#[derive(Debug)]
+pub(crate) struct ReceivedTask {
+    disk: Arc<dyn Disk>,
+    dir: PathBuf,
+    name: SnapshotName,
+    part: PathBuf,
+    file: Arc<dyn DiskFile>,
+}
+
+/// A fetched snapshot that is on disk under its final name.
+#[derive(Debug)]
+pub(crate) struct Received {
+    name: SnapshotName,
+    /// `None` if the snapshot was invalid and has been deleted.
+    content: Option<(SnapshotWritten, Box<Snapshot>)>,
+}
+
+impl ReceivedTask {
+    /// Syncs the file, decodes it and renames it. Blocks on disk I/O.
+    pub(crate) fn run(self) -> Result<Received, StorageError> {
+        let Self { disk, dir, name, part, file } = self;
+        file.sync_data()?;
+        drop(file);
+        let bytes = read_file(&*disk, &part, SNAPSHOT_SIZE_MAX)?.unwrap_or_default();
+        let snapshot = match snapshot::decode(&bytes) {
+            Ok(snapshot) => snapshot,
+            Err(error) => {
+                tracing::warn!(%name, %error, "fetched snapshot is invalid; deleting it");
+                disk.remove_file(&part)?;
+                return Ok(Received { name, content: None });
+            }
+        };
+        disk.rename(&part, &dir.join(name.to_string()))?;
+        disk.sync_dir(&dir)?;
+        let written = SnapshotWritten::new(name, bytes.len() as u64, snapshot.last_contained_log_timestamp);
+        Ok(Received { name, content: Some((written, Box::new(snapshot))) })
+    }
+}
+
+/// Returns the name of a temporary snapshot file in Kafka's format, because Kafka parses the offset and epoch
+/// of these files too when it starts in the directory. Source: Kafka `Snapshots.createTempFile`.
+fn part_name(name: SnapshotName, number: u64) -> String {
+    let name = name.to_string();
+    let stem = name.trim_end_matches(CHECKPOINT_SUFFIX);
+    format!("{stem}-{number}{CHECKPOINT_SUFFIX}{PART_SUFFIX}")
+}
+
+fn file_name(name: OffsetAndEpoch) -> SnapshotName {
+    SnapshotName { offset: name.offset, epoch: name.epoch.0 }
+}
+
+/// Returns the control records of a snapshot.
+pub(super) fn membership_of(snapshot: &Snapshot) -> Vec<ControlRecord> {
+    let Some(voters) = &snapshot.voters else { return Vec::new() };
+    let version = snapshot.kraft_version.and_then(KRaftVersion::from_level).unwrap_or(KRaftVersion::Static);
+    vec![ControlRecord::KRaftVersion(version.to_record()), ControlRecord::Voters(voters.clone())]
+}
+
+impl MetadataLog {
+    pub(super) fn append_fetched(
+        &mut self,
+        base_offset: Offset,
+        bytes: &Bytes,
+        now: Now,
+    ) -> Result<(), QuorumError> {
+        // After a transient error, the first batches may already be in the log.
+        let end = self.log.log_end_offset();
+        assert!(base_offset <= end, "fetched records at {base_offset} follow the log, which ends at {end}");
+        let is_appended = |batch: &BatchView<'_>| batch.header().base_offset < end;
+        let known = batches(bytes).map_while(Result::ok).take_while(is_appended);
+        let rest = bytes.slice(known.map(|batch| batch.bytes().len()).sum::<usize>()..);
+        let context = FollowerContext { leader_epoch: self.quorum.epoch(), now };
+        match self.log.append_as_follower(&rest, &context) {
+            Ok(appended) => {
+                assert_eq!(appended.size, rest.len() as u64, "the quorum passes on only complete batches")
+            }
+            Err(AppendError::Storage(error)) => return Err(error.into()),
+            Err(error) => panic!("the log rejected batches that the quorum accepted: {error}"),
+        }
+        self.next_offset = self.log.log_end_offset();
+        for batch in batches(bytes).map_while(Result::ok) {
+            let batch = self.read_batch(&batch, &self.dir, |_, _| {})?;
+            self.events.push_back(QuorumEvent::Fetched(batch));
+        }
+        Ok(())
+    }
+
+    pub(super) fn truncate(&mut self, offset: Offset, now: Now) -> Result<(), QuorumError> {
+        tracing::info!(%offset, "truncating the metadata log to match the leader");
+        let unlink = self.log.truncate_to(offset, now.wall)?;
+        self.unlink(unlink);
+        self.next_offset = self.log.log_end_offset();
+        self.events.push_back(QuorumEvent::Truncated(offset));
+        Ok(())
+    }
+
+    pub(super) fn write_snapshot(
+        &mut self,
+        name: OffsetAndEpoch,
+        position: u64,
+        bytes: &Bytes,
+        is_last: bool,
+    ) -> Result<(), QuorumError> {
+        let name = file_name(name);
+        if position == 0 {
+            self.snapshots_begun += 1;
+            let part = self.dir.join(part_name(name, self.snapshots_begun));
+            let file = self.disk.open(&part, OpenMode::Truncate)?;
+            if let Some(abandoned) = self.receiving.replace(Receiving { name, part, file }) {
+                self.disk.remove_file(&abandoned.part)?;
+            }
+        }
+        let receiving = self.receiving.as_ref().filter(|receiving| receiving.name == name);
+        let file = &receiving.expect("a snapshot begins with its first chunk").file;
+        file.write_at(&[IoSlice::new(bytes)], position)?;
+        if is_last && let Some(Receiving { name, part, file }) = self.receiving.take() {
+            let (disk, dir) = (Arc::clone(&self.disk), self.dir.clone());
+            self.jobs.push_back(QuorumJob::Received(ReceivedTask { disk, dir, name, part, file }));
+        }
+        Ok(())
+    }
+
+    /// Handles a completed [`ReceivedTask`].
+    pub(super) fn snapshot_received(&mut self, received: Received, now: Now) {
+        let Received { name, content } = received;
+        let control = content.as_ref().map(|(_, snapshot)| membership_of(snapshot));
+        if let Some((written, snapshot)) = content {
+            self.snapshots.insert(written);
+            self.received = Some((name, snapshot));
+        }
+        let name = super::snapshots::offset_and_epoch(name);
+        self.quorum.handle(Input::SnapshotFetched { name, control }, now);
+    }
+
+    /// Restarts the log at the end of a fetched snapshot, and reloads the image from it.
+    pub(super) fn start_log_at(&mut self, name: OffsetAndEpoch, now: Now) -> Result<(), QuorumError> {
+        let name = file_name(name);
+        let (_, snapshot) =
+            self.received.take_if(|(of, _)| *of == name).expect("the log starts at the fetched snapshot");
+        let unlink = self.log.truncate_fully_and_start_at(name.offset, None, now.wall)?;
+        self.unlink(unlink);
+        self.next_offset = self.log.log_end_offset();
+        self.snapshots.drop_before(name.offset)?;
+        let image = snapshot_image(&snapshot, name, &self.snapshots.path(name))?;
+        self.events.push_back(QuorumEvent::Reloaded(Box::new(image)));
+        Ok(())
+    }
+
+    fn unlink(&mut self, unlink: Unlink) {
+        if !unlink.is_empty() {
+            self.jobs.push_back(QuorumJob::Unlink { disk: Arc::clone(&self.disk), unlink });
+        }
+    }
+}

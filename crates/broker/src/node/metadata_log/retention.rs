@@ -1,0 +1,81 @@
+//! Creation of metadata snapshots, and retention of old snapshots and log segments.
+
+use std::sync::Arc;
+
+use ottla_metadata::image::MetadataImage;
+use ottla_metadata::snapshot::Snapshot;
+use ottla_protocol::time::{Now, Timestamp};
+use ottla_protocol::types::Offset;
+use ottla_replication::quorum::{Input, KRaftVersion, VoterSet};
+use ottla_storage::layout::SnapshotName;
+
+use super::batch::MetadataReadError;
+use super::{MetadataLog, QuorumJob};
+
+impl MetadataLog {
+    /// Starts writing a snapshot of a committed image, unless one already covers its offset or is being
+    /// written. Returns `true` if it started one.
+    pub(crate) fn maybe_snapshot(&mut self, image: &MetadataImage, now: Timestamp) -> bool {
+        let provenance = image.provenance;
+        let name = SnapshotName {
+            offset: provenance.last_contained_offset.next(),
+            epoch: provenance.last_contained_epoch.0,
+        };
+        let is_covered = self.snapshots.newest().is_some_and(|newest| name.offset <= newest.offset);
+        if self.is_snapshotting || is_covered {
+            return false;
+        }
+        assert!(name.offset <= self.high_watermark(), "a snapshot holds committed records only");
+        let (kraft_version, voters) = self.quorum.membership().at(provenance.last_contained_offset);
+        let is_dynamic = kraft_version >= KRaftVersion::Reconfigurable;
+        let head = Snapshot {
+            last_contained_log_timestamp: provenance.last_contained_log_timestamp,
+            kraft_version: is_dynamic.then(|| kraft_version.level()),
+            voters: voters.filter(|_| is_dynamic).map(VoterSet::to_record),
+            records: Vec::new(),
+        };
+        self.is_snapshotting = true;
+        let task = self.snapshots.task(name, head, image.clone(), now);
+        self.snapshot_due = Some(Box::new(task));
+        true
+    }
+
+    /// Deletes the oldest snapshots, and the segments before the next one, while
+    /// `metadata.max.retention.bytes` or `metadata.max.retention.ms` is exceeded. One snapshot always
+    /// remains. Source: Kafka `KafkaRaftLog.maybeClean`.
+    pub(crate) fn clean(&mut self, now: Now) -> Result<(), MetadataReadError> {
+        while let Some(keep_from) = self.next_log_start_offset(now.wall) {
+            // The log may already start there, if a newer snapshot from the leader arrived while a local one
+            // was being written.
+            self.log.advance_log_start_offset(keep_from);
+            let retained = self.log.delete_old_segments(self.high_watermark(), now.wall)?;
+            if !retained.unlink.is_empty() {
+                let disk = Arc::clone(&self.disk);
+                self.jobs.push_back(QuorumJob::Unlink { disk, unlink: retained.unlink });
+            }
+            self.snapshots.drop_before(keep_from)?;
+            self.quorum.handle(Input::LogStartAdvanced(keep_from), now);
+        }
+        Ok(())
+    }
+
+    /// Returns the time at which the oldest snapshot expires and [`Self::clean`] is due, if there is one.
+    pub(crate) fn clean_at(&mut self) -> Option<Timestamp> {
+        let (oldest, _) = self.snapshots.oldest_and_next()?;
+        if self.config.retention_ms < 0 {
+            return None;
+        }
+        let written = self.snapshots.timestamp(oldest);
+        Some(Timestamp(written.0.saturating_add(self.config.retention_ms).saturating_add(1)))
+    }
+
+    /// Returns the end offset of the second-oldest snapshot if the oldest must be deleted.
+    fn next_log_start_offset(&mut self, now: Timestamp) -> Option<Offset> {
+        let (oldest, next) = self.snapshots.oldest_and_next()?;
+        let size = self.log.size() + self.snapshots.size();
+        let is_too_large = u64::try_from(self.config.retention_bytes).is_ok_and(|max| size > max);
+        let is_too_old = self.config.retention_ms >= 0
+            && now.0.saturating_sub(self.snapshots.timestamp(oldest).0) > self.config.retention_ms;
+        (is_too_large || is_too_old).then_some(next.offset)
+    }
+}
