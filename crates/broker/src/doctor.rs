@@ -19,7 +19,7 @@ use ottla_protocol::types::{BrokerId, DirectoryId};
 use ottla_storage::io::Disk;
 use ottla_storage::io::overlay::OverlayDisk;
 use ottla_storage::layout::CLUSTER_METADATA_DIR;
-use ottla_storage::log::Thoroughness;
+use ottla_storage::log::ScanDepth;
 
 pub use finding::{Finding, Repair, Severity};
 
@@ -94,7 +94,7 @@ impl Diagnosis {
 pub fn examine(
     disk: &Arc<dyn Disk>,
     paths: &[PathBuf],
-    thoroughness: Thoroughness,
+    thoroughness: ScanDepth,
     now: Now,
     progress: &mut dyn FnMut(&Path),
 ) -> Diagnosis {

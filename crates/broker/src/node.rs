@@ -478,7 +478,7 @@ impl Node {
             WorkDone::Checkpoints { log_dir, result } => {
                 self.checkpoints.written(log_dir);
                 match result {
-                    Err(error) if error.is_passing() => {
+                    Err(error) if error.is_transient() => {
                         tracing::warn!(%error, "failed to write checkpoint files; will retry");
                         self.checkpoints.write_again(log_dir);
                         Ok(())
@@ -629,7 +629,7 @@ impl Node {
     /// Handles a failed write of the metadata log. After a transient error, such as a full disk, the requests
     /// whose records were not written fail. Any other error is fatal.
     fn on_write_error(&mut self, error: StorageError) -> Result<(), NodeFailure> {
-        if !error.is_passing() {
+        if !error.is_transient() {
             return Err(error.into());
         }
         tracing::error!(%error, "failed to write the metadata log; rejecting pending changes");

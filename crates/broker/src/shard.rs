@@ -30,9 +30,9 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_storage::io::Disk;
 
 use crate::budget::BrokerBudgets;
-use crate::config::source::SettingsSource;
+use crate::config::source::ConfigResolver;
 use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock};
-use crate::peer::{PeerAnswer, PeerResponse};
+use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
 use crate::request::response::{Answer, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
@@ -121,7 +121,7 @@ pub struct ShardSetup {
     /// The log directories, with the replicas found in them.
     pub log_dirs: LogDirs,
     /// Where configuration comes from.
-    pub settings: SettingsSource,
+    pub settings: ConfigResolver,
     /// The first image.
     pub image: Arc<MetadataImage>,
     /// Resource budgets, shared with the other shards of the broker.
@@ -390,7 +390,7 @@ impl Shard {
     }
 
     /// Handles the result of an outbound request; `response` is `None` if it failed.
-    fn on_response(&mut self, kind: OutboundRequestKind, response: Option<&PeerAnswer>, now: Now) {
+    fn on_response(&mut self, kind: OutboundRequestKind, response: Option<&PeerResponseBody>, now: Now) {
         let Self { cx, replicas, coordinators, share, .. } = self;
         let offsets = || decode_response::<ListOffsetsRequest>(response);
         match kind {

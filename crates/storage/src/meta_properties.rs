@@ -164,89 +164,11 @@ pub fn check_agreement<'a>(
     Ok(())
 }
 
-/// Parses a Java properties file (`java.util.Properties.load`). The last value of a repeated key wins.
-#[must_use]
+/// Parses a Java properties file. The last value of a repeated key wins. A file with a malformed escape has no keys,
+/// so it is rejected, as by Kafka.
 fn parse_properties(bytes: &[u8]) -> BTreeMap<String, String> {
-    /// Lines without comments, with continuation lines joined, and without leading white space.
-    fn logical_lines(text: &[char]) -> Vec<Vec<char>> {
-        let mut lines = Vec::new();
-        let mut joined: Option<Vec<char>> = None;
-        for natural in text.split(|c| *c == '\n' || *c == '\r') {
-            let start = natural.iter().position(|c| !is_blank(*c)).unwrap_or(natural.len());
-            let natural = &natural[start..];
-            if joined.is_none() && (natural.is_empty() || matches!(natural[0], '#' | '!')) {
-                continue;
-            }
-            let backslashes = natural.iter().rev().take_while(|c| **c == '\\').count();
-            let mut line = joined.take().unwrap_or_default();
-            if backslashes % 2 == 1 {
-                line.extend(&natural[..natural.len() - 1]);
-                joined = Some(line);
-            } else {
-                line.extend(natural);
-                lines.push(line);
-            }
-        }
-        lines.extend(joined);
-        lines
-    }
-
-    fn split_property(line: &[char]) -> Option<(String, String)> {
-        let mut end = 0;
-        while end < line.len() && !is_blank(line[end]) && !matches!(line[end], '=' | ':') {
-            end += if line[end] == '\\' { 2 } else { 1 };
-        }
-        let end = end.min(line.len());
-        let mut value = end;
-        let mut has_separator = false;
-        while value < line.len()
-            && (is_blank(line[value]) || (!has_separator && matches!(line[value], '=' | ':')))
-        {
-            has_separator |= matches!(line[value], '=' | ':');
-            value += 1;
-        }
-        if end == 0 && value == 0 {
-            return None;
-        }
-        Some((unescape(&line[..end]), unescape(&line[value..])))
-    }
-
-    const fn is_blank(c: char) -> bool {
-        matches!(c, ' ' | '\t' | '\x0c')
-    }
-
-    fn unescape(text: &[char]) -> String {
-        let mut units: Vec<u16> = Vec::with_capacity(text.len());
-        let mut chars = text.iter().copied();
-        while let Some(c) = chars.next() {
-            let c = if c == '\\' { chars.next().map_or('\\', control_character) } else { c };
-            if c == UNICODE_ESCAPE {
-                let digits: String = chars.by_ref().take(4).collect();
-                units.push(u16::from_str_radix(&digits, 16).unwrap_or(0xfffd));
-            } else {
-                units.extend_from_slice(c.encode_utf16(&mut [0; 2]));
-            }
-        }
-        String::from_utf16_lossy(&units)
-    }
-
-    /// Placeholder for `\u`. No ISO 8859-1 byte decodes to this character.
-    const UNICODE_ESCAPE: char = char::MAX;
-
-    const fn control_character(escaped: char) -> char {
-        match escaped {
-            't' => '\t',
-            'n' => '\n',
-            'r' => '\r',
-            'f' => '\x0c',
-            'u' => UNICODE_ESCAPE,
-            other => other,
-        }
-    }
-
-    // Java reads these files as ISO 8859-1: one byte, one character.
-    let text: Vec<char> = bytes.iter().map(|byte| char::from(*byte)).collect();
-    logical_lines(&text).into_iter().filter_map(|line| split_property(&line)).collect()
+    let text: String = bytes.iter().copied().map(char::from).collect();
+    ottla_protocol::properties::parse_properties(&text).unwrap_or_default().into_iter().collect()
 }
 
 fn escape(value: &str) -> String {

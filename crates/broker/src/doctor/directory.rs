@@ -14,7 +14,7 @@ use ottla_storage::layout::{
     CLUSTER_METADATA_DIR, LOCK, META_PROPERTIES, PARTITION_METADATA, RECOVERY_POINT_CHECKPOINT,
     ReplicaDirKind, ReplicaDirName,
 };
-use ottla_storage::log::Thoroughness;
+use ottla_storage::log::ScanDepth;
 use ottla_storage::log_dir::{Checkpoints, LogDir, MetaProperties};
 use ottla_storage::meta_properties::check_agreement as check_properties;
 
@@ -28,7 +28,7 @@ pub(super) struct DirectoryCheck<'a> {
     pub disk: &'a Arc<dyn Disk>,
     pub path: &'a Path,
     pub image: Option<&'a MetadataImage>,
-    pub thoroughness: Thoroughness,
+    pub thoroughness: ScanDepth,
     pub now: Now,
 }
 
@@ -153,7 +153,7 @@ impl DirectoryCheck<'_> {
         if let (Some(image), Some(node_id)) = (self.image, directory.node_id)
             && let Some(reason) = stray_reason(disk, image, node_id, name, path)?
         {
-            let was_synced = directory.was_clean || checkpoints.knows_records_of(&name.topic_partition);
+            let was_synced = directory.was_clean || checkpoints.has_synced_records(&name.topic_partition);
             findings.push(if repair_topic_id(disk, image, node_id, name, path, was_synced)? {
                 let file = path.join(PARTITION_METADATA);
                 Finding::note(&file, "the topic id is corrupt").with_start("the file is rewritten")

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 
 use ottla_storage::StorageError;
 use ottla_storage::io::Disk;
-use ottla_storage::log::DamagedRange;
-use ottla_storage::repair::{cut_out, set_aside};
+use ottla_storage::log::CorruptRange;
+use ottla_storage::repair::{remove_corrupt_ranges, set_aside};
 
 /// Severity of a finding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,7 +68,7 @@ impl Finding {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Repair {
     /// Removes corrupt bytes from a segment, and keeps the valid batches around them.
-    RemoveCorruptBytes(Vec<DamagedRange>),
+    RemoveCorruptBytes(Vec<CorruptRange>),
     /// Renames derived files, so that the next startup rebuilds them.
     SetAside(Vec<PathBuf>),
     /// Removes a stray replica directory, including its records.
@@ -86,7 +86,7 @@ impl Repair {
     pub fn run(&self, disk: &dyn Disk) -> Result<(), StorageError> {
         match self {
             Self::RemoveCorruptBytes(ranges) => match ranges.first() {
-                Some(first) => cut_out(disk, &first.path, ranges).map(drop),
+                Some(first) => remove_corrupt_ranges(disk, &first.path, ranges).map(drop),
                 None => Ok(()),
             },
             Self::SetAside(paths) => {

@@ -12,9 +12,9 @@ use ottla_storage::StorageError;
 use ottla_storage::config::{CleanupPolicy, LogConfig};
 use ottla_storage::io::Disk;
 use ottla_storage::layout::{FileKind, FileName, TopicPartition};
-use ottla_storage::log::{DamagedRange, Log, LogExamination, OpenContext, StaleFile, Thoroughness};
+use ottla_storage::log::{CorruptRange, Log, LogInspection, OpenContext, ScanDepth, StaleFile};
 use ottla_storage::log_dir::Checkpoints;
-use ottla_storage::recovery::{OnDamage, OpenError, RecoveryReport};
+use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport};
 
 use super::ReplicaReport;
 use super::finding::{Finding, Repair};
@@ -28,7 +28,7 @@ pub(super) struct ReplicaCheck<'a> {
     pub checkpoints: &'a Checkpoints,
     pub was_clean: bool,
     pub is_in_use: bool,
-    pub thoroughness: Thoroughness,
+    pub thoroughness: ScanDepth,
     pub now: Now,
 }
 
@@ -38,7 +38,7 @@ impl ReplicaCheck<'_> {
             cleanup_policy: CleanupPolicy { delete: true, compact: self.may_be_compacted() },
             ..LogConfig::default()
         });
-        let found = Log::examine(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
+        let found = Log::inspect(self.disk, self.path, &config, &self.context(), self.thoroughness)?;
         let is_tiered = self.is_tiered(&found);
         if is_tiered {
             // No repair is offered: files that look stale here, such as the leader epochs, describe remote
@@ -64,7 +64,7 @@ impl ReplicaCheck<'_> {
     /// Returns `true` if the topic uses tiered storage. Without the metadata log, the sign is a checkpointed
     /// log start offset of 0 below the first segment: Kafka writes that entry only for tiered partitions, and
     /// Ottla never does.
-    fn is_tiered(&self, found: &LogExamination) -> bool {
+    fn is_tiered(&self, found: &LogInspection) -> bool {
         let Some(image) = self.image else {
             return self.checkpoints.log_start_offsets.get(self.partition) == Some(&Offset::ZERO)
                 && found.offsets.is_some_and(|(start, _)| start > Offset::ZERO);
@@ -83,7 +83,7 @@ impl ReplicaCheck<'_> {
             log_start_offset: of(&self.checkpoints.log_start_offsets),
             was_compacted: self.may_be_compacted(),
             had_clean_shutdown: self.was_clean,
-            on_damage: OnDamage::Refuse,
+            on_corruption: OnCorruption::Fail,
             now: self.now,
             seed: 0,
         }
@@ -99,25 +99,25 @@ impl ReplicaCheck<'_> {
             || policy.is_some_and(|policy| policy.contains("compact"))
     }
 
-    fn add_findings(&self, found: &LogExamination, findings: &mut Vec<Finding>) {
-        let fails_to_open = found.opening.is_err();
-        match &found.opening {
+    fn add_findings(&self, found: &LogInspection, findings: &mut Vec<Finding>) {
+        let fails_to_open = found.open_result.is_err();
+        match &found.open_result {
             Ok(report) => {
                 // A running broker may be in the middle of a write.
                 findings.extend(torn_tail(self.path, report).filter(|_| !self.is_in_use));
                 findings.extend(rebuilt(self.path, report));
             }
-            Err(OpenError::Damaged(_)) => {}
+            Err(OpenError::Corrupt(_)) => {}
             Err(error) => findings.push(
                 Finding::problem(self.path, error.to_string())
                     .with_start("the partition is offline; other partitions are served"),
             ),
         }
         let mut last: Option<&Path> = None;
-        for range in &found.damage {
+        for range in &found.corruption {
             let mut finding = corruption(range, fails_to_open);
             if last != Some(&*range.path) {
-                let of_file = found.damage.iter().filter(|other| other.path == range.path);
+                let of_file = found.corruption.iter().filter(|other| other.path == range.path);
                 finding = finding.with_repair(Repair::RemoveCorruptBytes(of_file.cloned().collect()));
                 last = Some(&*range.path);
             }
@@ -159,7 +159,7 @@ fn rebuilt(path: &Path, report: &RecoveryReport) -> Vec<Finding> {
     findings
 }
 
-fn corruption(range: &DamagedRange, fails_to_open: bool) -> Finding {
+fn corruption(range: &CorruptRange, fails_to_open: bool) -> Finding {
     let lost = match range.resumes_at {
         _ if range.is_epoch_only => "its records are intact".to_owned(),
         Some(end) if end.0 == range.offset.0 + 1 => {

@@ -48,7 +48,7 @@ fn directory() -> SimulatedDisk {
 
 fn diagnose(disk: &SimulatedDisk) -> Diagnosis {
     let paths = [PathBuf::from("/data")];
-    examine(&disk.shared(), &paths, Thoroughness::Thorough, Now::default(), &mut |_| {})
+    examine(&disk.shared(), &paths, ScanDepth::Thorough, Now::default(), &mut |_| {})
 }
 
 fn repair(disk: &SimulatedDisk, diagnosis: &Diagnosis) {

@@ -18,7 +18,7 @@ use ottla_storage::io::simulated::{Fault, FaultKind, SimulatedDisk};
 use ottla_storage::io::{Disk, Operation};
 
 use crate::budget::BrokerBudgets;
-use crate::config::source::SettingsSource;
+use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::message::{BootedLogDir, NodeMessage, NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::request::connection::ConnectionState;
@@ -112,7 +112,7 @@ impl World {
             },
             disk: Arc::new(disk.clone()),
             log_dirs: LogDirs::new(std::slice::from_ref(&dir)),
-            settings: SettingsSource::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
+            settings: ConfigResolver::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
             image: Arc::clone(&image),
             budgets: budgets.clone(),
             seed: 7 + u64::from(id),

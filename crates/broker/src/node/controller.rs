@@ -229,7 +229,7 @@ impl QuorumController {
         }
         controller.begin_sessions(now.mono);
         if let Some((predecessor, last_contact)) = self.metadata_log.quorum().last_heard() {
-            controller.count_silence(predecessor, last_contact, now.mono);
+            controller.backdate_session(predecessor, last_contact, now.mono);
         }
         Ok(controller)
     }
@@ -383,7 +383,7 @@ impl QuorumController {
     /// rolled back as if they had never been decided, and later appends can succeed.
     pub(super) fn write(&mut self, now: Now) -> Result<(), StorageError> {
         let written = self.metadata_log.maybe_write(now);
-        if written.as_ref().is_err_and(StorageError::is_passing) {
+        if written.as_ref().is_err_and(StorageError::is_transient) {
             self.metadata_log.discard_pending(now);
             self.truncate(self.metadata_log.next_offset());
             self.controller = self.rebuild_controller(now).expect("these records were replayed before");

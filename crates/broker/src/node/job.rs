@@ -8,7 +8,7 @@ use ottla_storage::io::Disk;
 use ottla_storage::layout::TopicPartition;
 use ottla_storage::log::FlushTicket;
 use ottla_storage::log_dir::{CheckpointKind, LogDir};
-use ottla_storage::{StorageError, broker_life};
+use ottla_storage::{StorageError, incarnation};
 
 use crate::message::JobQueue;
 use crate::node::metadata_log::{QuorumJob, QuorumJobDone};
@@ -101,7 +101,7 @@ impl CloseLogDir {
         self.sync_and_mark().inspect_err(|_| {
             // Data may have been lost, so remove the incarnation file. If that fails too, the disk must be
             // remounted, which also invalidates the file.
-            let _ = broker_life::forget(&**dir.disk(), dir.path());
+            let _ = incarnation::remove(&**dir.disk(), dir.path());
         })
     }
 

@@ -345,7 +345,7 @@ impl MetadataLog {
     /// Schedules another sync after a transient error on the log's auxiliary files. No data is lost, and no
     /// new record counts as synced. Errors: `error` is not transient.
     fn sync_later(&mut self, error: StorageError, now: Now) -> Result<(), StorageError> {
-        if !error.is_passing() {
+        if !error.is_transient() {
             return Err(error);
         }
         tracing::error!(%error, "failed to sync the metadata log; retrying");
@@ -423,7 +423,7 @@ impl MetadataLog {
                 self.is_snapshotting = false;
                 let written = match written {
                     Ok(written) => written,
-                    Err(error) if error.is_passing() => {
+                    Err(error) if error.is_transient() => {
                         tracing::warn!(%error, "failed to write a metadata snapshot; the log is retained");
                         return Ok(());
                     }
@@ -450,7 +450,7 @@ impl MetadataLog {
             };
             match (self.perform(effect, now), retry) {
                 (Err(QuorumError::Read(MetadataReadError::Storage(error))), Some(retry))
-                    if error.is_passing() =>
+                    if error.is_transient() =>
                 {
                     tracing::error!(%error, "failed to write the metadata log; retrying");
                     self.deferred_effect = Some((retry, now.mono + WRITE_RETRY_BACKOFF));

@@ -18,7 +18,7 @@ use rustc_hash::FxBuildHasher;
 
 use crate::budget::{BrokerBudgets, Reservation};
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
-use crate::config::source::SettingsSource;
+use crate::config::source::ConfigResolver;
 use crate::kraft_level::KRaftLevel;
 use crate::peer::{PeerAddress, PeerBody, PeerChannel};
 use crate::request::response::{self, ResponseSink};
@@ -51,7 +51,7 @@ pub(crate) struct ShardContext {
     pub shard_count: u16,
     pub identity: Identity,
     pub disk: Arc<dyn Disk>,
-    pub source: SettingsSource,
+    pub source: ConfigResolver,
     pub config: Arc<BrokerConfig>,
     pub image: Arc<MetadataImage>,
     pub budgets: BrokerBudgets,

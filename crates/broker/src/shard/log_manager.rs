@@ -15,7 +15,7 @@ use ottla_storage::io::StorageError;
 use ottla_storage::log::{FlushTicket, Log};
 use rustc_hash::FxHashMap;
 
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
@@ -38,7 +38,7 @@ pub(crate) trait ManagedLog {
     fn name(&self) -> String;
     /// Index of the log directory in [`LogDirs`].
     fn log_dir(&self) -> usize;
-    fn settings(&self) -> &TopicSettings;
+    fn settings(&self) -> &EffectiveTopicConfig;
     fn high_watermark(&self) -> Offset;
     /// Returns the log if it is open.
     fn open_log(&mut self) -> Option<&mut Log>;

@@ -15,7 +15,7 @@ use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{Offset, PartitionId};
 
 use crate::message::NodeMessage;
-use crate::peer::{PeerAnswer, PeerRequest};
+use crate::peer::{PeerRequest, PeerResponseBody};
 use crate::request::response::ResponseSink;
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use crate::shard::job::Job;
@@ -115,7 +115,7 @@ pub(crate) enum RpcEvent {
     /// Every sub-request of the fan-out `id` has its response. `responses` is in the order of the sub-requests.
     FanOutCompleted { id: u64, purpose: FanOutPurpose, responses: Vec<SubResponse> },
     /// An outbound request has ended; `response` is `None` if it failed or timed out.
-    Response { kind: OutboundRequestKind, response: Option<PeerAnswer> },
+    Response { kind: OutboundRequestKind, response: Option<PeerResponseBody> },
 }
 
 /// The queues and tables of everything that a shard sends.

@@ -18,7 +18,7 @@ use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, TopicId};
 
-use crate::peer::PeerAnswer;
+use crate::peer::PeerResponseBody;
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::{ParkedId, Purgatory};
@@ -134,7 +134,7 @@ impl SharePartitionManager {
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         part: CallPart,
-        response: Option<&PeerAnswer>,
+        response: Option<&PeerResponseBody>,
         now: Now,
     ) {
         persister::answered(self, cx, replicas, part, response, now);

@@ -10,7 +10,7 @@ use ottla_metadata::record::MetadataRecord;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::record::{BatchBuilder, BatchOptions, batches, records};
 use ottla_protocol::types::Uuid;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
 
 use super::groups::{commit, committed};
@@ -308,7 +308,7 @@ fn a_crash_in_the_middle_of_a_round_begins_it_anew() {
     fill(&mut client, &["a", "b"], 4);
     client.pass(BACKOFF);
     client.run_jobs_apart();
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     assert_eq!(read(&mut client).len(), 8);
     client.pass(Duration::from_secs(1));
     client.pass(BACKOFF);
@@ -346,7 +346,7 @@ fn what_a_group_has_committed_survives_the_compaction_of_its_topic() {
     client.settle();
     assert_eq!(committed(&mut client, None), before, "loaded from what is left");
     client.ask_later(&commit(&[(ORDERS.name, ORDERS.id, partitions)], 99));
-    client.crash(Survival::Nothing);
+    client.crash(CrashMode::LoseUnsynced);
     client.settle();
     assert_eq!(committed(&mut client, None)[0].2, 99);
 }

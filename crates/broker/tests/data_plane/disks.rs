@@ -11,7 +11,7 @@ use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::produce_request::ProduceRequest;
 use ottla_protocol::types::{Offset, TopicId, Uuid};
 use ottla_storage::io::Operation;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use crate::harness::cluster::{self, ORDERS, PAYMENTS};
 use crate::harness::requests::{
@@ -287,14 +287,14 @@ fn a_damaged_log_is_offline_and_a_later_stop_does_not_vouch_for_it() {
         client.run_jobs();
     }
     client.pass(std::time::Duration::from_secs(60));
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))), (0, 3));
     client.send(9, &produce(-1, batch(client.now, &["a"]))).later();
     client.run_jobs();
     client.pass(std::time::Duration::from_secs(60));
     client.disk.corrupt(Path::new("/data/orders-0/00000000000000000000.log"), |bytes| bytes[80] ^= 0xff);
     client.disk.corrupt(Path::new("/data/orders-0/partition.metadata"), Vec::clear);
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     let refused = produced(&client.ask(&produce(1, batch(client.now, &["c"])))).0;
     assert_eq!(refused, STORAGE_ERROR);
     assert_eq!(produced(&client.ask(&produce_to(ORDERS, 1, 1, batch(client.now, &["c"])))).0, 0);
@@ -311,11 +311,11 @@ fn a_topic_whose_log_is_damaged_can_be_deleted_and_created_anew() {
             client.run_jobs();
         }
         client.pass(std::time::Duration::from_secs(60));
-        client.crash(Survival::Everything);
+        client.crash(CrashMode::ProcessKill);
     }
     client.ask(&produce(1, batch(client.now, &["b"])));
     client.disk.corrupt(Path::new("/data/orders-0/00000000000000000000.log"), |bytes| bytes[80] ^= 0xff);
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     assert_eq!(produced(&client.ask(&produce(1, batch(client.now, &["b"])))).0, STORAGE_ERROR);
     client.publish(&[cluster::delete(ORDERS)]);
     let id = ottla_protocol::types::TopicId(ottla_protocol::types::Uuid::from_u128(77));
@@ -470,7 +470,7 @@ fn what_was_read_again_after_a_crash_is_soon_spared_the_next_one() {
     for _ in 0..3 {
         client.ask(&produce(1, batch(client.now, &[&large])));
     }
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     client.to_node.clear();
     client.ask(&produce(1, batch(client.now, &["a"])));
     client.run_jobs();

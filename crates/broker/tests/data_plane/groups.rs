@@ -26,7 +26,7 @@ use ottla_protocol::messages::offset_fetch_request::{
 use ottla_protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use ottla_protocol::types::{TopicId, Uuid};
 use ottla_storage::io::Operation;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use crate::harness::cluster::{self, OFFSETS, ORDERS, ORDERS_AGAIN, PAYMENTS};
 use crate::harness::requests::{batch, produce_to};
@@ -168,7 +168,7 @@ fn a_commit_is_answered_when_it_is_on_the_disk_and_survives_a_power_cut() {
     assert_eq!(client.take_response::<OffsetCommitRequest>(id, 10), None, "not before the sync");
     client.run_jobs();
     assert!(client.take_response::<OffsetCommitRequest>(id, 10).is_some());
-    client.crash(Survival::Nothing);
+    client.crash(CrashMode::LoseUnsynced);
     assert_eq!(committed(&mut client, None), [(ORDERS.id.0, 0, 7, 0)]);
 }
 

@@ -8,12 +8,12 @@ use std::time::Duration;
 
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::StaticConfig;
-use ottla_broker::config::source::SettingsSource;
+use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::kraft_level::KRaftLevel;
 use ottla_broker::message::{
     BootedLogDir, NodeMessage, NodeRequest, NodeResponse, PartitionCheckpoint, ReplicaFolder,
 };
-use ottla_broker::node::settle_interrupted_moves;
+use ottla_broker::node::recover_interrupted_moves;
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Answer, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
@@ -29,7 +29,7 @@ use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Offset, Uuid};
 use ottla_protocol::wire::{Reader, Writer};
 use ottla_storage::io::Disk;
-use ottla_storage::io::simulated::{SimulatedDisk, Survival};
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 
 pub mod cluster;
@@ -446,7 +446,7 @@ impl Harness {
     }
 
     /// Another shard on what is left of the disk.
-    pub fn crash(&mut self, survival: Survival) {
+    pub fn crash(&mut self, survival: CrashMode) {
         self.disk.crash(survival);
         self.start_again(false);
     }
@@ -542,7 +542,7 @@ fn make_shards(
         missing: Vec::new(),
     });
     let mut dirs: Vec<BootedLogDir> = dirs.collect();
-    let unneeded = settle_interrupted_moves(disk, image, BrokerId(1), &mut dirs).unwrap();
+    let unneeded = recover_interrupted_moves(disk, image, BrokerId(1), &mut dirs).unwrap();
     unneeded.iter().for_each(|folder| assert!(disk.remove_dir_all(folder).unwrap()));
     let mut configs = vec![
         ("node.id", "1"),
@@ -566,7 +566,7 @@ fn make_shards(
         },
         disk: Arc::new(disk.clone()),
         log_dirs: LogDirs::new(&dirs),
-        settings: SettingsSource::new(Arc::new(StaticConfig::from_iter(configs.clone())), BrokerId(1)),
+        settings: ConfigResolver::new(Arc::new(StaticConfig::from_iter(configs.clone())), BrokerId(1)),
         image: Arc::new(image.clone()),
         budgets: budgets.clone(),
         seed: 7 + u64::from(id),

@@ -16,7 +16,7 @@ use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::fetch_request::FetchRequest;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::messages::produce_request::ProduceRequest;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 use ottla_storage::io::{Disk, Operation};
 
 use crate::harness::cluster::{self, ORDERS};
@@ -25,8 +25,12 @@ use crate::harness::requests::{
 };
 use crate::harness::{Got, Harness, Options, newest};
 
-const SURVIVALS: [Survival; 4] =
-    [Survival::Everything, Survival::Nothing, Survival::Prefix, Survival::Sectors { size: 512 }];
+const SURVIVALS: [CrashMode; 4] = [
+    CrashMode::ProcessKill,
+    CrashMode::LoseUnsynced,
+    CrashMode::KeepPrefix,
+    CrashMode::KeepSectors { size: 512 },
+];
 
 fn with_two_dirs() -> Harness {
     Harness::start(Options { log_dirs: 2, ..Options::default() })
@@ -163,7 +167,7 @@ fn a_producer_is_known_where_its_records_are_gone() {
     assert_eq!(alter(&mut client, "orders", "/more"), ErrorCode::NONE);
     finish(&mut client);
     assert_eq!(produced(&client.ask(&produce(1, first))), (0, 0), "it is a duplicate there too");
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     let next = idempotent(client.now, 7, 0, 1, &["b"]);
     assert_eq!(produced(&client.ask(&produce(1, next))), (0, 1));
 }
@@ -273,7 +277,7 @@ fn live(client: &mut Harness, cut_at: u64) -> (Vec<(i64, String)>, bool) {
             client.take_response::<ProduceRequest>(id, newest(ottla_protocol::api::ApiKey::Produce));
         acknowledged.push((produced(&response.unwrap()).1, value));
     }
-    client.disk.cut_power_at(client.disk.operations() + cut_at, 31);
+    client.disk.lose_power_at(client.disk.operations() + cut_at, 31);
     alter(client, "orders", "/more");
     let mut waiting = Vec::new();
     for at in 0..25 {
@@ -352,7 +356,7 @@ fn a_copy_that_lost_the_end_of_a_segment_is_not_taken_for_whole() {
     let copy = folders(&client)[1][0].clone();
     let first = Path::new("/more").join(copy).join("00000000000000000001.log");
     client.disk.corrupt(&first, |bytes| bytes.clear());
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     finish(&mut client);
     assert_eq!(own_folders(&client), [false, true]);
     for at in 0..6 {
@@ -468,7 +472,7 @@ fn a_move_may_use_the_brokers_whole_rate() {
 #[test]
 fn records_deleted_at_any_step_of_a_move_stay_deleted_after_a_crash() {
     for (steps, later_steps) in (0..10).flat_map(|steps| (0..4).map(move |later| (steps, later))) {
-        for survival in [Survival::Everything, Survival::Nothing] {
+        for survival in [CrashMode::ProcessKill, CrashMode::LoseUnsynced] {
             let mut client = with_two_dirs();
             write(&mut client, "deleted");
             write(&mut client, "kept");

@@ -13,7 +13,7 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use ottla_storage::io::Operation;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use crate::harness::cluster::{self, OFFSETS, ORDERS, PAYMENTS};
 use crate::harness::requests::{batch, fetch, fetched, list_offsets, produce};
@@ -164,7 +164,7 @@ fn deleted_records_are_gone_for_good() {
 
 #[test]
 fn acknowledged_deletion_survives_a_crash_in_every_offset_query() {
-    for survival in [Survival::Everything, Survival::Nothing] {
+    for survival in [CrashMode::ProcessKill, CrashMode::LoseUnsynced] {
         let mut client = Harness::new();
         let first = three_records(&mut client);
         assert_eq!(deleted(&mut client, TOPIC, &[(0, 2)]), [(2, 0)]);

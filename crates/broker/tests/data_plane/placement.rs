@@ -12,7 +12,7 @@ use ottla_protocol::messages::delete_records_request::{
 use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::types::{DirectoryId, PartitionId, TopicId, Uuid};
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use crate::harness::cluster::{self, ORDERS, PAYMENTS};
 use crate::harness::requests::{batch, produce, produce_to, produced};
@@ -143,7 +143,7 @@ fn leaders_after_an_unclean_election_say_that_they_have_recovered() {
         })
     };
     client.publish(&[unclean(0, -1, 1), unclean(1, -1, 1)]);
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     client.settle();
     assert_eq!(recovered(&mut client), [], "nobody leads");
     client.publish(&[unclean(0, 1, 1), unclean(1, 1, 1)]);

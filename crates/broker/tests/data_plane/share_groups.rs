@@ -23,7 +23,7 @@ use ottla_protocol::messages::share_fetch_request::{
 use ottla_protocol::messages::share_fetch_response::{PartitionData, ShareFetchResponse};
 use ottla_protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use crate::harness::cluster::{self, OFFSETS, ORDERS, SHARE_STATES};
 use crate::harness::requests::{batch, produce};
@@ -125,7 +125,7 @@ fn what_is_accepted_is_done_with_after_a_crash_too() {
     assert_eq!(acquired(&got), [(4, 5, 2)]);
     // The start that is known is that of the last write, before it counted.
     assert_eq!(start_of(&mut client), (0, 6));
-    client.crash(Survival::Nothing);
+    client.crash(CrashMode::LoseUnsynced);
     client.connect();
     client.settle();
     let got = client.ask_later(&share_fetch("b", 0, &[]));

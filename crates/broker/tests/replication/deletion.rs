@@ -3,7 +3,7 @@
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
 };
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use super::failing::list_offsets;
 use super::*;
@@ -26,7 +26,7 @@ fn deletion_survives_power_loss_of_all_replicas_and_a_leader_change() {
     on_three_brokers(&[("min.insync.replicas", "2")], |world| {
         acknowledged(world, 1, &["a", "b", "c"]);
         assert_eq!(delete_before(world, 2), 0);
-        (1..=3).for_each(|id| world.kill(id, Some(Survival::Nothing)));
+        (1..=3).for_each(|id| world.kill(id, Some(CrashMode::LoseUnsynced)));
         (1..=3).for_each(|id| world.fence(id));
         (1..=3).for_each(|id| world.start(id));
         assert_eq!(state(world), "3 / 3");
@@ -50,7 +50,7 @@ fn follower_that_missed_a_deletion_joins_the_isr_only_after_it() {
         }
         world.kill(1, None);
         world.kill(3, None);
-        world.kill(2, Some(Survival::Nothing));
+        world.kill(2, Some(CrashMode::LoseUnsynced));
         [1, 3, 2].into_iter().for_each(|id| world.fence(id));
         world.start(2);
         assert_eq!(list_offsets(world, 2, -2), (0, 2));

@@ -8,7 +8,7 @@ use ottla_protocol::messages::alter_partition_reassignments_request::{
 use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::feature_level_record::FeatureLevelRecord;
 use ottla_storage::io::Disk;
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use super::*;
 
@@ -41,7 +41,7 @@ fn disable_elr(world: &mut World) {
 /// Broker 2 loses power, and becomes the last member of the ISR before the controller notices.
 #[track_caller]
 fn assert_survives_power_loss_of_follower(world: &mut World, expected: &[&str]) {
-    world.kill(2, Some(Survival::Nothing));
+    world.kill(2, Some(CrashMode::LoseUnsynced));
     take_down(world, 1);
     world.fence(2);
     world.start_trusted(1);
@@ -67,7 +67,7 @@ fn last_isr_member_has_acknowledged_records_after_power_loss() {
 #[test]
 fn synced_records_survive_power_loss_of_all_replicas() {
     on_two_replicas(&[TWO_IN_SYNC, ("ack.durability", "synced")], |world| {
-        [1, 2].into_iter().for_each(|id| world.kill(id, Some(Survival::Nothing)));
+        [1, 2].into_iter().for_each(|id| world.kill(id, Some(CrashMode::LoseUnsynced)));
         [1, 2].into_iter().for_each(|id| world.fence(id));
         [1, 2].into_iter().for_each(|id| world.start(id));
         assert_recovers(world, &["a", "b"]);
@@ -111,7 +111,7 @@ fn replicas_sync_old_records_when_min_insync_replicas_is_lowered() {
 fn leader_syncs_when_isr_falls_below_minimum() {
     on_two_replicas(&[TWO_IN_SYNC], |world| {
         take_down(world, 2);
-        world.kill(1, Some(Survival::Nothing));
+        world.kill(1, Some(CrashMode::LoseUnsynced));
         world.fence(1);
         // Neither is trusted, so the last known leader is elected.
         [2, 1].into_iter().for_each(|id| world.start(id));
@@ -133,7 +133,7 @@ fn only_remaining_replica_has_synced_when_its_reassignment_completes() {
         world.cut(0, 3);
         world.after(seconds(2));
         assert_eq!(state(world), "3 / 3");
-        world.kill(3, Some(Survival::Nothing));
+        world.kill(3, Some(CrashMode::LoseUnsynced));
         world.mend();
         world.start(3);
         assert_eq!(read(world, 3), ["a", "b"]);

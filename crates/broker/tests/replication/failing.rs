@@ -4,7 +4,7 @@ use ottla_protocol::messages::list_offsets_request::{
     ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic,
 };
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use super::*;
 
@@ -135,7 +135,7 @@ fn the_power_of_any_one_node_may_fail() {
             for value in ["a", "b", "c"] {
                 acknowledged(world, 1, &[value]);
             }
-            world.kill(victim, Some(Survival::Nothing));
+            world.kill(victim, Some(CrashMode::LoseUnsynced));
             world.fence(victim);
             world.start(victim);
             world.after(seconds(2));

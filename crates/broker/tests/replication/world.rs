@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use ottla_broker::budget::BrokerBudgets;
 use ottla_broker::config::StaticConfig;
-use ottla_broker::config::source::SettingsSource;
+use ottla_broker::config::source::ConfigResolver;
 use ottla_broker::kraft_level::KRaftLevel;
 use ottla_broker::message::{
     BootedLogDir, NodeMessage, NodeRequest, NodeResponse, PartitionCheckpoint, ProducerIdBlock, ReplicaFolder,
 };
-use ottla_broker::peer::{PeerAnswer, PeerChannel, PeerError, PeerRequest, PeerResponse};
+use ottla_broker::peer::{PeerChannel, PeerError, PeerRequest, PeerResponse, PeerResponseBody};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::response::{Answer, ResponseSink};
 use ottla_broker::request::{ConnectionId, RequestId, ShardId};
@@ -34,7 +34,7 @@ use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, ProducerId, Uuid};
 use ottla_protocol::wire::{Reader, Writer};
-use ottla_storage::io::simulated::{SimulatedDisk, Survival};
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 use ottla_storage::io::{Disk, read_file};
 use ottla_storage::layout::TopicPartition;
 
@@ -236,7 +236,7 @@ impl World {
             },
             disk: Arc::new(broker.disk.clone()),
             log_dirs: LogDirs::new(&dirs),
-            settings: SettingsSource::new(Arc::clone(&config), BrokerId(id)),
+            settings: ConfigResolver::new(Arc::clone(&config), BrokerId(id)),
             image: Arc::clone(&image),
             budgets: budgets.clone(),
             seed: u64::from(shard) + 7,
@@ -265,7 +265,7 @@ impl World {
     }
 
     /// Ends a broker as kill -9 does: what was written stays. With `survival` the machine loses its power, too.
-    pub fn kill(&mut self, id: i32, survival: Option<Survival>) {
+    pub fn kill(&mut self, id: i32, survival: Option<CrashMode>) {
         let broker = self.brokers.get_mut(&id).unwrap();
         broker.shards.clear();
         broker.connections.clear();
@@ -486,7 +486,7 @@ impl World {
                 let mut reader = Reader::new(&bytes[4..]);
                 frame::decode_response_head(&mut reader, api_key, version).unwrap();
                 let body = Bytes::copy_from_slice(reader.rest());
-                let result = Ok(PeerAnswer { api_key, version, body });
+                let result = Ok(PeerResponseBody { api_key, version, body });
                 self.mail.push_back(Mail::Response(broker, shard, PeerResponse { channel, id, result }));
             }
         }

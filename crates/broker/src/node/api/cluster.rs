@@ -53,7 +53,7 @@ impl Node {
             cluster_id = Some(body.cluster_id.clone());
             if local_broker == Some(id) {
                 controller.broker_registered(id, now);
-            } else if !failure_detector.is_connected(id) && controller.succeeds_itself(body) {
+            } else if !failure_detector.is_connected(id) && controller.is_restart_with_same_directory(body) {
                 tracing::info!(broker = %id, "broker restarted with the same directories; ending its previous session");
                 controller.end_session(id);
             }

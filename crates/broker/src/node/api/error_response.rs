@@ -4,7 +4,7 @@
 
 use std::collections::BTreeSet;
 
-use ottla_metadata::controller::{refuse_create_acls, refuse_delete_acls};
+use ottla_metadata::controller::{reject_create_acls, reject_delete_acls};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
@@ -66,10 +66,10 @@ pub(super) fn frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
         ApiKey::AlterClientQuotas => error_frame(request, code, alter_client_quotas),
         ApiKey::AlterUserScramCredentials => error_frame(request, code, alter_user_scram_credentials),
         ApiKey::CreateAcls => {
-            error_frame(request, code, |body, code| refuse_create_acls(&body, &code.into()))
+            error_frame(request, code, |body, code| reject_create_acls(&body, &code.into()))
         }
         ApiKey::DeleteAcls => {
-            error_frame(request, code, |body, code| refuse_delete_acls(&body, &code.into()))
+            error_frame(request, code, |body, code| reject_delete_acls(&body, &code.into()))
         }
         ApiKey::UpdateFeatures => {
             let (error_code, error_message) = (code.into(), message(code));

@@ -280,7 +280,7 @@ pub(in crate::node) fn take_inventory(
     let mut to_remove = Vec::new();
     let mut strays = Vec::new();
     for (name, path) in replica_dirs {
-        let was_synced = clean_shutdown.is_some() || checkpoints.knows_records_of(&name.topic_partition);
+        let was_synced = clean_shutdown.is_some() || checkpoints.has_synced_records(&name.topic_partition);
         let find_reason = |disk: &dyn Disk| match stray_reason(disk, image, node_id, &name, &path)? {
             Some(_) if repair_topic_id(disk, image, node_id, &name, &path, was_synced)? => {
                 stray_reason(disk, image, node_id, &name, &path)

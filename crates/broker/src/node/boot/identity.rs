@@ -106,7 +106,7 @@ pub(super) fn lower_recovery_points(dir: &LogDir, checkpoints: &mut Checkpoints)
 /// Logs and ignores a transient write error, so that a broker can start on a full disk.
 fn ignore_transient(written: Result<(), StorageError>) -> Result<(), StorageError> {
     match written {
-        Err(error) if error.is_passing() => {
+        Err(error) if error.is_transient() => {
             tracing::warn!(%error, "failed to update checkpoint files; starting anyway");
             Ok(())
         }

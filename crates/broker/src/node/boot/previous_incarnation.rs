@@ -4,7 +4,7 @@
 use std::path::Path;
 
 use ottla_protocol::types::Uuid;
-use ottla_storage::broker_life::{self, BrokerLife};
+use ottla_storage::incarnation::{self, IncarnationFile};
 use ottla_storage::io::Disk;
 
 /// The previous incarnation, as recorded in the log directories.
@@ -21,7 +21,7 @@ impl PreviousIncarnation {
     /// killed process has lost no data either, as long as the machine has not rebooted.
     pub fn read(disk: &dyn Disk, log_dirs: &[&Path], clean_shutdown_epoch: Option<i64>) -> Self {
         let incarnations: Option<Vec<_>> =
-            log_dirs.iter().map(|dir| broker_life::intact(disk, dir)).collect();
+            log_dirs.iter().map(|dir| incarnation::read_if_intact(disk, dir)).collect();
         let incarnations = incarnations.unwrap_or_default();
         let mut current = incarnations
             .iter()
@@ -40,8 +40,8 @@ impl PreviousIncarnation {
     /// an unclean shutdown.
     pub fn next_incarnation_id(self, disk: &dyn Disk, log_dirs: &[&Path], fresh: Uuid) -> Uuid {
         if let (Some(broker_epoch), None) = (self.epoch, self.successor) {
-            let incarnation = BrokerLife { broker_epoch, successor: Some(fresh) };
-            if let Err(error) = log_dirs.iter().try_for_each(|dir| broker_life::note(disk, dir, incarnation))
+            let incarnation = IncarnationFile { broker_epoch, successor: Some(fresh) };
+            if let Err(error) = log_dirs.iter().try_for_each(|dir| incarnation::write(disk, dir, incarnation))
             {
                 tracing::warn!(%error, "failed to write the incarnation file; if startup is interrupted, the controller will not trust this broker's replicas");
             }

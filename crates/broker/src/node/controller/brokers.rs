@@ -37,7 +37,7 @@ impl Node {
             self.control().controller.broker_registered(id, now);
         }
         loop {
-            let outcome = self.control().controller.upkeep(now);
+            let outcome = self.control().controller.run_periodic_tasks(now);
             let has_more = outcome.response;
             if self.append(outcome).is_none() || !has_more {
                 return;
@@ -54,9 +54,9 @@ impl Node {
         let of_brokers = if unfenced
             .any(|broker| self.controller_channel.is_some() || broker.id != self.identity.node_id)
         {
-            control.controller.next_upkeep()
+            control.controller.periodic_tasks_deadline()
         } else {
-            control.controller.next_round()
+            control.controller.partition_tasks_deadline()
         };
         of_brokers.min(self.failure_detector.poll_deadline())
     }

@@ -1,7 +1,7 @@
 //! Tests of formatting.
 
 use ottla_storage::io::read_file;
-use ottla_storage::io::simulated::{SimulatedDisk, Survival};
+use ottla_storage::io::simulated::{CrashMode, SimulatedDisk};
 
 use super::*;
 
@@ -128,11 +128,15 @@ fn formatting_can_be_repeated_after_crash_at_any_operation() {
         format(&disk.shared(), &options(&["/a", "/b"]), NOW, 1).unwrap();
         disk.operations()
     };
-    let crash_modes =
-        [Survival::Everything, Survival::Nothing, Survival::Prefix, Survival::Sectors { size: 512 }];
+    let crash_modes = [
+        CrashMode::ProcessKill,
+        CrashMode::LoseUnsynced,
+        CrashMode::KeepPrefix,
+        CrashMode::KeepSectors { size: 512 },
+    ];
     for (at, crash_mode) in (0..operations).flat_map(|at| crash_modes.map(|crash_mode| (at, crash_mode))) {
         let disk = SimulatedDisk::new(at);
-        disk.cut_power_at(at, 7);
+        disk.lose_power_at(at, 7);
         let _ = format(&disk.shared(), &options(&["/a", "/b"]), NOW, 1);
         disk.crash(crash_mode);
         let again = FormatOptions { ignore_formatted: true, ..options(&["/a", "/b"]) };

@@ -14,8 +14,8 @@ use ottla_protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 use ottla_protocol::types::{BrokerId, DirectoryId, PartitionId, TopicId, Uuid};
-use ottla_storage::broker_life::BrokerLife;
-use ottla_storage::{StorageError, broker_life};
+use ottla_storage::incarnation::IncarnationFile;
+use ottla_storage::{StorageError, incarnation};
 
 use crate::node::controller::with_context;
 use crate::node::{DesiredBrokerState, Node, NodeEffect, NodeFailure, Phase};
@@ -63,11 +63,11 @@ impl Node {
         if self.log_dirs.iter().any(|handle| handle.has_failed) {
             return self.remove_incarnation_files();
         }
-        let incarnation = BrokerLife { broker_epoch: self.broker_epoch, successor: None };
+        let incarnation = IncarnationFile { broker_epoch: self.broker_epoch, successor: None };
         if let Err(error) = self
             .log_dirs
             .iter()
-            .try_for_each(|handle| broker_life::note(&*self.disk, &handle.path, incarnation))
+            .try_for_each(|handle| incarnation::write(&*self.disk, &handle.path, incarnation))
         {
             tracing::warn!(%error, "failed to write the incarnation file; after a crash the controller will not trust this broker's replicas");
             // A stale file would make a later process believe that this incarnation never opened its logs.
@@ -80,7 +80,7 @@ impl Node {
     pub(in crate::node) fn remove_incarnation_files(&self) {
         for handle in &self.log_dirs {
             // A disk that rejects the removal must be remounted, which also invalidates the file.
-            if let Err(error) = broker_life::forget(&*self.disk, &handle.path) {
+            if let Err(error) = incarnation::remove(&*self.disk, &handle.path) {
                 tracing::debug!(%error, "failed to remove the incarnation file");
             }
         }

@@ -129,11 +129,11 @@ impl Cluster {
                 self.send_due_requests(index);
             }
             while {
-                let outcome = self.controller.upkeep(self.now);
+                let outcome = self.controller.run_periodic_tasks(self.now);
                 self.append(outcome)
             } {}
             let deadlines = self.brokers.iter().flatten().map(Lifecycle::poll_deadline);
-            let next = deadlines.chain([self.controller.next_upkeep()]).min().unwrap();
+            let next = deadlines.chain([self.controller.periodic_tasks_deadline()]).min().unwrap();
             // A session expires after its timeout, not at it.
             self.now = next.max(self.now + Duration::from_millis(1));
             if self.now > end {

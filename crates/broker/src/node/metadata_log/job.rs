@@ -52,7 +52,7 @@ impl QuorumJob {
     pub(crate) fn run(self) -> QuorumJobDone {
         match self {
             Self::Persist(task) => match replace_file(&*task.disk, &task.path, task.content.as_bytes()) {
-                Err(error) if error.is_passing() => QuorumJobDone::NotPersisted(task, error),
+                Err(error) if error.is_transient() => QuorumJobDone::NotPersisted(task, error),
                 written => QuorumJobDone::Persisted(written.map(|()| task.sequence)),
             },
             Self::Sync(ticket, point) => QuorumJobDone::Synced(ticket.run().map(|flushed| (point, flushed))),

@@ -11,7 +11,7 @@ use ottla_protocol::types::{Offset, TopicId};
 use ottla_storage::config::LogConfig;
 use ottla_storage::io::{Disk, read_exact_at};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
-use ottla_storage::recovery::{OnDamage, RecoveryReport};
+use ottla_storage::recovery::{OnCorruption, RecoveryReport};
 
 use super::batch::{BatchContent, MetadataReadError, content};
 use super::open::{OpenMetadataLogError, snapshot_image};
@@ -40,7 +40,7 @@ pub(crate) fn read_image(
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: false,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         now,
         seed: 0,
     };

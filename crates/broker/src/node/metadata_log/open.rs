@@ -20,7 +20,7 @@ use ottla_storage::config::{CleanupPolicy, LogConfig};
 use ottla_storage::io::{Disk, read_exact_at, read_file};
 use ottla_storage::layout::{CLUSTER_METADATA_DIR, QUORUM_STATE, SnapshotName};
 use ottla_storage::log::{Log, OpenContext, ReadError, ReadRequest};
-use ottla_storage::recovery::{OnDamage, OpenError};
+use ottla_storage::recovery::{OnCorruption, OpenError};
 
 use super::batch::{self, BatchContent, MetadataReadError};
 use super::follower::membership_of;
@@ -282,7 +282,7 @@ fn open_log(
         log_start_offset: Offset::ZERO,
         was_compacted: false,
         had_clean_shutdown: false,
-        on_damage: OnDamage::Refuse,
+        on_corruption: OnCorruption::Fail,
         now,
         seed: options.seed,
     };

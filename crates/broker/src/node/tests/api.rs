@@ -205,7 +205,7 @@ fn producer_id_blocks_are_never_reused() {
     };
     assert_eq!(blocks(&harness), [(0, 0, 1000), (1, 1000, 1000)]);
     drop(harness);
-    disk.crash(ottla_storage::io::simulated::Survival::Nothing);
+    disk.crash(ottla_storage::io::simulated::CrashMode::LoseUnsynced);
     let mut harness = Harness::start(&disk, &setup(""), 2);
     harness.handle(NodeInput::FromShard(NodeMessage::AllocateProducerIds { shard: ShardId(0) }));
     harness.run();
@@ -398,7 +398,7 @@ fn full_disk_fails_request_and_node_continues() {
     disk.inject(fault(Operation::Write, FaultKind::Full { torn: 0 }));
     let response = harness.call(&create_topics(&[("a", 1)]), 7);
     assert_eq!(response.topics[0].error_code, ErrorCode::KAFKA_STORAGE_ERROR.0);
-    disk.lift_faults();
+    disk.clear_faults();
     harness.create_topic("a", 1);
 }
 

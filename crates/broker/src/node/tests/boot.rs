@@ -113,7 +113,7 @@ fn broker_leads_again_after_crash() {
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 1);
     drop(harness);
-    disk.crash(ottla_storage::io::simulated::Survival::Nothing);
+    disk.crash(ottla_storage::io::simulated::CrashMode::LoseUnsynced);
     let harness = Harness::start(&disk, &setup(""), 2);
     assert!(harness.booted.log_dirs.iter().all(|dir| !dir.clean_shutdown));
     let partition = Arc::clone(harness.node.image().topics.by_name("orders").unwrap().partition(0).unwrap());
@@ -197,7 +197,7 @@ fn node_without_usable_data_directory_does_not_start() {
             Ok(harness) => assert!(!harness.booted.log_dirs[0].is_offline, "fault after {after} operations"),
             Err(error) => failures += u32::from(matches!(error, BootError::NoLogDirs(_))),
         }
-        disk.lift_faults();
+        disk.clear_faults();
     }
     assert!(failures > 0);
 }
@@ -340,7 +340,7 @@ fn records_of_newer_version_are_rejected_with_reason() {
     quorum.append(&newer, MetadataVersion::MINIMUM, start_time().wall).unwrap();
     quorum.maybe_write(start_time()).unwrap();
     drop(harness);
-    disk.crash(ottla_storage::io::simulated::Survival::Everything);
+    disk.crash(ottla_storage::io::simulated::CrashMode::ProcessKill);
     let error = boot_error(&disk, &setup(""));
     assert!(matches!(error, BootError::Feature { level: 99, .. }), "{error}");
 }

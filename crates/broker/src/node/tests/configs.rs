@@ -6,7 +6,7 @@ use ottla_protocol::messages::config_record::ConfigRecord;
 use ottla_protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
-use ottla_storage::log::Thoroughness;
+use ottla_storage::log::ScanDepth;
 
 use super::*;
 use crate::doctor;
@@ -87,7 +87,7 @@ fn replica_of_formerly_tiered_topic_is_accepted() {
 #[test]
 fn doctor_reports_tiered_replica_without_repair() {
     let (disk, paths) = (tiered_node(&["true"]).shared(), ["/a".into(), "/b".into()]);
-    let findings = doctor::examine(&disk, &paths, Thoroughness::Thorough, start_time(), &mut |_| {}).findings;
+    let findings = doctor::examine(&disk, &paths, ScanDepth::Thorough, start_time(), &mut |_| {}).findings;
     let [finding] = &findings[..] else { panic!("{findings:?}") };
     assert!(finding.description.contains("tiered storage"), "{finding:?}");
     assert_eq!((finding.severity, &finding.repair), (doctor::Severity::Problem, &None));

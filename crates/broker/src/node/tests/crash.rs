@@ -1,11 +1,15 @@
 //! Tests of a power loss or a fault at every disk operation.
 
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use super::*;
 
-const CRASH_MODES: [Survival; 4] =
-    [Survival::Everything, Survival::Nothing, Survival::Prefix, Survival::Sectors { size: 512 }];
+const CRASH_MODES: [CrashMode; 4] = [
+    CrashMode::ProcessKill,
+    CrashMode::LoseUnsynced,
+    CrashMode::KeepPrefix,
+    CrashMode::KeepSectors { size: 512 },
+];
 
 /// The results that clients received before the crash.
 #[derive(Default)]
@@ -92,14 +96,14 @@ fn crash_everywhere(prepare: impl Fn(&SimulatedDisk)) {
         assert!(acknowledged.ready && acknowledged.topics.len() == TOPICS.len(), "{crash_mode:?}");
         (before, disk.operations())
     };
-    let (first, end) = operations(Survival::Everything);
+    let (first, end) = operations(CrashMode::ProcessKill);
     assert!(end - first > 50, "{first}..{end}");
     for at in first..end {
         for crash_mode in CRASH_MODES {
             let disk = SimulatedDisk::new(at);
             prepare(&disk);
             assert_eq!(disk.operations(), first, "the preparation does not depend on the seed");
-            disk.cut_power_at(at, 31);
+            disk.lose_power_at(at, 31);
             let acknowledged = run_incarnation(&disk, 5);
             disk.crash(crash_mode);
             let cluster_id = acknowledged.ready.then_some("MkU3OEVBNTcwNTJENDM2Qg");
@@ -152,6 +156,6 @@ fn power_loss_during_second_incarnation_loses_nothing_acknowledged() {
 fn power_loss_after_power_loss_loses_nothing_acknowledged() {
     crash_everywhere(|disk| {
         drop(Harness::start(disk, &setup(""), 1));
-        disk.crash(Survival::Nothing);
+        disk.crash(CrashMode::LoseUnsynced);
     });
 }

@@ -8,7 +8,7 @@ use ottla_protocol::messages::incremental_alter_configs_request::{
 use ottla_protocol::messages::partition_change_record::PartitionChangeRecord;
 use ottla_protocol::types::{BrokerId, PartitionId, TopicId, Uuid};
 use ottla_storage::io::Operation;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use super::*;
 
@@ -176,10 +176,10 @@ fn partitions_of_directory_missing_at_startup_are_offline_until_it_returns() {
 /// broker that had lost data was elected.
 #[test]
 fn killed_broker_is_trusted_unless_machine_or_directory_failed() {
+    use CrashMode::{LoseUnsynced, ProcessKill};
     use LeaderRecoveryState::{Recovered, Recovering};
-    use Survival::{Everything, Nothing};
     for (crash_mode, has_failed, expected) in
-        [(Everything, false, Recovered), (Nothing, false, Recovering), (Everything, true, Recovering)]
+        [(ProcessKill, false, Recovered), (LoseUnsynced, false, Recovering), (ProcessKill, true, Recovering)]
     {
         let disk = SimulatedDisk::new(0);
         let mut harness = Harness::start(&disk, &setup(""), 1);
@@ -203,7 +203,7 @@ fn leaders_report_recovery_after_unclean_shutdown() {
     let mut harness = Harness::start(&disk, &setup(""), 1);
     harness.create_topic("orders", 2);
     drop(harness);
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     let mut harness = Harness::start(&disk, &setup(""), 2);
     let states = |harness: &Harness| -> Vec<_> {
         let partitions = partitions(harness.node.image(), "orders");
@@ -303,7 +303,7 @@ fn checkpoint_entries_of_removed_directory_are_durably_removed_at_startup() {
         ottla_storage::io::replace_file(&disk, path, b"0\n2\norders 0 500\nother 0 7\n").unwrap();
     }
     drop(Harness::boot_with(&disk, &setup(""), 2).unwrap());
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     assert_eq!(paths.map(|path| disk.contents(path).unwrap()), [b"0\n1\nother 0 7\n"; 2]);
 }
 
@@ -324,7 +324,7 @@ fn checkpoint_entries_of_deleted_partition_do_not_apply_to_recreated_one() {
         ottla_storage::io::replace_file(&disk, &Path::new("/a").join(name), entries).unwrap();
     }
     for round in 0..2 {
-        disk.crash(Survival::Nothing);
+        disk.crash(CrashMode::LoseUnsynced);
         let mut harness = Harness::boot_with(&disk, &setup(""), 2 + round).unwrap();
         let replica = harness.booted.log_dirs[0].replicas.iter().find(|it| it.name == "orders-0").unwrap();
         assert_eq!(replica.log_start_offset, Offset(0), "round {round}");

@@ -12,7 +12,7 @@ use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use ottla_protocol::types::{BrokerId, PartitionId};
 use ottla_protocol::wire::Writer;
 use ottla_storage::io::Operation;
-use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
+use ottla_storage::io::simulated::{CrashMode, Fault, FaultKind};
 
 use super::*;
 use crate::message::{NodeMessage, NodeResponse};
@@ -129,7 +129,7 @@ impl Cluster {
     }
 
     /// Kills the node's process. With `crash_mode` the machine also loses power.
-    fn kill(&mut self, id: i32, crash_mode: Option<Survival>) {
+    fn kill(&mut self, id: i32, crash_mode: Option<CrashMode>) {
         let running = self.nodes.remove(&id).expect("the node is running");
         self.events.retain(|_, event| !matches!(event, Event::Input(to, _) if *to == id));
         if let Some(crash_mode) = crash_mode {
@@ -475,7 +475,7 @@ fn unresponsive_active_controller_does_not_expire_other_sessions() {
 /// epoch, and was removed from the ELR.
 #[test]
 fn broker_killed_during_registration_reuses_that_registration() {
-    for (crash_mode, is_reused) in [(Survival::Everything, true), (Survival::Nothing, false)] {
+    for (crash_mode, is_reused) in [(CrashMode::ProcessKill, true), (CrashMode::LoseUnsynced, false)] {
         let mut cluster = three_node_cluster();
         let leader = cluster.leader().unwrap();
         let id = leader % 3 + 1;
@@ -483,7 +483,7 @@ fn broker_killed_during_registration_reuses_that_registration() {
             cluster.nodes[&leader].node.image().cluster.broker(BrokerId(id)).unwrap().epoch
         };
         let served = epoch(&cluster);
-        cluster.kill(id, Some(Survival::Everything));
+        cluster.kill(id, Some(CrashMode::ProcessKill));
         cluster.boot(id);
         cluster.run_until("the restarted broker gets a new epoch", |cluster| epoch(cluster) != served);
         let unused = epoch(&cluster);
@@ -575,7 +575,7 @@ fn active_controller_with_full_disk_resigns_and_rejoins_when_space_is_freed() {
         let image = cluster.nodes[&other].node.image();
         image.cluster.broker(BrokerId(full)).is_some_and(|broker| broker.fenced)
     });
-    cluster.disks[&full].lift_faults();
+    cluster.disks[&full].clear_faults();
     cluster.run_until("it is back", |cluster| {
         cluster.is_every_broker_unfenced() && cluster.knows_topics(&["later"])
     });
@@ -595,7 +595,7 @@ fn nodes_with_full_disks_stay_up_and_recover_when_space_is_freed() {
         cluster.now.mono >= until
     });
     assert!(steps.get() < 10_000, "{} steps in 25 seconds in which nothing can be done", steps.get());
-    cluster.disks.values().for_each(|disk| _ = disk.lift_faults());
+    cluster.disks.values().for_each(|disk| _ = disk.clear_faults());
     cluster.run_until("the cluster recovers", |cluster| {
         cluster.leader().is_some() && cluster.is_every_broker_unfenced()
     });
@@ -616,7 +616,7 @@ fn full_disk_at_any_write_is_not_fatal() {
         }
         let until = cluster.now.mono + Duration::from_secs(5);
         cluster.run_until("time passes", |cluster| cluster.now.mono >= until);
-        cluster.disks.values().for_each(|disk| _ = disk.lift_faults());
+        cluster.disks.values().for_each(|disk| _ = disk.clear_faults());
         cluster.run_until("the cluster recovers", |cluster| {
             cluster.leader().is_some() && cluster.is_every_broker_unfenced()
         });
@@ -629,7 +629,7 @@ fn acknowledged_change_survives_power_loss_of_all_nodes() {
     let mut cluster = three_node_cluster();
     cluster.create_topic(2, "kept");
     for id in 1..=3 {
-        cluster.kill(id, Some(Survival::Nothing));
+        cluster.kill(id, Some(CrashMode::LoseUnsynced));
     }
     for id in 1..=3 {
         cluster.boot(id);

@@ -1,6 +1,6 @@
 //! Tests of metadata snapshots.
 
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use super::*;
 use crate::node::metadata_log::{BOOTSTRAP_SNAPSHOT, QuorumJobDone, SnapshotWritten};
@@ -54,7 +54,7 @@ fn image_from_snapshot_equals_image_from_log() {
     let image = Arc::clone(harness.node.image());
     assert!(checkpoints(&disk).len() > 3, "{:?}", checkpoints(&disk));
     drop(harness);
-    disk.crash(Survival::Everything);
+    disk.crash(CrashMode::ProcessKill);
 
     // Boot from the newest snapshot and the records after it, then from the log alone.
     let from_snapshot = Harness::boot_with(&disk, &small, 2).unwrap().booted.image;
@@ -67,7 +67,7 @@ fn image_from_snapshot_equals_image_from_log() {
         );
     };
     expect_same(&from_snapshot);
-    disk.crash(Survival::Everything);
+    disk.crash(CrashMode::ProcessKill);
     for name in &checkpoints(&disk)[1..] {
         disk.shared().remove_file(&Path::new("/a/__cluster_metadata-0").join(name)).unwrap();
     }
@@ -91,7 +91,7 @@ fn size_retention_deletes_old_snapshots_and_keeps_one() {
     assert_eq!(checkpoints(&disk).len(), 1, "{:?}", checkpoints(&disk));
     let names = topic_names(harness.node.image());
     drop(harness);
-    disk.crash(Survival::Nothing);
+    disk.crash(CrashMode::LoseUnsynced);
     assert_eq!(topic_names(Harness::start(&disk, &small, 2).node.image()), names);
 }
 

@@ -321,7 +321,7 @@ fn note_sent(cx: &mut ShardContext, read: &ReadAll, now: Now) {
     let bytes: u64 = throttled.filter_map(|it| it.region.as_ref()).map(|region| u64::from(region.size)).sum();
     if bytes > 0 {
         let rate = cx.config.replication.throttled_bytes_out_max;
-        cx.budgets.replication.leaving.record(bytes, rate, now.mono);
+        cx.budgets.replication.leader.record(bytes, rate, now.mono);
     }
 }
 

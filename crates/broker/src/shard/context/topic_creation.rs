@@ -83,7 +83,7 @@ impl ShardContext {
             _ => internal_topics::auto_created(name, &self.config),
         };
         let internal = internal_topics::INTERNAL_TOPICS.iter().position(|internal| *internal == name);
-        if internal.is_some_and(|index| self.config.topics.is_replicated_by_size[index]) {
+        if internal.is_some_and(|index| self.config.topics.has_automatic_replication_factor[index]) {
             topic.replication_factor = -1;
         }
         self.create_topic(topic, None);

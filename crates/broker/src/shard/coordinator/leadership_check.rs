@@ -28,7 +28,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
 use super::{Coordinator, CoordinatorRuntime, Question};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
-use crate::peer::{PeerAnswer, PeerBody, PeerChannel};
+use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::SubResponse;
@@ -225,7 +225,7 @@ impl CoordinatorRuntime {
         replicas: &mut ReplicaManager,
         id: PartitionId,
         is_in_sync: bool,
-        answer: Option<&PeerAnswer>,
+        answer: Option<&PeerResponseBody>,
         now: Now,
     ) {
         let epoch = Self::epoch_led(replicas, id);
@@ -367,7 +367,7 @@ fn is_heartbeat(request: &GroupRequest) -> bool {
     )
 }
 
-fn code(answer: &PeerAnswer) -> Option<ErrorCode> {
+fn code(answer: &PeerResponseBody) -> Option<ErrorCode> {
     let response = answer.decode::<OffsetForLeaderEpochRequest>().ok()?;
     let partition = response.topics.first()?.partitions.first()?;
     Some(ErrorCode(partition.error_code))

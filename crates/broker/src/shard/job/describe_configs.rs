@@ -17,7 +17,7 @@ use ottla_protocol::types::BrokerId;
 
 use super::JobDone;
 use crate::budget::Reservation;
-use crate::config::source::SettingsSource;
+use crate::config::source::ConfigResolver;
 use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
 
@@ -31,7 +31,7 @@ pub(crate) const RESPONSE_BYTES_MAX: usize = 180 << 20;
 pub struct DescribeConfigsJob {
     pub(crate) origin: RequestOrigin,
     pub(crate) request: DescribeConfigsRequest,
-    pub(crate) source: SettingsSource,
+    pub(crate) source: ConfigResolver,
     pub(crate) image: Arc<MetadataImage>,
     pub(crate) node_id: BrokerId,
     pub(crate) _reservation: Option<Arc<Reservation>>,
@@ -95,7 +95,7 @@ fn omitted(resource: &DescribeConfigsResource) -> DescribeConfigsResult {
 
 /// The log levels of this broker.
 fn loggers(
-    source: &SettingsSource,
+    source: &ConfigResolver,
     node_id: BrokerId,
     resource: &DescribeConfigsResource,
 ) -> DescribeConfigsResult {
@@ -165,7 +165,7 @@ mod tests {
                 context,
             },
             request: DescribeConfigsRequest { resources: vec![group("a"), group("b")], ..Default::default() },
-            source: SettingsSource::new(Arc::new(StaticConfig::default()), BrokerId(1)),
+            source: ConfigResolver::new(Arc::new(StaticConfig::default()), BrokerId(1)),
             image: Arc::default(),
             node_id: BrokerId(1),
             _reservation: None,

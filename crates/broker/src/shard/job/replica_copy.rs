@@ -128,7 +128,7 @@ pub(crate) fn open(
 ) -> Result<Log, StorageError> {
     match Log::open(Arc::clone(disk), folder, Arc::clone(&config), context) {
         Ok((log, _)) => Ok(log),
-        Err(OpenError::Storage(error)) if !error.is_damage() => Err(error),
+        Err(OpenError::Storage(error)) if !error.is_corruption() => Err(error),
         Err(error) => {
             tracing::warn!(folder = %folder.display(), %error, "the copy of a replica is begun anew");
             disk.remove_dir_all(folder)?;
@@ -158,7 +158,7 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
             return Err(CopyError::Stuck(copy.log_end_offset()));
         }
     }
-    copy.take_over(original, now.wall)?;
+    copy.inherit_from(original, now.wall)?;
     Ok(())
 }
 

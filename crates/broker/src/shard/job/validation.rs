@@ -9,7 +9,7 @@ use ottla_storage::append::LeaderBatch;
 use ottla_storage::validation::{self, BatchRejection, BatchRules};
 
 use crate::budget::Reservation;
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
 
 /// Largest decompressed size in bytes that a job handles without a reservation.
@@ -22,7 +22,7 @@ pub(crate) type Validation<'a> = Result<LeaderBatch<'a>, BatchRejection>;
 #[derive(Debug)]
 pub struct ValidationJob {
     pub(crate) connection: ConnectionId,
-    pub(crate) batches: Vec<(Bytes, Arc<TopicSettings>)>,
+    pub(crate) batches: Vec<(Bytes, Arc<EffectiveTopicConfig>)>,
     /// Memory for one large batch, and the size in bytes that the batch may decompress to within it.
     pub(crate) reservation: Option<(Reservation, usize)>,
     pub(crate) now: Timestamp,

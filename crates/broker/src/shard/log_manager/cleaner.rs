@@ -17,7 +17,7 @@ use ottla_metadata::config::LogManagerConfig;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::compaction::{
-    CleanError, Cleaned, CleanerOptions, Cleaning, CleaningStep, Dirt, HashSecret,
+    CleanError, CleanableStats, Cleaned, CleanerOptions, Cleaning, CleaningStep, HashSecret,
 };
 use ottla_storage::io::{Operation, StorageError};
 use ottla_storage::log::SwapError;
@@ -192,9 +192,9 @@ impl LogManager {
         logs: &mut Logs<impl ManagedLog>,
         is_moving: &impl Fn(PartitionId) -> bool,
         now: Now,
-    ) -> Option<(PartitionId, Dirt)> {
+    ) -> Option<(PartitionId, CleanableStats)> {
         self.forget_uncleanable(logs);
-        let mut dirtiest: Option<(f64, PartitionId, Dirt)> = None;
+        let mut dirtiest: Option<(f64, PartitionId, CleanableStats)> = None;
         let (mut failed, mut rolled) = (Vec::new(), Vec::new());
         for (id, partition) in logs.iter_mut() {
             let settings = &partition.settings().log;
@@ -212,8 +212,8 @@ impl LogManager {
                 Err(error) => failed.push((*id, error)),
             }
             // What is not on the disk yet may be lost, and must not take the place of what is.
-            match log.dirt(high_watermark.min(log.recovery_point()), now.wall) {
-                Ok(Some(dirt)) if dirt.wants_cleaning(compaction.min_cleanable_dirty_ratio) => {
+            match log.cleanable_stats(high_watermark.min(log.recovery_point()), now.wall) {
+                Ok(Some(dirt)) if dirt.needs_cleaning(compaction.min_cleanable_dirty_ratio) => {
                     // Of equals, the one with the lower id, so that the same facts have the same effects.
                     let rank = |(ratio, id): (f64, PartitionId)| (ratio, std::cmp::Reverse(id));
                     let own = dirt.ratio();
@@ -242,7 +242,7 @@ impl LogManager {
         cx: &mut ShardContext,
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
-        dirt: &Dirt,
+        dirt: &CleanableStats,
         now: Now,
     ) -> bool {
         let options = self.cleaner_options(cx, id);
@@ -435,14 +435,14 @@ impl LogManager {
                     return;
                 }
             }
-            CleanError::Storage(error) if error.is_full() || error.is_passing() => {
+            CleanError::Storage(error) if error.is_full() || error.is_transient() => {
                 tracing::warn!(partition, %error, "not compacted for now");
                 return;
             }
             CleanError::Storage(error) if is_failed_sync(&error) => {
                 return self.events.push_back(LogEvent::Failed { id, error });
             }
-            CleanError::Storage(_) | CleanError::Damaged { .. } | CleanError::TooLarge { .. } => {}
+            CleanError::Storage(_) | CleanError::Corrupt { .. } | CleanError::TooLarge { .. } => {}
         }
         tracing::error!(partition, %error, "log cannot be compacted: it stays as it is until the broker starts again");
         self.cleaner.uncleanable.insert(id);

@@ -9,7 +9,7 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 
 use super::ReplicaManager;
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::shard::context::ShardContext;
 
 impl ReplicaManager {
@@ -43,7 +43,7 @@ impl ReplicaManager {
         self.logs.cleaner().reconfigure(now.mono, &config.log_manager);
         let old = std::mem::replace(&mut cx.config, config);
         self.reset_raised_throttles(cx, &old);
-        TopicSettings::defaults(&old) != TopicSettings::defaults(&cx.config)
+        EffectiveTopicConfig::defaults(&old) != EffectiveTopicConfig::defaults(&cx.config)
     }
 
     /// A low rate can leave a debt of an hour, which must not outlast the rate.
@@ -58,8 +58,8 @@ impl ReplicaManager {
         };
         let budgets = &cx.budgets;
         let quotas = [
-            &budgets.replication.arriving,
-            &budgets.replication.leaving,
+            &budgets.replication.follower,
+            &budgets.replication.leader,
             &budgets.cleaner_io,
             &budgets.move_io,
         ];
@@ -75,8 +75,9 @@ impl ReplicaManager {
         for index in topic.partitions.keys() {
             let id = PartitionId { topic_id: topic.id, partition: *index };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            let settings = settings
-                .get_or_insert_with(|| Arc::new(TopicSettings::of_topic(&topic.name, &cx.image, &cx.config)));
+            let settings = settings.get_or_insert_with(|| {
+                Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
+            });
             if *partition.settings == **settings {
                 continue;
             }

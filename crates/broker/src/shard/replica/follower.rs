@@ -20,7 +20,7 @@ use ottla_storage::log::Log;
 
 use super::ReplicaManager;
 use super::fetcher::{Fetcher, Identity, Next, Position, Readiness};
-use crate::peer::{PeerAnswer, PeerBody, PeerChannel};
+use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::outbound::{BoundsQuestion, FetcherKey, OutboundRequestKind};
 
@@ -116,7 +116,7 @@ impl ReplicaManager {
         if self.is_fetch_paused(cx, id, now) {
             return Readiness::Unusable;
         }
-        match cx.budgets.replication.arriving.exceeded_until(now.mono) {
+        match cx.budgets.replication.follower.exceeded_until(now.mono) {
             Some(until) if self.is_throttled(cx, id) => Readiness::Throttled(until),
             _ => match self.fetch_position(cx, id, now) {
                 Some(position) => self.sync_before_fetch(cx, id, position),
@@ -192,7 +192,7 @@ impl ReplicaManager {
         cx: &mut ShardContext,
         key: FetcherKey,
         request: u64,
-        answer: Option<&PeerAnswer>,
+        answer: Option<&PeerResponseBody>,
         now: Now,
     ) {
         let config = Arc::clone(&cx.config);
@@ -208,7 +208,7 @@ impl ReplicaManager {
         for (id, at, data) in fetched {
             if let Some(records) = data.records.as_ref().filter(|_| self.is_throttled(cx, id)) {
                 let (bytes, rate) = (records.len() as u64, config.replication.throttled_bytes_in_max);
-                cx.budgets.replication.arriving.record(bytes, rate, now.mono);
+                cx.budgets.replication.follower.record(bytes, rate, now.mono);
             }
             let next = self.take_fetched(cx, id, at, &data, now);
             if let Some(fetcher) = self.fetchers.get_mut(&key) {
@@ -368,7 +368,7 @@ impl ReplicaManager {
         &mut self,
         cx: &mut ShardContext,
         question: BoundsQuestion,
-        answer: Option<&PeerAnswer>,
+        answer: Option<&PeerResponseBody>,
         now: Now,
     ) {
         let BoundsQuestion { fetcher: key, partition: id, leader_epoch, leader_end } = question;

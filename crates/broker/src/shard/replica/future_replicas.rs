@@ -23,7 +23,7 @@ use ottla_protocol::types::{Offset, PartitionId, Uuid};
 use ottla_storage::io::StorageError;
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use ottla_storage::log::{CachedRead, FlushTicket, Log, OpenContext, ReadError, ReadRequest, Unlink};
-use ottla_storage::recovery::OnDamage;
+use ottla_storage::recovery::OnCorruption;
 
 use super::ReplicaManager;
 use super::partition::Partition;
@@ -193,7 +193,7 @@ impl ReplicaManager {
             was_compacted: found.is_some_and(|found| found.cleaned_up_to.is_some()),
             // A clean stop does not vouch for it: the copy may have waited, closed as after a crash.
             had_clean_shutdown: false,
-            on_damage: OnDamage::Refuse,
+            on_corruption: OnCorruption::Fail,
             now,
             seed: cx.random.next_u64(),
         }
@@ -470,7 +470,7 @@ impl ReplicaManager {
         let (at, folder, config) = (it.log_dir, it.folder.clone(), Arc::clone(&partition.settings.log));
         it.copy = Some(CopyLog::Closed { folder, open, config });
         match error {
-            CopyError::Storage(error) if !error.is_passing() => {
+            CopyError::Storage(error) if !error.is_transient() => {
                 self.fail_log_dir(cx, at, error);
             }
             _ => self.suspend_move(cx, id, now),
@@ -522,7 +522,7 @@ impl ReplicaManager {
         };
         let is_syncing = partition.is_syncing();
         let Some(original) = partition.open_log() else { return };
-        if is_syncing || is_cleaning || original.is_searched() {
+        if is_syncing || is_cleaning || original.has_running_lookup() {
             it.wake_at = now.mono + PAUSE;
             return;
         }
@@ -565,7 +565,7 @@ impl ReplicaManager {
         let unlink = match original.delete(unique_id) {
             Ok(unlink) => unlink,
             // Two folders of one name would be in the way of the next start: the copy serves under its own until this one is gone.
-            Err(error) if error.is_passing() => {
+            Err(error) if error.is_transient() => {
                 tracing::warn!(partition = name, %error, "old folder cannot be deleted now");
                 return self.pause_move(id, now.mono + LONG_PAUSE);
             }
@@ -612,7 +612,7 @@ impl ReplicaManager {
         let folder = self.logs.dirs().folder(at, &partition.topic, id.partition);
         let Some(log) = partition.open_log() else { return };
         // Both go by the files' names.
-        if is_syncing || log.is_searched() {
+        if is_syncing || log.has_running_lookup() {
             it.wake_at = now.mono + PAUSE;
             return;
         }

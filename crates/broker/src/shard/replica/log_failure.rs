@@ -47,7 +47,7 @@ impl ReplicaManager {
 
     /// The log directory at this index of the list failed.
     pub(super) fn fail_log_dir(&mut self, cx: &mut ShardContext, at: usize, error: &StorageError) {
-        if error.is_passing() {
+        if error.is_transient() {
             tracing::warn!(%error, "the disk has no room: tried again later");
             return;
         }

@@ -12,13 +12,13 @@ use ottla_protocol::types::{BrokerId, DirectoryId, Offset, PartitionId, Uuid};
 use ottla_storage::io::StorageError;
 use ottla_storage::log::{OpenContext, Unlink, delete_replica};
 use ottla_storage::partition_metadata::{self, PartitionMetadata};
-use ottla_storage::recovery::OnDamage;
+use ottla_storage::recovery::OnCorruption;
 
 use super::checkpoints::checkpoint_interval;
 use super::partition::{LogState, Partition, Replicas};
 use super::tiered::report_tiered;
 use super::{ReplicaEvent, ReplicaManager};
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::shard::context::ShardContext;
 use crate::shard::log_manager::dirs::{self, Place};
 
@@ -97,7 +97,7 @@ impl ReplicaManager {
                     self.report_checkpoints(cx);
                 }
                 let settings = settings.get_or_insert_with(|| {
-                    Arc::new(TopicSettings::of_topic(&topic.name, &cx.image, &cx.config))
+                    Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
                 });
                 let partition = self.make_partition(cx, id, topic, registration, Arc::clone(settings), now);
                 if partition.is_tiered() {
@@ -185,7 +185,7 @@ impl ReplicaManager {
         id: PartitionId,
         topic: &TopicImage,
         registration: &PartitionRegistration,
-        settings: Arc<TopicSettings>,
+        settings: Arc<EffectiveTopicConfig>,
         now: Now,
     ) -> Partition {
         let found = self.logs.dirs_mut().take_found(&topic.name, id.partition);
@@ -200,7 +200,7 @@ impl ReplicaManager {
             log_start_offset: found.as_ref().map_or(Offset::ZERO, |found| found.log_start_offset),
             was_compacted: found.as_ref().is_some_and(|found| found.cleaned_up_to.is_some()),
             had_clean_shutdown: self.logs.dirs().get(log_dir).clean_shutdown,
-            on_damage: OnDamage::Refuse,
+            on_corruption: OnCorruption::Fail,
             now,
             seed: cx.random.next_u64(),
         };

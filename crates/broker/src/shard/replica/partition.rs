@@ -13,10 +13,10 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Pro
 use ottla_storage::io::{Disk, StorageError};
 use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use ottla_storage::log::{FlushTicket, Flushed, Log, OpenContext};
-use ottla_storage::recovery::{OnDamage, OpenError, RecoveryReport, unsynced_size};
+use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport, unsynced_size};
 
 use super::verification::Verifications;
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::shard::log_manager::ManagedLog;
 use crate::shard::purgatory::ParkedId;
 use crate::shard::rpc::fetch::ReaderKind;
@@ -51,7 +51,7 @@ pub(crate) struct Partition {
     pub topic: Arc<str>,
     /// Index of its log directory.
     pub log_dir: usize,
-    pub settings: Arc<TopicSettings>,
+    pub settings: Arc<EffectiveTopicConfig>,
     pub leader_epoch: LeaderEpoch,
     pub is_leader: bool,
     /// Offset below which every record is on every in-sync replica. Invariant: `log_start <= high_watermark <= log_end`
@@ -116,7 +116,7 @@ impl Partition {
         id: PartitionId,
         topic: Arc<str>,
         log_dir: usize,
-        settings: Arc<TopicSettings>,
+        settings: Arc<EffectiveTopicConfig>,
         log: LogState,
         high_watermark: Offset,
     ) -> Self {
@@ -172,8 +172,8 @@ impl Partition {
             if self.is_quarantined() {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
-            let on_damage = if self.is_spare { OnDamage::Cut } else { open.on_damage };
-            let open = OpenContext { now, on_damage, ..open.clone() };
+            let on_damage = if self.is_spare { OnCorruption::Truncate } else { open.on_corruption };
+            let open = OpenContext { now, on_corruption: on_damage, ..open.clone() };
             let open_log = || Log::open(Arc::clone(disk), folder, Arc::clone(&self.settings.log), &open);
             let opened = match open_log() {
                 // The directory of a deleted topic is left if its rename failed on a full disk.
@@ -214,15 +214,17 @@ impl Partition {
                     }
                     LogState::Open(Box::new(log))
                 }
-                Err(OpenError::Storage(error)) if error.is_passing() => {
+                Err(OpenError::Storage(error)) if error.is_transient() => {
                     tracing::warn!(partition = self.name(), %error, "log cannot be opened now");
                     return Err(ErrorCode::KAFKA_STORAGE_ERROR);
                 }
                 Err(error) => {
                     tracing::error!(partition = self.name(), %error, "log cannot be opened: the partition is offline");
                     match error {
-                        OpenError::Storage(error) if !error.is_damage() => self.disk_failure = Some(error),
-                        OpenError::Damaged(_) => self.damaged = Some(Box::new((folder.clone(), open))),
+                        OpenError::Storage(error) if !error.is_corruption() => {
+                            self.disk_failure = Some(error)
+                        }
+                        OpenError::Corrupt(_) => self.damaged = Some(Box::new((folder.clone(), open))),
                         OpenError::Storage(_) | OpenError::InconsistentTopicId { .. } => {}
                     }
                     LogState::Offline
@@ -662,7 +664,7 @@ impl ManagedLog for Partition {
         self.log_dir
     }
 
-    fn settings(&self) -> &TopicSettings {
+    fn settings(&self) -> &EffectiveTopicConfig {
         &self.settings
     }
 
@@ -708,7 +710,7 @@ mod tests {
         ];
         let layers = ConfigLayers::of_static(Arc::new(StaticConfig::from_iter(configs)));
         let config = BrokerConfig::resolve(&layers).unwrap();
-        let settings = Arc::new(TopicSettings::of_topic("t", &MetadataImage::default(), &config));
+        let settings = Arc::new(EffectiveTopicConfig::of_topic("t", &MetadataImage::default(), &config));
         let id = PartitionId { topic_id: TopicId::ZERO, partition: 0 };
         Partition::new(id, "t".into(), 0, settings, LogState::Offline, Offset::ZERO)
     }
@@ -741,7 +743,7 @@ mod tests {
             log_start_offset: Offset::ZERO,
             was_compacted: false,
             had_clean_shutdown: false,
-            on_damage: OnDamage::Refuse,
+            on_corruption: OnCorruption::Fail,
             now,
             seed: 0,
         };

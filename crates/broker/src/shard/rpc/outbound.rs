@@ -17,7 +17,7 @@ use super::share::{CallPart, PlaceKey};
 use super::{Rpc, RpcEvent, ShardEffect};
 use crate::config::internal_topics;
 use crate::message::{NodeMessage, NodeRequest};
-use crate::peer::{PeerAddress, PeerAnswer, PeerBody, PeerChannel, PeerRequest, PeerResponse};
+use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerRequest, PeerResponse, PeerResponseBody};
 use crate::request::RequestOrigin;
 use crate::shard::purgatory::ParkedId;
 
@@ -109,7 +109,7 @@ impl Rpc {
         self.complete(sequence, frame.and_then(|frame| strip_header(api_key, &frame.into())));
     }
 
-    fn complete(&mut self, sequence: u64, response: Option<PeerAnswer>) {
+    fn complete(&mut self, sequence: u64, response: Option<PeerResponseBody>) {
         if let Some(Outbound { kind, .. }) = self.outbound.remove(&sequence) {
             self.events.push_back(RpcEvent::Response { kind, response });
         }
@@ -134,16 +134,16 @@ impl Rpc {
 }
 
 /// Decodes the response to a request of type `R`. Returns `None` if there is none, or if it is malformed.
-pub(crate) fn decode_response<R: Request>(response: Option<&PeerAnswer>) -> Option<R::Response> {
+pub(crate) fn decode_response<R: Request>(response: Option<&PeerResponseBody>) -> Option<R::Response> {
     response?.decode::<R>().ok()
 }
 
 /// Extracts the body from the response frame of an internal request, which has the API's newest version.
-fn strip_header(api_key: ApiKey, frame: &Bytes) -> Option<PeerAnswer> {
+fn strip_header(api_key: ApiKey, frame: &Bytes) -> Option<PeerResponseBody> {
     let version = api_key.max_version();
     let mut reader = Reader::new(frame.get(FRAME_LENGTH_SIZE..)?);
     frame::decode_response_head(&mut reader, api_key, version).ok()?;
-    Some(PeerAnswer { api_key, version, body: frame.slice(frame.len() - reader.remaining()..) })
+    Some(PeerResponseBody { api_key, version, body: frame.slice(frame.len() - reader.remaining()..) })
 }
 
 /// A fetcher: its leader, and which of several.

@@ -18,7 +18,7 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
 use super::{Delayed, ShareEvent, SharePartitionManager, partitions, remote};
 use crate::config::internal_topics::SHARE_GROUP_STATE;
-use crate::peer::{PeerAnswer, PeerChannel};
+use crate::peer::{PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
 use crate::shard::replica::ReplicaManager;
@@ -211,7 +211,7 @@ pub(crate) fn answered(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     part: CallPart,
-    answer: Option<&PeerAnswer>,
+    answer: Option<&PeerResponseBody>,
     now: Now,
 ) {
     let Some(call) = share.calls.open.get(&part.call) else { return };

@@ -16,7 +16,7 @@ use ottla_protocol::messages::{
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_protocol::wire::DecodeError;
 
-use crate::peer::{PeerAnswer, PeerBody};
+use crate::peer::{PeerBody, PeerResponseBody};
 
 /// What became of each partition.
 type Results = BTreeMap<(TopicId, i32), ShareStateResponse>;
@@ -94,7 +94,7 @@ fn written(batch: &StateBatch) -> write::StateBatch {
 
 /// What another broker has answered to each of these requests; `None` if it has not.
 pub(super) fn answers(
-    answer: Option<&PeerAnswer>,
+    answer: Option<&PeerResponseBody>,
     requests: &[&ShareStateRequest],
 ) -> Vec<ShareStateResponse> {
     let mut results = answer.and_then(|answer| results(answer).ok()).unwrap_or_default();
@@ -109,7 +109,7 @@ fn refused(error: ErrorCode, text: Option<String>) -> ShareStateResponse {
     ShareStateResponse::Refused(error, text.unwrap_or_else(|| error.message().to_owned()))
 }
 
-fn results(answer: &PeerAnswer) -> Result<Results, DecodeError> {
+fn results(answer: &PeerResponseBody) -> Result<Results, DecodeError> {
     /// Reads a response, and makes of each partition without an error what the last expression says.
     macro_rules! results {
         ($request:ty, |$partition:ident| $response:expr) => {{

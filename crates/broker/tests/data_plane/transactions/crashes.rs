@@ -2,7 +2,7 @@
 
 use ottla_broker::shard::ShardInput;
 use ottla_protocol::error::ErrorCode;
-use ottla_storage::io::simulated::Survival;
+use ottla_storage::io::simulated::CrashMode;
 
 use super::producer::{
     Producer, TRANSACTIONAL_ID, ask, broker, committed, committed_of, end_offsets, settle,
@@ -11,7 +11,7 @@ use crate::harness::Harness;
 use crate::harness::cluster::ORDERS;
 use crate::harness::requests::{fetch_from, fetched, produced};
 
-const SURVIVALS: [Survival; 3] = [Survival::Nothing, Survival::Everything, Survival::Prefix];
+const SURVIVALS: [CrashMode; 3] = [CrashMode::LoseUnsynced, CrashMode::ProcessKill, CrashMode::KeepPrefix];
 
 /// Runs jobs of the disk one after the other, `steps` of them, as the coordinator and the partitions ask for them.
 fn run_jobs(client: &mut Harness, steps: usize) {
@@ -103,7 +103,7 @@ fn an_end_is_told_before_its_markers_are_on_the_disk() {
     let end = client.send(version, &request).later();
     run_jobs(&mut client, 1);
     assert!(client.take_response::<super::ending::EndTxn>(end, version).is_some());
-    client.crash(Survival::Nothing);
+    client.crash(CrashMode::LoseUnsynced);
     settle(&mut client);
     assert_eq!(committed(&mut client), ["a"], "the coordinator goes on where it was");
 }
@@ -116,7 +116,7 @@ fn a_coordinator_acts_on_what_it_loads_only_when_that_is_on_the_disk() {
     let (version, request) = producer.end_request(true);
     client.send(version, &request).later();
     // The end is written and not synced. The process dies; what it wrote is still in the page cache.
-    client.crash(Survival::Everything);
+    client.crash(CrashMode::ProcessKill);
     client.handle_all(|| ShardInput::Tick);
     assert_eq!(end_offsets_now(&mut client), (1, 0), "no marker is written for it");
     settle(&mut client);

@@ -280,7 +280,7 @@ fn broker_with_full_metadata_disk_waits_without_spinning() {
             assert!(steps.get() < 50_000, "the broker spins");
             cluster.now.mono >= until
         });
-        cluster.disks[&4].lift_faults();
+        cluster.disks[&4].clear_faults();
         cluster.boot(killed);
         cluster.run_until("it is back", Cluster::is_every_broker_unfenced);
     }

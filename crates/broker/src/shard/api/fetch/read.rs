@@ -162,7 +162,7 @@ pub(super) fn read_one(
         max_bytes: u32::try_from(max_bytes).unwrap_or(u32::MAX),
         min_one_batch: reader.is_first,
     };
-    let quota = Some(&cx.budgets.replication.leaving).filter(|_| is_throttled);
+    let quota = Some(&cx.budgets.replication.leader).filter(|_| is_throttled);
     let held_until = quota
         .and_then(|quota| quota.exceeded_until(reader.now.mono))
         .filter(|_| target.fetch_offset < upper_bound);
@@ -184,7 +184,7 @@ pub(super) fn read_one(
         Err(ReadError::Storage(error)) => {
             tracing::error!(partition = partition.name(), %error, "read failed");
             // Clients ask again after a storage error. What is damaged stays so: they must say so.
-            if error.is_damage() {
+            if error.is_corruption() {
                 return Err(ErrorCode::CORRUPT_MESSAGE);
             }
             let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
@@ -199,8 +199,8 @@ pub(super) fn read_one(
     let is_at_border = !is_throttled
         && region.as_ref().is_some_and(|it| it.segment_base_offset != active && it.end_offset < upper_bound);
     // Part of a batch is of no use to a reader that gets other records.
-    let omitted_bytes = region.as_ref().filter(|it| it.first_batch_is_cut).map_or(0, |it| it.size.into());
-    let region = region.filter(|it| !it.first_batch_is_cut);
+    let omitted_bytes = region.as_ref().filter(|it| it.first_batch_is_partial).map_or(0, |it| it.size.into());
+    let region = region.filter(|it| !it.first_batch_is_partial);
     let aborted = aborted(log, reader.params.isolation, target.fetch_offset, region.as_ref())?;
     let partition = PartitionData {
         partition_index: target.partition,

@@ -16,7 +16,7 @@ use ottla_storage::validation::{BatchRejection, BatchRules};
 use super::append::{append, refused};
 use super::{Pending, respond_if_done, update_outcome};
 use crate::budget::Reservation;
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
 use crate::shard::api::verification::Verdict;
 use crate::shard::api::{Apis, request_memory};
@@ -53,7 +53,7 @@ struct QueuedBatch {
     params: AppendParams,
     batch: PeerBatch,
     verdict: Verdict,
-    settings: Arc<TopicSettings>,
+    settings: Arc<EffectiveTopicConfig>,
     /// It failed to decompress within [`UNRESERVED_BYTES_MAX`].
     is_large: bool,
     _reservation: Reservation,

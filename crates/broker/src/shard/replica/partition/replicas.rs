@@ -11,7 +11,7 @@ use ottla_protocol::types::{BrokerEpoch, BrokerId, Offset};
 use ottla_replication::partition::leader::{FollowerFetch, Leader, LeaderSetup};
 use ottla_replication::partition::{Assignment, IsrChange};
 
-use crate::config::source::TopicSettings;
+use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
 use crate::shard::purgatory::ParkedId;
 
@@ -50,7 +50,7 @@ impl Replicas {
     pub fn of(
         registration: &PartitionRegistration,
         image: &MetadataImage,
-        settings: &TopicSettings,
+        settings: &EffectiveTopicConfig,
         config: &BrokerConfig,
     ) -> Option<Box<Self>> {
         if registration.replicas.len() < 2 {
@@ -116,7 +116,12 @@ impl Replicas {
     }
 
     /// Configs have changed.
-    pub fn configured(&mut self, settings: &Arc<TopicSettings>, config: &BrokerConfig, now: Monotonic) {
+    pub fn configured(
+        &mut self,
+        settings: &Arc<EffectiveTopicConfig>,
+        config: &BrokerConfig,
+        now: Monotonic,
+    ) {
         (self.isr_size_min, self.lag_max) = (isr_size_min(settings), lag_max(config));
         if let Some(reign) = &mut self.reign {
             reign.configured(self.isr_size_min, self.lag_max, now);
@@ -210,7 +215,7 @@ impl Replicas {
     }
 }
 
-fn isr_size_min(settings: &TopicSettings) -> usize {
+fn isr_size_min(settings: &EffectiveTopicConfig) -> usize {
     usize::try_from(settings.topic.min_insync_replicas).unwrap_or(1)
 }
 
