@@ -1,7 +1,7 @@
-//! THE API table: what each API is for, where it is served and in which versions.
+//! The API table: the listeners, versions and properties of every Kafka API.
 //!
-//! Versions come from the schema files, by way of the generated messages. The removed APIs 4 to 7 are not here: a
-//! request for them is a request for an unknown key.
+//! Versions come from the schema files, through the generated messages. The removed APIs 4 to 7 are not
+//! listed, so a request for one of them is treated as a request with an unknown key.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -9,7 +9,7 @@ use std::ops::RangeInclusive;
 use crate::message::{Message, Request};
 use crate::messages::*;
 
-/// Who listens.
+/// The kind of listener that serves an API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Listener {
     /// A broker's listener.
@@ -18,20 +18,20 @@ pub enum Listener {
     Controller,
 }
 
-/// A row of the table.
+/// One row of the API table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Api {
-    /// The key.
+    /// The API key.
     pub key: ApiKey,
-    /// Kafka's name.
+    /// Kafka's name for the API.
     pub name: &'static str,
-    /// Versions that exist, the newest unstable one included.
+    /// All supported versions, including the newest one if it is unstable.
     pub versions: RangeInclusive<i16>,
     /// First version with compact lengths and tagged fields.
     pub flexible_from: Option<i16>,
     /// The listeners that serve the API.
     pub listeners: &'static [Listener],
-    /// Whether a broker passes the request on to the active controller, inside an Envelope.
+    /// Whether a broker forwards the request to the active controller in an Envelope request.
     pub is_forwardable: bool,
     /// Whether only nodes of the cluster may send the request (`ClusterAction`).
     pub is_cluster_action: bool,
@@ -41,93 +41,94 @@ pub struct Api {
     pub newest_in_4_3: Option<i16>,
 }
 
-/// A key that no API has, or that of a removed one.
+/// Error for an API key that is unassigned or belongs to a removed API.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("api key {0} is unknown")]
 pub struct UnknownApiKey(pub i16);
 
 impl ApiKey {
-    /// The oldest version that is served.
+    /// Returns the oldest supported version.
     #[must_use]
     pub fn min_version(self) -> i16 {
         *self.api().versions.start()
     }
 
-    /// The newest version that exists. It may be unstable: see [`ApiKey::max_stable_version`].
+    /// Returns the newest version, which may be unstable: see [`ApiKey::max_stable_version`].
     #[must_use]
     pub fn max_version(self) -> i16 {
         *self.api().versions.end()
     }
 
-    /// The newest version to advertise when `unstable.api.versions.enable` is not set.
+    /// Returns the newest version to advertise when `unstable.api.versions.enable` is not set.
     #[must_use]
     pub fn max_stable_version(self) -> i16 {
         self.max_version() - i16::from(self.api().is_newest_unstable)
     }
 
-    /// The oldest version to advertise. Produce claims 0 on broker listeners, although 0 to 2 are refused: old
-    /// librdkafka takes a higher minimum for a broker that has no Produce. Source: Kafka `ApiKeys.toApiVersion`.
+    /// Returns the oldest version to advertise. For Produce this is 0, although versions 0 to 2 are rejected:
+    /// old versions of librdkafka treat a higher minimum as a broker without Produce. Source: Kafka
+    /// `ApiKeys.toApiVersion`.
     #[must_use]
     pub fn advertised_min_version(self) -> i16 {
         if self == Self::Produce { 0 } else { self.min_version() }
     }
 
-    /// Whether `version` exists.
+    /// Returns `true` if `version` exists.
     #[must_use]
     pub fn has_version(self, version: i16) -> bool {
         self.api().versions.contains(&version)
     }
 
-    /// First version with compact lengths and tagged fields.
+    /// Returns the first version with compact lengths and tagged fields.
     #[must_use]
     pub fn flexible_from(self) -> Option<i16> {
         self.api().flexible_from
     }
 
-    /// Whether `version` has compact lengths and tagged fields.
+    /// Returns `true` if `version` has compact lengths and tagged fields.
     #[must_use]
     pub fn is_flexible(self, version: i16) -> bool {
         self.flexible_from().is_some_and(|from| version >= from)
     }
 
-    /// Version of the header in front of a request of `version`.
+    /// Returns the header version for a request of `version`.
     #[must_use]
     pub fn request_header_version(self, version: i16) -> i16 {
         if self.is_flexible(version) { 2 } else { 1 }
     }
 
-    /// Version of the header in front of a response of `version`. ApiVersions always has 0: a client that does not know
-    /// yet what the broker speaks must be able to read it (KIP-511).
+    /// Returns the header version for a response of `version`. ApiVersions always uses 0, because the client
+    /// must be able to read the response before it knows the broker's versions (KIP-511).
     #[must_use]
     pub fn response_header_version(self, version: i16) -> i16 {
         i16::from(self != Self::ApiVersions && self.is_flexible(version))
     }
 
-    /// The listeners that serve the API.
+    /// Returns the listeners that serve the API.
     #[must_use]
     pub fn listeners(self) -> &'static [Listener] {
         self.api().listeners
     }
 
-    /// Whether `listener` serves the API.
+    /// Returns `true` if `listener` serves the API.
     #[must_use]
     pub fn is_served_on(self, listener: Listener) -> bool {
         self.listeners().contains(&listener)
     }
 
-    /// Whether a broker passes the request on to the active controller.
+    /// Returns `true` if a broker forwards the request to the active controller.
     #[must_use]
     pub fn is_forwardable(self) -> bool {
         self.api().is_forwardable
     }
 
-    /// Whether only nodes of the cluster may send the request.
+    /// Returns `true` if only nodes of the cluster may send the request.
     #[must_use]
     pub fn is_cluster_action(self) -> bool {
         self.api().is_cluster_action
     }
 
-    /// Kafka's name of the API.
+    /// Returns Kafka's name for the API.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.api().name
@@ -150,20 +151,20 @@ const BROKER: &[Listener] = &[Listener::Broker];
 const CONTROLLER: &[Listener] = &[Listener::Controller];
 const BOTH: &[Listener] = &[Listener::Broker, Listener::Controller];
 
-/// Whether a request is forwarded, and whether it is for nodes of the cluster only.
-struct Use {
+/// The forwarding and `ClusterAction` flags of an API.
+struct ApiFlags {
     is_forwardable: bool,
     is_cluster_action: bool,
 }
 
-const PLAIN: Use = Use { is_forwardable: false, is_cluster_action: false };
-const FORWARDABLE: Use = Use { is_forwardable: true, is_cluster_action: false };
-const CLUSTER_ACTION: Use = Use { is_forwardable: false, is_cluster_action: true };
-const FORWARDABLE_CLUSTER_ACTION: Use = Use { is_forwardable: true, is_cluster_action: true };
+const PLAIN: ApiFlags = ApiFlags { is_forwardable: false, is_cluster_action: false };
+const FORWARDABLE: ApiFlags = ApiFlags { is_forwardable: true, is_cluster_action: false };
+const CLUSTER_ACTION: ApiFlags = ApiFlags { is_forwardable: false, is_cluster_action: true };
+const FORWARDABLE_CLUSTER_ACTION: ApiFlags = ApiFlags { is_forwardable: true, is_cluster_action: true };
 
 macro_rules! api_table {
     ($($name:ident = $key:literal, $module:ident::$request:ident, $listeners:ident, $use:ident, $in_4_3:expr;)*) => {
-        /// An API, by its key on the wire.
+        /// A Kafka API, identified by its key on the wire.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[repr(i16)]
         pub enum ApiKey {$(
@@ -172,10 +173,10 @@ macro_rules! api_table {
         )*}
 
         impl ApiKey {
-            /// Every API, by ascending key.
+            /// All APIs, in ascending key order.
             pub const ALL: &'static [Self] = &[$(Self::$name),*];
 
-            /// The API's row of the table.
+            /// Returns this API's row of the table.
             #[must_use]
             pub fn api(self) -> &'static Api {
                 match self {$(
@@ -210,7 +211,7 @@ macro_rules! api_table {
     };
 }
 
-// Name, key, request, listeners, use, newest version in Kafka 4.3.
+// Columns: name, key, request type, listeners, flags, newest version in Kafka 4.3.
 #[rustfmt::skip]
 api_table! {
     Produce = 0, produce_request::ProduceRequest, BROKER, PLAIN, Some(13);
@@ -311,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_ascend_and_are_those_that_try_from_knows() {
+    fn keys_are_sorted_and_match_try_from() {
         for pair in ApiKey::ALL.windows(2) {
             assert!(pair[0] < pair[1]);
         }
@@ -327,7 +328,7 @@ mod tests {
     }
 
     #[test]
-    fn header_versions_follow_flexibility_except_for_the_answer_to_api_versions() {
+    fn header_versions_follow_flexibility_except_for_api_versions_response() {
         assert_eq!(
             (ApiKey::Produce.request_header_version(8), ApiKey::Produce.response_header_version(8)),
             (1, 0)

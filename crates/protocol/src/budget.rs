@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-/// Usage counter of one resource, in the resource's own unit (bytes, sessions, file descriptors). Clones share the counter.
+/// Usage counter of one resource, in the resource's own unit (bytes, sessions, file descriptors). Clones
+/// share the counter.
 ///
 /// The limit is an argument of each reservation, so a dynamic config change applies at once.
 #[derive(Clone, Debug, Default)]
@@ -25,7 +26,8 @@ impl Budget {
         reservation.try_resize(amount, limit).then_some(reservation)
     }
 
-    /// Reserves `amount` regardless of any limit, for usage that cannot be rejected (such as state loaded from a log).
+    /// Reserves `amount` regardless of any limit, for usage that cannot be rejected (such as state loaded
+    /// from a log).
     #[must_use]
     pub fn reserve(&self, amount: usize) -> Reservation {
         let mut reservation = Reservation { budget: self.clone(), amount: 0 };
@@ -48,8 +50,8 @@ impl Reservation {
         self.amount
     }
 
-    /// Changes the reserved amount. Returns `false`, and changes nothing, if growing would take usage above `limit`.
-    /// Shrinking always succeeds.
+    /// Changes the reserved amount. Returns `false`, and changes nothing, if growing would take usage above
+    /// `limit`. Shrinking always succeeds.
     #[must_use]
     pub fn try_resize(&mut self, amount: usize, limit: usize) -> bool {
         if amount <= self.amount {

@@ -1,56 +1,57 @@
-//! THE error table: every code that a response can carry, with what a client should do about it.
+//! The error table: every error code that a response can carry, and whether a client should retry.
 //!
-//! Source: Kafka 4.3.1 and 4.4.0 `Errors`. The texts are Kafka's defaults, which travel in error message fields.
+//! Source: Kafka 4.3.1 and 4.4.0 `Errors`. The texts are Kafka's default messages, which are sent in error
+//! message fields.
 
 use std::fmt;
 
-/// An error code of the wire. Codes from 134 on are new in Kafka 4.4.
+/// A Kafka error code. Codes from 134 up are new in Kafka 4.4.
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ErrorCode(pub i16);
 
-/// Whether a client should try again.
+/// The retry policy for an error code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retry {
     /// The same request will fail again.
     Never,
     /// The same request may succeed later.
     Later,
-    /// The same request may succeed after a look at fresh metadata, or for the coordinator.
+    /// The same request may succeed after refreshing the metadata or finding the coordinator again.
     AfterRefresh,
 }
 
 impl ErrorCode {
-    /// Kafka's name of the code; `UNKNOWN` for a code that is not in the table.
+    /// Returns Kafka's name for the code, or `UNKNOWN` if the code is not in the table.
     #[must_use]
     pub fn name(self) -> &'static str {
         self.row().map_or("UNKNOWN", |row| row.name)
     }
 
-    /// Kafka's default text for the code.
+    /// Returns Kafka's default message for the code.
     #[must_use]
     pub fn message(self) -> &'static str {
         self.row().map_or("unknown error code", |row| row.message)
     }
 
-    /// Whether a client should try again. A code that is not in the table counts as `Never`.
+    /// Returns the retry policy. A code that is not in the table is never retried.
     #[must_use]
     pub fn retry(self) -> Retry {
         self.row().map_or(Retry::Never, |row| row.retry)
     }
 
-    /// Whether the same request may succeed later.
+    /// Returns `true` if the same request may succeed later.
     #[must_use]
     pub fn is_retriable(self) -> bool {
         self.retry() != Retry::Never
     }
 
-    /// Whether this is anything but [`ErrorCode::NONE`].
+    /// Returns `true` for every code except [`ErrorCode::NONE`].
     #[must_use]
     pub fn is_error(self) -> bool {
         self != Self::NONE
     }
 
-    /// Every code of the table, ascending.
+    /// Returns all codes of the table in ascending order.
     pub fn all() -> impl Iterator<Item = Self> {
         TABLE.iter().map(|row| row.code)
     }
@@ -95,7 +96,7 @@ struct Row {
     message: &'static str,
 }
 
-/// The table has no gaps from this code on.
+/// The lowest code. The table is contiguous from here, so it can be indexed by code.
 const FIRST_CODE: i16 = -1;
 
 macro_rules! error_table {
@@ -258,7 +259,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_has_no_gaps() {
+    fn table_has_no_gaps() {
         for (index, code) in ErrorCode::all().enumerate() {
             assert_eq!(usize::try_from(code.0 + 1).unwrap(), index);
         }
@@ -266,7 +267,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_outside_the_table_have_no_name() {
+    fn unknown_codes_have_no_name() {
         for code in [i16::MIN, -2, 137, i16::MAX] {
             assert_eq!(ErrorCode(code).name(), "UNKNOWN");
             assert_eq!(ErrorCode(code).to_string(), format!("UNKNOWN({code})"));
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn retries_are_kafkas() {
+    fn retry_policies_match_kafka() {
         assert_eq!(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.retry(), Retry::AfterRefresh);
         assert_eq!(ErrorCode::CORRUPT_MESSAGE.retry(), Retry::Later);
         assert_eq!(ErrorCode::OFFSET_OUT_OF_RANGE.retry(), Retry::Never);

@@ -1,11 +1,12 @@
-//! A Fetch response, written part by part, whose record bytes stay where they are.
+//! Streaming encoder for Fetch responses that does not copy the record bytes.
 //!
 //! ```text
 //! head bytes   |         | more head bytes |         | ...
 //!              ^ splice 0: records of      ^ splice 1
 //!                the first partition
 //! ```
-//! The host sends the head up to a splice, then as many bytes of records as it says (by `sendfile`), and so on.
+//! The host sends the encoded bytes up to a splice, then the splice's record bytes (with `sendfile`), and
+//! repeats.
 
 use crate::message::Message;
 use crate::messages::fetch_response::{
@@ -15,19 +16,20 @@ use crate::messages::fetch_response::{
 use crate::types::Uuid;
 use crate::wire::Writer;
 
-/// A place in the written bytes where record bytes from elsewhere belong. There is one for each partition that has any,
-/// in the order of the partitions.
+/// A position in the encoded bytes at which the host inserts record bytes. Every partition with records has
+/// one splice, in partition order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Splice {
-    /// Position in the writer's bytes.
+    /// Byte position in the writer.
     pub at: usize,
     /// Size in bytes of the records.
     pub size: usize,
-    /// How manieth partition of the response this is, counted from 0 over all topics.
+    /// Zero-based index of the partition in the response, counted across all topics.
     pub partition: usize,
 }
 
-/// Writes a Fetch response. Topics and partitions must be as many as announced: this is asserted.
+/// Encoder for a Fetch response. Panics if the number of topics or partitions differs from the declared
+/// count.
 #[derive(Debug)]
 pub struct FetchResponseEncoder<'w> {
     writer: &'w mut Writer,
@@ -38,19 +40,19 @@ pub struct FetchResponseEncoder<'w> {
     partitions_written: usize,
 }
 
-/// What stands in front of the topics.
+/// The fields of a Fetch response that precede the topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FetchResponseHead {
-    /// How long the client is held back, in milliseconds.
+    /// Throttle time in milliseconds.
     pub throttle_time_ms: i32,
-    /// The error of the whole request.
+    /// The top-level error code.
     pub error_code: i16,
-    /// The fetch session; 0 for none.
+    /// The fetch session id, or 0 without a session.
     pub session_id: i32,
 }
 
 impl<'w> FetchResponseEncoder<'w> {
-    /// Begins a response of `version` with `topic_count` topics, at the end of `writer`. `splices` is cleared.
+    /// Starts a response of `version` with `topic_count` topics at the end of `writer`. Clears `splices`.
     pub fn new(
         writer: &'w mut Writer,
         splices: &'w mut Vec<Splice>,
@@ -70,11 +72,11 @@ impl<'w> FetchResponseEncoder<'w> {
         Self { writer, splices, version, topics_left: topic_count, partitions_left: 0, partitions_written: 0 }
     }
 
-    /// Begins the next topic, of which `partition_count` partitions follow. Up to version 12 the name is written, from
-    /// 13 the id.
+    /// Starts the next topic, which has `partition_count` partitions. Versions up to 12 write the name, later
+    /// ones the id.
     pub fn topic(&mut self, name: &str, topic_id: Uuid, partition_count: usize) {
-        assert_eq!(self.partitions_left, 0, "the topic before is not complete");
-        assert!(self.topics_left > 0, "more topics than announced");
+        assert_eq!(self.partitions_left, 0, "previous topic is incomplete");
+        assert!(self.topics_left > 0, "more topics than declared");
         self.topics_left -= 1;
         if self.version <= 12 {
             self.writer.string(name);
@@ -88,10 +90,11 @@ impl<'w> FetchResponseEncoder<'w> {
         }
     }
 
-    /// Writes a partition, whose records take `records_size` bytes and come from elsewhere: `partition.records` is not
-    /// looked at. No records are written as empty, never as null: librdkafka would not see the partition's end.
+    /// Writes a partition with a splice of `records_size` bytes. `partition.records` is ignored. Absent
+    /// records are written as empty, never as null, because librdkafka would not detect the end of the
+    /// partition.
     pub fn partition(&mut self, partition: &PartitionData, records_size: usize) {
-        assert!(self.partitions_left > 0, "more partitions than announced");
+        assert!(self.partitions_left > 0, "more partitions than declared");
         self.partitions_left -= 1;
         self.partition_head(partition);
         self.writer.length(Some(records_size));
@@ -149,12 +152,13 @@ impl<'w> FetchResponseEncoder<'w> {
         }
     }
 
-    /// Ends the response. Gives the bytes of records that belong into it, for the frame's length.
+    /// Finishes the response. Returns the total size of the spliced records in bytes, which counts toward the
+    /// frame length.
     pub fn finish(self, node_endpoints: &[NodeEndpoint]) -> usize {
         assert_eq!(
             (self.topics_left, self.partitions_left),
             (0, 0),
-            "fewer topics or partitions than announced"
+            "fewer topics or partitions than declared"
         );
         if self.version >= 16 && !node_endpoints.is_empty() {
             self.writer.unsigned_varint(1);
@@ -173,7 +177,7 @@ mod tests {
     use super::*;
     use crate::fuzzing::{Arbitrary, Random};
 
-    /// The response as the encoder writes it, with the records put in.
+    /// Encodes `response` with the streaming encoder and inserts the records at the splices.
     fn streamed(response: &FetchResponse, version: i16) -> Vec<u8> {
         let (mut writer, mut splices) = (Writer::new(), Vec::new());
         writer.raw(b"head");
@@ -208,7 +212,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_streamed_is_what_the_owned_message_encodes() {
+    fn streamed_bytes_match_owned_message() {
         let mut random = Random::new(5);
         for version in FetchResponse::VERSIONS {
             for _ in 0..200 {

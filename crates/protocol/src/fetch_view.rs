@@ -1,7 +1,7 @@
-//! A Fetch request, read in place: only strings that are not UTF-8 are copied.
+//! Zero-copy view of a Fetch request. Only strings with malformed UTF-8 are copied.
 //!
-//! [`FetchView::new`] walks the whole body once and refuses what is malformed. The iterators then walk the same bytes
-//! again.
+//! [`FetchView::new`] validates the whole body once and rejects a malformed request. The iterators then
+//! decode the same bytes again.
 
 use std::borrow::Cow;
 
@@ -14,7 +14,7 @@ use crate::wire::{DecodeError, Reader};
 const SESSION_VERSION: i16 = 7;
 /// First version with the consumer's rack.
 const RACK_VERSION: i16 = 11;
-/// First version that names topics by id.
+/// First version that identifies topics by id.
 const TOPIC_ID_VERSION: i16 = 13;
 /// First version with the replica's id and epoch in a tagged field.
 const REPLICA_STATE_VERSION: i16 = 15;
@@ -22,21 +22,21 @@ const REPLICA_STATE_VERSION: i16 = 15;
 /// The body of a Fetch request of version 4 or later.
 #[derive(Clone, Debug)]
 pub struct FetchView<'a> {
-    /// The cluster that the fetcher believes to be in: set by followers of the metadata log.
+    /// The fetcher's cluster id. Set by followers of the metadata log.
     pub cluster_id: Option<Cow<'a, str>>,
     /// The follower's broker id; -1 for a consumer.
     pub replica_id: i32,
     /// The follower's broker epoch; -1 if not known.
     pub replica_epoch: i64,
-    /// How long to wait for `min_bytes`, in milliseconds.
+    /// Maximum time to wait for `min_bytes`, in milliseconds.
     pub max_wait_ms: i32,
-    /// Fewest bytes to answer with before the wait is over.
+    /// Minimum number of bytes to return before `max_wait_ms` has passed.
     pub min_bytes: i32,
-    /// Most bytes to answer with, if no single batch is larger.
+    /// Maximum number of bytes to return, unless a single batch is larger.
     pub max_bytes: i32,
-    /// 0: all records; 1: only those of committed transactions.
+    /// 0 for `read_uncommitted`, 1 for `read_committed`.
     pub isolation_level: i8,
-    /// The fetch session; 0 for none yet.
+    /// The fetch session id, or 0 without a session.
     pub session_id: i32,
     /// The session's epoch; 0 for a new session, -1 for none.
     pub session_epoch: i32,
@@ -47,7 +47,8 @@ pub struct FetchView<'a> {
 }
 
 impl<'a> FetchView<'a> {
-    /// Reads the request whose body begins at `body_start` of `frame`. Trailing bytes are ignored, as in Kafka.
+    /// Decodes the request whose body starts at `body_start` in `frame`. Trailing bytes are ignored, as in
+    /// Kafka.
     pub fn new(frame: &'a [u8], body_start: usize, version: i16) -> Result<Self, DecodeError> {
         if !FetchRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: FetchRequest::NAME, version });
@@ -99,20 +100,20 @@ impl<'a> FetchView<'a> {
         Ok(())
     }
 
-    /// The topics to fetch or to add to the session, in the request's order.
+    /// Returns the topics to fetch or to add to the session, in request order.
     #[must_use]
     pub fn topics(&self) -> FetchTopics<'a> {
         self.topics.clone()
     }
 
-    /// The topics to remove from the session.
+    /// Returns the topics to remove from the session.
     #[must_use]
     pub fn forgotten_topics(&self) -> ForgottenTopics<'a> {
         self.forgotten_topics.clone()
     }
 }
 
-/// The topic's name or id: one of the two, by version.
+/// Reads the topic name or the topic id, depending on `version`.
 fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<(Cow<'a, str>, Uuid), DecodeError> {
     match version >= TOPIC_ID_VERSION {
         true => Ok((Cow::Borrowed(""), reader.uuid()?)),
@@ -120,10 +121,10 @@ fn read_topic<'a>(reader: &mut Reader<'a>, version: i16) -> Result<(Cow<'a, str>
     }
 }
 
-macro_rules! walked_iterator {
-    ($iterator:ident gives $item:ty) => {
+macro_rules! validated_iterator {
+    ($iterator:ident yields $item:ty) => {
         impl<'a> $iterator<'a> {
-            /// Walks to the end: gives the reader of what follows.
+            /// Validates all remaining elements and returns a reader positioned after them.
             fn end(&self) -> Result<Reader<'a>, DecodeError> {
                 let mut walk = self.clone();
                 while walk.left > 0 {
@@ -140,7 +141,7 @@ macro_rules! walked_iterator {
                 if self.left == 0 {
                     return None;
                 }
-                // The whole body was walked before: no error is left.
+                // `FetchView::new` has validated the body, so this cannot fail.
                 self.read().ok()
             }
 
@@ -161,7 +162,7 @@ pub struct FetchTopics<'a> {
     version: i16,
 }
 
-walked_iterator!(FetchTopics gives FetchTopicView<'a>);
+validated_iterator!(FetchTopics yields FetchTopicView<'a>);
 
 impl<'a> FetchTopics<'a> {
     fn read(&mut self) -> Result<FetchTopicView<'a>, DecodeError> {
@@ -186,7 +187,7 @@ pub struct FetchTopicView<'a> {
 }
 
 impl<'a> FetchTopicView<'a> {
-    /// The topic's partitions, in the request's order.
+    /// Returns the topic's partitions in request order.
     #[must_use]
     pub fn partitions(&self) -> FetchPartitions<'a> {
         self.partitions.clone()
@@ -201,12 +202,12 @@ pub struct FetchPartitions<'a> {
     version: i16,
 }
 
-walked_iterator!(FetchPartitions gives FetchPartition);
+validated_iterator!(FetchPartitions yields FetchPartition);
 
 impl FetchPartitions<'_> {
     fn read(&mut self) -> Result<FetchPartition, DecodeError> {
         self.left -= 1;
-        // It holds numbers only, and allocates nothing.
+        // `FetchPartition` has only fixed-size fields, so decoding it does not allocate.
         FetchPartition::decode(&mut self.reader, self.version)
     }
 }
@@ -219,7 +220,7 @@ pub struct ForgottenTopics<'a> {
     version: i16,
 }
 
-walked_iterator!(ForgottenTopics gives ForgottenTopicView<'a>);
+validated_iterator!(ForgottenTopics yields ForgottenTopicView<'a>);
 
 impl<'a> ForgottenTopics<'a> {
     fn read(&mut self) -> Result<ForgottenTopicView<'a>, DecodeError> {
@@ -239,12 +240,12 @@ pub struct ForgottenTopicView<'a> {
     pub topic: Cow<'a, str>,
     /// The topic's id from version 13, else zero.
     pub topic_id: Uuid,
-    /// Four bytes each.
+    /// Partition indexes, four bytes each.
     partitions: &'a [u8],
 }
 
 impl<'a> ForgottenTopicView<'a> {
-    /// The indexes of the partitions.
+    /// Returns the partition indexes.
     pub fn partitions(&self) -> impl ExactSizeIterator<Item = i32> + use<'a> {
         let (indexes, _) = self.partitions.as_chunks::<4>();
         indexes.iter().map(|index| i32::from_be_bytes(*index))
@@ -257,7 +258,7 @@ mod tests {
     use crate::fuzzing::{Arbitrary, Random};
     use crate::messages::fetch_request::{FetchTopic, ForgottenTopic};
 
-    /// What the view shows, as the owned message.
+    /// Converts the view to the owned message.
     fn owned(view: &FetchView<'_>, version: i16) -> FetchRequest {
         let topic = |topic: FetchTopicView<'_>| FetchTopic {
             topic: topic.topic.to_string(),
@@ -288,7 +289,7 @@ mod tests {
     }
 
     #[test]
-    fn the_view_shows_what_the_owned_message_holds() {
+    fn view_matches_owned_message() {
         let mut random = Random::new(3);
         for version in FetchRequest::VERSIONS {
             for _ in 0..200 {
@@ -301,7 +302,7 @@ mod tests {
     }
 
     #[test]
-    fn the_view_refuses_what_the_owned_message_refuses() {
+    fn view_rejects_same_input_as_owned_message() {
         let mut random = Random::new(4);
         for version in FetchRequest::VERSIONS {
             for _ in 0..300 {
@@ -310,7 +311,7 @@ mod tests {
                 let view = FetchView::new(&frame, 0, version);
                 let message = FetchRequest::decode(&mut Reader::new(&frame), version);
                 if matches!(message, Err(DecodeError::OverBudget { .. })) {
-                    continue; // The view takes no memory.
+                    continue; // The view does not allocate, so it has no budget.
                 }
                 assert_eq!(view.map(|view| owned(&view, version)), message, "version {version}: {frame:?}");
             }

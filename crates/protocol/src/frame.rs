@@ -1,4 +1,4 @@
-//! Frames: the length in front of every request and response, and the headers behind it.
+//! Request and response framing: the length prefix and the headers that follow it.
 //!
 //! ```text
 //! size i32 | header | body        size counts header and body
@@ -12,28 +12,29 @@ use crate::messages::request_header::RequestHeader;
 use crate::messages::response_header::ResponseHeader;
 use crate::wire::{DecodeError, Reader, Writer};
 
-/// Bytes of the length in front of a frame.
+/// Size of the length prefix in bytes.
 pub const FRAME_LENGTH_SIZE: usize = 4;
-/// The least size of a request: key, version, correlation id and a null client id.
+/// Minimum size of a request in bytes: API key, version, correlation id and a null client id.
 pub const REQUEST_SIZE_MIN: usize = 10;
 
-/// A length that no frame may have. The connection is closed, as Kafka does (`NetworkReceive`).
+/// An invalid frame length. The broker closes the connection, as Kafka does (`NetworkReceive`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameLengthError {
     /// Too small to hold a header, or negative.
     #[error("frame of {0} bytes holds no header")]
     TooSmall(i32),
-    /// More than the listener takes.
+    /// Larger than the listener accepts.
     #[error("frame of {size} bytes is larger than {size_max}")]
     TooLarge {
-        /// The claimed size in bytes.
+        /// The declared size in bytes.
         size: i32,
-        /// The largest size in bytes that is taken.
+        /// The maximum accepted size in bytes.
         size_max: usize,
     },
 }
 
-/// The size in bytes of the request behind the length `prefix`, at most `size_max` (`socket.request.max.bytes`).
+/// Decodes the length `prefix` of a request and returns the request's size in bytes. `size_max` is
+/// `socket.request.max.bytes`.
 pub fn request_size(prefix: [u8; FRAME_LENGTH_SIZE], size_max: usize) -> Result<usize, FrameLengthError> {
     let claimed = i32::from_be_bytes(prefix);
     let size = usize::try_from(claimed).map_err(|_| FrameLengthError::TooSmall(claimed))?;
@@ -46,51 +47,54 @@ pub fn request_size(prefix: [u8; FRAME_LENGTH_SIZE], size_max: usize) -> Result<
     Ok(size)
 }
 
-/// A request's header, read without copying.
+/// Zero-copy view of a request header.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestHead<'a> {
-    /// The API.
+    /// The API key.
     pub api_key: ApiKey,
-    /// Version of the body. It exists, except for ApiVersions: see [`RequestHead::is_version_known`].
+    /// Version of the body. Always a supported version, except for ApiVersions: see
+    /// [`RequestHead::is_version_known`].
     pub api_version: i16,
-    /// To be repeated in the response.
+    /// The id that the response must echo.
     pub correlation_id: i32,
-    /// Name of the client, for quotas and logs.
+    /// The client id, for quotas and logs.
     pub client_id: Option<Cow<'a, str>>,
-    /// Where in the frame the body begins, in bytes.
+    /// Byte position of the body in the frame.
     pub body_start: usize,
 }
 
 impl RequestHead<'_> {
-    /// Whether the body can be read. An ApiVersions request of an unknown version must be answered in version 0, with
-    /// `UNSUPPORTED_VERSION` and the range of ApiVersions alone (KIP-511).
+    /// Returns `true` if the body can be decoded. The response to an ApiVersions request of an unknown
+    /// version must use version 0 and contain `UNSUPPORTED_VERSION` and only the version range of ApiVersions
+    /// itself (KIP-511).
     #[must_use]
     pub fn is_version_known(&self) -> bool {
         self.api_key.has_version(self.api_version)
     }
 }
 
-/// Why a frame is no request. The connection is closed, as Kafka does.
+/// An invalid request header. The broker closes the connection, as Kafka does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RequestHeadError {
-    /// A key that no API has.
+    /// The API key is unknown.
     #[error("api key {0} is unknown")]
     UnknownApi(i16),
-    /// A version that the API does not have.
+    /// The API does not have this version.
     #[error("{api_key} has no version {version}")]
     UnsupportedVersion {
-        /// The API.
+        /// The API key.
         api_key: ApiKey,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// Bytes that are no header.
+    /// The header cannot be decoded.
     #[error(transparent)]
     Malformed(#[from] DecodeError),
 }
 
-/// Reads the header at the front of a request's `frame` (without its length). Allocates only for a client id that
-/// is not UTF-8. Unknown tagged fields are skipped, at most [`TAGGED_FIELDS_MAX`](crate::wire::TAGGED_FIELDS_MAX) of them.
+/// Decodes the header at the start of `frame`, which excludes the length prefix. Allocates only for a client
+/// id with malformed UTF-8. Skips up to [`TAGGED_FIELDS_MAX`](crate::wire::TAGGED_FIELDS_MAX) unknown tagged
+/// fields.
 pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadError> {
     let mut reader = Reader::new(frame);
     let key = reader.i16()?;
@@ -106,17 +110,17 @@ pub fn decode_request_head(frame: &[u8]) -> Result<RequestHead<'_>, RequestHeadE
     Ok(RequestHead { api_key, api_version, correlation_id, client_id, body_start: reader.position() })
 }
 
-/// A frame that is being written: where its length stands.
+/// Position of the length prefix of a frame that is being written.
 #[derive(Clone, Copy, Debug)]
 #[must_use = "a frame must be ended"]
 pub struct FrameStart(usize);
 
-/// A frame that came out larger than its length can say: over 2 GiB.
+/// Error for a frame whose size does not fit the length prefix (over 2 GiB).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("frame of {0} bytes is larger than its length can say")]
+#[error("frame of {0} bytes exceeds the maximum frame size")]
 pub struct FrameTooLong(pub usize);
 
-/// Begins a request: room for the length, then the header. The body is written next.
+/// Starts a request: reserves the length prefix and writes the header. The caller writes the body next.
 pub fn begin_request(
     writer: &mut Writer,
     api_key: ApiKey,
@@ -134,7 +138,7 @@ pub fn begin_request(
     start
 }
 
-/// Begins a response: room for the length, then the header. The body is written next.
+/// Starts a response: reserves the length prefix and writes the header. The caller writes the body next.
 pub fn begin_response(
     writer: &mut Writer,
     api_key: ApiKey,
@@ -152,7 +156,8 @@ fn begin_frame(writer: &mut Writer) -> FrameStart {
     start
 }
 
-/// Ends a frame: fills in its length. `out_of_line` are the bytes that belong to the frame but are sent from elsewhere.
+/// Finishes a frame by filling in its length. `out_of_line` is the number of bytes that belong to the frame
+/// but are not in `writer`, such as spliced records.
 pub fn end_frame(writer: &mut Writer, start: FrameStart, out_of_line: usize) -> Result<(), FrameTooLong> {
     let FrameStart(start) = start;
     let size = writer.len() - start - FRAME_LENGTH_SIZE + out_of_line;
@@ -161,7 +166,7 @@ pub fn end_frame(writer: &mut Writer, start: FrameStart, out_of_line: usize) -> 
     Ok(())
 }
 
-/// Reads the header at the front of a response; gives the correlation id. The body follows in `reader`.
+/// Decodes a response header and returns the correlation id. The body follows in `reader`.
 pub fn decode_response_head(
     reader: &mut Reader<'_>,
     api_key: ApiKey,
@@ -177,7 +182,7 @@ mod tests {
     use crate::wire::TAGGED_FIELDS_MAX;
 
     #[test]
-    fn only_lengths_that_hold_a_header_and_fit_the_listener_are_taken() {
+    fn request_size_must_be_within_bounds() {
         assert_eq!(request_size(100i32.to_be_bytes(), 100), Ok(100));
         assert_eq!(request_size(10i32.to_be_bytes(), 100), Ok(10));
         for length in [i32::MIN, -1, 0, 9] {
@@ -189,7 +194,7 @@ mod tests {
         }
     }
 
-    /// Key, version, correlation id 7, client id "me", then `rest`.
+    /// Builds a frame with correlation id 7 and client id "me", followed by `rest`.
     fn frame(key: i16, version: i16, rest: &[u8]) -> Vec<u8> {
         let mut frame = [key.to_be_bytes(), version.to_be_bytes()].concat();
         frame.extend([0, 0, 0, 7, 0, 2, b'm', b'e']);
@@ -198,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn the_header_is_read_up_to_the_body() {
+    fn header_is_decoded_up_to_body() {
         let head = |api_key, api_version, body_start| RequestHead {
             api_key,
             api_version,
@@ -214,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn unknown_keys_and_versions_are_refused_except_for_api_versions() {
+    fn unknown_keys_and_versions_are_rejected_except_for_api_versions() {
         assert_eq!(decode_request_head(&frame(4, 0, &[])), Err(RequestHeadError::UnknownApi(4)));
         let error = RequestHeadError::UnsupportedVersion { api_key: ApiKey::Produce, version: 2 };
         assert_eq!(decode_request_head(&frame(0, 2, &[])), Err(error));
@@ -226,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_tagged_field_counts_are_refused() {
+    fn forged_tagged_field_counts_are_rejected() {
         let count = TAGGED_FIELDS_MAX + 1;
         let mut many = vec![0x91, 0x4e];
         many.extend([0u8; 40_000]);
@@ -243,7 +248,7 @@ mod tests {
     }
 
     #[test]
-    fn what_begin_request_writes_is_what_decode_request_head_reads() {
+    fn request_header_round_trips() {
         let mut writer = Writer::new();
         for version in [8, 9] {
             let from = writer.len();
@@ -259,7 +264,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_counts_what_is_sent_from_elsewhere() {
+    fn frame_length_includes_out_of_line_bytes() {
         let mut writer = Writer::new();
         let start = begin_response(&mut writer, ApiKey::Fetch, 12, 7);
         end_frame(&mut writer, start, 1000).unwrap();

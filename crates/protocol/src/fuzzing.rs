@@ -1,4 +1,5 @@
-//! What tests, fuzzers and oracles need of every message: random values, and functions that take arbitrary bytes.
+//! Support for tests, fuzzers and oracles: random values of every message, and fuzz targets that accept
+//! arbitrary bytes.
 //!
 //! Only built for tests and with the feature `fuzzing`.
 
@@ -17,26 +18,26 @@ use std::ops::RangeInclusive;
 use crate::message::{Message, StoredRecord};
 use crate::wire::{DecodeError, Reader, Writer};
 
-/// A type of which random values can be made.
+/// A type that can generate random values.
 pub trait Arbitrary: Sized {
-    /// A random value that `version` can carry: fields that it does not have are at their default.
+    /// Returns a random value that `version` can encode. Fields that the version lacks have their default.
     fn arbitrary(random: &mut Random, version: i16) -> Self;
 }
 
-/// A message type as a value.
+/// Type-erased catalog entry for one message type.
 #[derive(Clone, Debug)]
 pub struct Entry {
-    /// Kafka's name.
+    /// Kafka's name for the message.
     pub name: &'static str,
     /// The record type, if it is a metadata record.
     pub metadata_type: Option<i16>,
-    /// The versions that exist.
+    /// The supported versions.
     pub versions: RangeInclusive<i16>,
-    /// Reads a message off the front of the bytes and drops it.
+    /// Decodes a message from the start of the bytes and discards it.
     pub decode: fn(&[u8], i16) -> Result<(), DecodeError>,
-    /// Reads a message that is all of the bytes, and writes it again.
+    /// Decodes a message that fills all of the bytes, and encodes it again.
     pub recode: fn(&[u8], i16) -> Result<Vec<u8>, DecodeError>,
-    /// Writes a random message.
+    /// Encodes a random message.
     pub random: fn(&mut Random, i16) -> Vec<u8>,
 }
 
@@ -56,7 +57,7 @@ impl Entry {
         Self { metadata_type: Some(M::RECORD_TYPE), ..Self::of::<M>() }
     }
 
-    /// The entry of the message with this name.
+    /// Returns the entry of the message called `name`.
     #[must_use]
     pub fn find(name: &str) -> Option<&'static Self> {
         CATALOG.iter().find(|entry| entry.name == name)
@@ -96,13 +97,13 @@ mod tests {
     }
 
     #[test]
-    fn every_message_is_here_in_every_version() {
+    fn catalog_has_every_message_and_version() {
         let versions: usize = CATALOG.iter().map(|entry| entry.versions.clone().count()).sum();
         assert_eq!((CATALOG.len(), versions), (278, 744));
     }
 
     #[test]
-    fn every_message_comes_back_from_its_bytes() {
+    fn every_message_round_trips() {
         for_all(|entry, version, random| {
             for _ in 0..20 {
                 let bytes = (entry.random)(random, version);
@@ -112,7 +113,7 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_message_is_refused() {
+    fn truncated_messages_are_rejected() {
         for_all(|entry, version, random| {
             let bytes = (entry.random)(random, version);
             for size in 0..bytes.len().min(200) {
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn bytes_behind_a_message_are_refused() {
+    fn trailing_bytes_are_rejected() {
         for_all(|entry, version, random| {
             let mut bytes = (entry.random)(random, version);
             let position = bytes.len();
@@ -133,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn versions_that_do_not_exist_are_refused() {
+    fn unsupported_versions_are_rejected() {
         for entry in &CATALOG {
             for version in [entry.versions.start() - 1, entry.versions.end() + 1] {
                 let error = DecodeError::UnsupportedVersion { message: entry.name, version };
@@ -153,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn mutated_messages_never_panic_and_come_back_the_same_if_they_are_read() {
+    fn mutated_messages_never_panic_and_round_trip_if_valid() {
         for target in TARGETS {
             let mut random = Random::new(8);
             for _ in 0..3000 {

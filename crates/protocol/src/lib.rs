@@ -1,6 +1,7 @@
-//! Kafka's wire bytes and stored records as values, and the vocabulary that every other crate speaks.
+//! Kafka's wire protocol and record formats, and the basic types that all other crates share.
 //!
-//! This crate does no I/O, and never sizes an allocation by a length that it has not checked against the bytes at hand.
+//! This crate does no I/O. It never sizes an allocation by a length that it has not checked against the
+//! available bytes.
 
 pub mod api;
 pub mod budget;

@@ -1,34 +1,34 @@
-//! What every message is able to do, and what the generated code of all of them shares.
+//! The traits that all messages implement, and helpers shared by the generated code.
 
 use std::ops::RangeInclusive;
 
 use crate::api::ApiKey;
 use crate::wire::{DecodeError, Reader, Writer};
 
-/// A message or stored record with versions.
+/// A versioned message or stored record.
 pub trait Message: Sized {
-    /// Kafka's name of the message.
+    /// Kafka's name for the message.
     const NAME: &'static str;
-    /// The versions that exist.
+    /// The supported versions.
     const VERSIONS: RangeInclusive<i16>;
     /// The first version with compact lengths and tagged fields.
     const FLEXIBLE_FROM: Option<i16>;
 
-    /// Reads the message in `version` off the front of `reader`. Unknown tagged fields are skipped and not kept; fields
-    /// that the version does not have get their default.
+    /// Decodes the message in `version` from `reader`. Unknown tagged fields are discarded, and fields that
+    /// the version lacks get their default.
     fn decode(reader: &mut Reader<'_>, version: i16) -> Result<Self, DecodeError>;
 
-    /// Writes the message in `version`, which must exist. Fields that the version does not have are left out; a null
-    /// where the version allows none is written as empty.
+    /// Encodes the message in `version`, which must be supported. Fields that the version lacks are omitted.
+    /// A null in a field that is not nullable in this version is written as empty.
     fn encode(&self, writer: &mut Writer, version: i16);
 
-    /// Whether `version` has compact lengths and tagged fields.
+    /// Returns `true` if `version` has compact lengths and tagged fields.
     #[must_use]
     fn is_flexible(version: i16) -> bool {
         Self::FLEXIBLE_FROM.is_some_and(|from| version >= from)
     }
 
-    /// Reads a message that is all of `bytes`, without the limits for untrusted requests.
+    /// Decodes a message that fills all of `bytes`, without the limits for untrusted requests.
     fn from_bytes(bytes: &[u8], version: i16) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes).trusted();
         let message = Self::decode(&mut reader, version)?;
@@ -36,7 +36,7 @@ pub trait Message: Sized {
         Ok(message)
     }
 
-    /// The message in `version` as bytes.
+    /// Encodes the message in `version` into a new vector.
     #[must_use]
     fn to_vec(&self, version: i16) -> Vec<u8> {
         let mut writer = Writer::new();
@@ -45,29 +45,30 @@ pub trait Message: Sized {
     }
 }
 
-/// A request's body.
+/// The body of a request.
 pub trait Request: Message {
-    /// The API.
+    /// The API of the request.
     const API_KEY: ApiKey;
     /// Whether the newest version is hidden unless `unstable.api.versions.enable` is set.
     const IS_NEWEST_UNSTABLE: bool;
-    /// What answers it, in the same version.
+    /// The response type. A response uses the version of its request.
     type Response: Response;
 }
 
-/// A response's body.
+/// The body of a response.
 pub trait Response: Message {
-    /// The API.
+    /// The API of the response.
     const API_KEY: ApiKey;
 }
 
-/// A record of an internal topic, or one half of it.
+/// A record of an internal topic, or the key or value of one.
 pub trait StoredRecord: Message {
-    /// The number that tells records of one topic apart; a coordinator record's key and value have the same.
+    /// The type number, unique within the topic. The key and the value of a coordinator record share one
+    /// number.
     const RECORD_TYPE: i16;
 }
 
-/// Checks the version and chooses the form: every message's `decode` begins so.
+/// Checks `version` and selects the classic or flexible encoding. Every generated `decode` calls this first.
 pub(crate) fn begin_decode<M: Message>(reader: &mut Reader<'_>, version: i16) -> Result<(), DecodeError> {
     if !M::VERSIONS.contains(&version) {
         return Err(DecodeError::UnsupportedVersion { message: M::NAME, version });
@@ -76,7 +77,7 @@ pub(crate) fn begin_decode<M: Message>(reader: &mut Reader<'_>, version: i16) ->
     Ok(())
 }
 
-/// Chooses the form: every message's `encode` begins so.
+/// Selects the classic or flexible encoding. Every generated `encode` calls this first.
 pub(crate) fn begin_encode<M: Message>(writer: &mut Writer, version: i16) {
     debug_assert!(M::VERSIONS.contains(&version), "{} has no version {version}", M::NAME);
     writer.set_flexible(M::is_flexible(version));
@@ -85,7 +86,8 @@ pub(crate) fn begin_encode<M: Message>(writer: &mut Writer, version: i16) {
 /// Version of the frame around metadata and remote log metadata records.
 const FRAME_VERSION: u32 = 1;
 
-/// Reads the frame of a metadata record: gives record type and version; the body follows.
+/// Decodes the frame of a metadata record and returns the record type and version. The body follows in
+/// `reader`.
 ///
 /// Source: Kafka `AbstractApiMessageSerde`.
 pub fn decode_frame(reader: &mut Reader<'_>) -> Result<(i16, i16), DecodeError> {
@@ -106,7 +108,7 @@ pub fn decode_frame(reader: &mut Reader<'_>) -> Result<(i16, i16), DecodeError> 
     Ok((record_type, version))
 }
 
-/// Writes the frame of a metadata record, to which the body in `version` is to be appended.
+/// Encodes the frame of a metadata record. The caller appends the body in `version`.
 pub fn encode_frame(writer: &mut Writer, record_type: i16, version: i16) {
     writer.unsigned_varint(FRAME_VERSION);
     writer.unsigned_varint(record_type.cast_unsigned().into());

@@ -1,70 +1,70 @@
-//! Deliberate bugs, which the simulation of a cluster must find: each breaks one promise to a client.
+//! Planted bugs that the cluster simulation must detect. Each one violates a guarantee to clients.
 //!
-//! They are compiled in by the feature `planted-bugs` only; without it [`has_bug`] is false at compile time. A planted bug holds for
-//! the thread that planted it: the one on which the simulated cluster runs. That is the only state of this kind in the core, and it is
-//! here, at the bottom, so that every crate can have bugs.
+//! They are active only with the feature `planted-bugs`; without it, [`has_bug`] is `false` at compile time.
+//! A bug applies to the thread that planted it, which is the thread that runs the simulated cluster. This is
+//! the only global state of its kind in the core. It is in the lowest crate so that every crate can use it.
 
-/// A promise that is broken.
+/// A planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Bug {
-    /// Writes are acknowledged, and coordinators answer, before they are on the disk.
+    /// Writes are acknowledged, and coordinators respond, before the records are synced.
     AcknowledgeUnsynced,
-    /// A failed sync counts as one that went well.
+    /// A failed sync is treated as successful.
     IgnoreFailedSync,
-    /// New files are not synced into their directory.
+    /// The directory is not synced after a file is created.
     ForgetDirectorySync,
-    /// The control plane answers before its records are committed.
-    AnswerBeforeCommit,
-    /// A batch that was sent again is written again.
+    /// The control plane responds before its records are committed.
+    RespondBeforeCommit,
+    /// A retried batch is appended again instead of being detected as a duplicate.
     WriteDuplicates,
-    /// A log forgets its producers when it is opened after a crash.
+    /// A log loses its producer state when it is opened after a crash.
     ForgetProducers,
-    /// Readers of what is committed see transactions that are open.
+    /// `read_committed` consumers read beyond the last stable offset.
     ReadBeyondStable,
-    /// Readers are not told which transactions were aborted.
+    /// Fetch responses omit the aborted transactions.
     HideAborted,
     /// One partition of a transaction gets no marker.
     LoseMarker,
-    /// A transaction is ended by whoever asks, in whatever epoch.
+    /// EndTxn is accepted regardless of the producer epoch.
     EndAnyEpoch,
-    /// Transactions that nobody ends stay open.
+    /// Timed-out transactions are never aborted.
     KeepAbandoned,
-    /// Offsets of aborted transactions count.
+    /// Offsets committed in an aborted transaction take effect.
     KeepAbortedOffsets,
-    /// A partition is given to a member while another has it.
-    GiveBeforeRevoked,
-    /// Sessions of group members end in a quarter of their time.
+    /// A partition is assigned to a member before its previous owner has revoked it.
+    AssignBeforeRevoked,
+    /// Group members time out after a quarter of their session timeout.
     ShortSessions,
-    /// Offsets are taken from members of former generations.
-    TakeStaleCommits,
-    /// Leaders count a record as committed that their followers do not have yet.
+    /// Offset commits from earlier group generations are accepted.
+    AcceptStaleCommits,
+    /// A leader commits one record more than its followers have.
     HighWatermarkTooFar,
-    /// Leaders take every follower's log for a beginning of their own: what has parted from it is not cut.
+    /// A leader treats every follower's log as a prefix of its own, so divergent records are never truncated.
     SkipTruncation,
-    /// A broker that comes back without all that it had counts as in sync.
+    /// A broker that restarts with data loss still counts as in sync.
     TrustUncleanReplicas,
-    /// Former lives of brokers are taken into the in-sync replicas, and fenced ones.
+    /// Fenced brokers and previous broker incarnations are admitted to the ISR.
     ForgetFence,
-    /// A controller votes as often as it is asked to.
+    /// A controller grants several votes in one epoch.
     VoteTwice,
-    /// Metadata counts as committed before it is on the disk.
+    /// Metadata counts as committed before it is synced.
     CommitUnsyncedMetadata,
     /// Followers report records that they have not synced, although the topic's durability requires it.
     FetchBeforeSync,
     /// A replica whose log was removed while its broker was down stays eligible to lead.
     TrustMissingLog,
-    /// Disabling eligible leader replicas also stops the upkeep of the sets that exist.
+    /// Disabling eligible leader replicas also stops updates to the existing ELR sets.
     AbandonElr,
 }
 
 impl Bug {
-    /// All that one node can have.
+    /// All bugs that a single node can exhibit.
     pub const ALL: [Self; 15] = [
         Self::AcknowledgeUnsynced,
         Self::IgnoreFailedSync,
         Self::ForgetDirectorySync,
-        Self::AnswerBeforeCommit,
+        Self::RespondBeforeCommit,
         Self::WriteDuplicates,
         Self::ForgetProducers,
         Self::ReadBeyondStable,
@@ -73,13 +73,13 @@ impl Bug {
         Self::EndAnyEpoch,
         Self::KeepAbandoned,
         Self::KeepAbortedOffsets,
-        Self::GiveBeforeRevoked,
+        Self::AssignBeforeRevoked,
         Self::ShortSessions,
-        Self::TakeStaleCommits,
+        Self::AcceptStaleCommits,
     ];
 
-    /// Those that take several nodes.
-    pub const OF_CLUSTERS: [Self; 9] = [
+    /// The bugs that need a cluster of several nodes.
+    pub const MULTI_NODE: [Self; 9] = [
         Self::HighWatermarkTooFar,
         Self::SkipTruncation,
         Self::TrustUncleanReplicas,
@@ -97,20 +97,20 @@ thread_local! {
     static PLANTED: std::cell::Cell<Option<Bug>> = const { std::cell::Cell::new(None) };
 }
 
-/// Makes everything on this thread break a promise, or none.
+/// Plants `bug` for all code on this thread. `None` removes the planted bug.
 #[cfg(feature = "planted-bugs")]
 pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
-/// Whether this promise is to be broken.
+/// Returns `true` if `bug` is planted on this thread.
 #[cfg(feature = "planted-bugs")]
 #[must_use]
 pub fn has_bug(bug: Bug) -> bool {
     PLANTED.get() == Some(bug)
 }
 
-/// Whether this promise is to be broken: no.
+/// Returns `false`: the feature `planted-bugs` is disabled.
 #[cfg(not(feature = "planted-bugs"))]
 #[inline]
 #[must_use]

@@ -1,11 +1,12 @@
-//! A Produce response, written part by part as the partitions' outcomes come in.
+//! Streaming encoder for Produce responses, which writes one partition result at a time.
 
 use crate::message::Message;
 use crate::messages::produce_response::{NodeEndpoint, PartitionProduceResponse, ProduceResponse};
 use crate::types::Uuid;
 use crate::wire::Writer;
 
-/// Writes a Produce response. Topics and partitions must be as many as announced: this is asserted.
+/// Encoder for a Produce response. Panics if the number of topics or partitions differs from the declared
+/// count.
 #[derive(Debug)]
 pub struct ProduceResponseEncoder<'w> {
     writer: &'w mut Writer,
@@ -15,7 +16,7 @@ pub struct ProduceResponseEncoder<'w> {
 }
 
 impl<'w> ProduceResponseEncoder<'w> {
-    /// Begins a response of `version` with `topic_count` topics, at the end of `writer`.
+    /// Starts a response of `version` with `topic_count` topics at the end of `writer`.
     pub fn new(writer: &'w mut Writer, version: i16, topic_count: usize) -> Self {
         assert!(ProduceResponse::VERSIONS.contains(&version), "Produce has no version {version}");
         writer.set_flexible(ProduceResponse::is_flexible(version));
@@ -23,11 +24,11 @@ impl<'w> ProduceResponseEncoder<'w> {
         Self { writer, version, topics_left: topic_count, partitions_left: 0 }
     }
 
-    /// Begins the next topic, of which `partition_count` partitions follow. Up to version 12 the name is written, from
-    /// 13 the id.
+    /// Starts the next topic, which has `partition_count` partitions. Versions up to 12 write the name, later
+    /// ones the id.
     pub fn topic(&mut self, name: &str, topic_id: Uuid, partition_count: usize) {
-        assert_eq!(self.partitions_left, 0, "the topic before is not complete");
-        assert!(self.topics_left > 0, "more topics than announced");
+        assert_eq!(self.partitions_left, 0, "previous topic is incomplete");
+        assert!(self.topics_left > 0, "more topics than declared");
         self.topics_left -= 1;
         if self.version <= 12 {
             self.writer.string(name);
@@ -41,9 +42,10 @@ impl<'w> ProduceResponseEncoder<'w> {
         }
     }
 
-    /// Writes a partition's outcome. Without record errors and error message it allocates nothing.
+    /// Writes the result for one partition. Does not allocate unless it has record errors or an error
+    /// message.
     pub fn partition(&mut self, outcome: &PartitionProduceResponse) {
-        assert!(self.partitions_left > 0, "more partitions than announced");
+        assert!(self.partitions_left > 0, "more partitions than declared");
         self.partitions_left -= 1;
         outcome.encode(self.writer, self.version);
         if self.partitions_left == 0 {
@@ -51,12 +53,12 @@ impl<'w> ProduceResponseEncoder<'w> {
         }
     }
 
-    /// Ends the response.
+    /// Finishes the response.
     pub fn finish(self, throttle_time_ms: i32, node_endpoints: &[NodeEndpoint]) {
         assert_eq!(
             (self.topics_left, self.partitions_left),
             (0, 0),
-            "fewer topics or partitions than announced"
+            "fewer topics or partitions than declared"
         );
         self.writer.i32(throttle_time_ms);
         if self.version >= 10 && !node_endpoints.is_empty() {
@@ -76,7 +78,7 @@ mod tests {
     use crate::fuzzing::{Arbitrary, Random};
 
     #[test]
-    fn what_is_streamed_is_what_the_owned_message_encodes() {
+    fn streamed_bytes_match_owned_message() {
         let mut random = Random::new(6);
         for version in ProduceResponse::VERSIONS {
             for _ in 0..200 {

@@ -1,7 +1,7 @@
-//! A Produce request, read in place: only strings that are not UTF-8 are copied.
+//! Zero-copy view of a Produce request. Only strings with malformed UTF-8 are copied.
 //!
-//! [`ProduceView::new`] walks the whole body once and refuses what is malformed, so that nothing of a bad request is
-//! ever appended. The iterators then walk the same bytes again.
+//! [`ProduceView::new`] validates the whole body once, so no part of a malformed request is ever appended.
+//! The iterators then decode the same bytes again.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -11,7 +11,7 @@ use crate::messages::produce_request::ProduceRequest;
 use crate::types::Uuid;
 use crate::wire::{DecodeError, Reader};
 
-/// First version that names topics by id.
+/// First version that identifies topics by id.
 const TOPIC_ID_VERSION: i16 = 13;
 
 /// The body of a Produce request of version 3 or later.
@@ -19,15 +19,16 @@ const TOPIC_ID_VERSION: i16 = 13;
 pub struct ProduceView<'a> {
     /// Null unless the producer is transactional.
     pub transactional_id: Option<Cow<'a, str>>,
-    /// 0: no answer is wanted; 1: the leader's append; -1: all in-sync replicas.
+    /// Required acknowledgments: 0 for no response, 1 for the leader's append, -1 for all in-sync replicas.
     pub acks: i16,
-    /// How long the leader may wait for the in-sync replicas, in milliseconds.
+    /// Maximum time that the leader waits for the in-sync replicas, in milliseconds.
     pub timeout_ms: i32,
     topics: ProduceTopics<'a>,
 }
 
 impl<'a> ProduceView<'a> {
-    /// Reads the request whose body begins at `body_start` of `frame`. Trailing bytes are ignored, as in Kafka.
+    /// Decodes the request whose body starts at `body_start` in `frame`. Trailing bytes are ignored, as in
+    /// Kafka.
     pub fn new(frame: &'a [u8], body_start: usize, version: i16) -> Result<Self, DecodeError> {
         if !ProduceRequest::VERSIONS.contains(&version) {
             return Err(DecodeError::UnsupportedVersion { message: ProduceRequest::NAME, version });
@@ -49,7 +50,7 @@ impl<'a> ProduceView<'a> {
         Ok(Self { transactional_id, acks, timeout_ms, topics })
     }
 
-    /// The topics, in the request's order.
+    /// Returns the topics in request order.
     #[must_use]
     pub fn topics(&self) -> ProduceTopics<'a> {
         self.topics.clone()
@@ -90,7 +91,7 @@ impl<'a> Iterator for ProduceTopics<'a> {
         if self.left == 0 {
             return None;
         }
-        // The whole body was walked before: no error is left.
+        // `ProduceView::new` has validated the body, so this cannot fail.
         self.read().ok()
     }
 
@@ -112,7 +113,7 @@ pub struct ProduceTopic<'a> {
 }
 
 impl<'a> ProduceTopic<'a> {
-    /// The topic's partitions, in the request's order.
+    /// Returns the topic's partitions in request order.
     #[must_use]
     pub fn partitions(&self) -> ProducePartitions<'a> {
         self.partitions.clone()
@@ -145,7 +146,7 @@ impl<'a> Iterator for ProducePartitions<'a> {
         if self.left == 0 {
             return None;
         }
-        // The whole body was walked before: no error is left.
+        // `ProduceView::new` has validated the body, so this cannot fail.
         self.read().ok()
     }
 
@@ -161,9 +162,9 @@ impl ExactSizeIterator for ProducePartitions<'_> {}
 pub struct ProducePartition<'a> {
     /// Index of the partition in its topic.
     pub index: i32,
-    /// The record batches, not yet looked at.
+    /// The record batches, not yet validated.
     pub records: Option<&'a [u8]>,
-    /// Where in the frame the record batches lie, in bytes.
+    /// Byte range of the record batches in the frame.
     pub range: Range<usize>,
 }
 
@@ -175,7 +176,7 @@ mod tests {
     use crate::fuzzing::{Arbitrary, Random};
     use crate::messages::produce_request::{PartitionProduceData, TopicProduceData};
 
-    /// What the view shows, as the owned message.
+    /// Converts the view to the owned message.
     fn owned(view: &ProduceView<'_>, frame: &[u8]) -> ProduceRequest {
         let topic = |topic: ProduceTopic<'_>| TopicProduceData {
             name: topic.name.to_string(),
@@ -200,7 +201,7 @@ mod tests {
     }
 
     #[test]
-    fn the_view_shows_what_the_owned_message_holds() {
+    fn view_matches_owned_message() {
         let mut random = Random::new(1);
         for version in ProduceRequest::VERSIONS {
             for _ in 0..200 {
@@ -213,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn the_view_refuses_what_the_owned_message_refuses() {
+    fn view_rejects_same_input_as_owned_message() {
         let mut random = Random::new(2);
         for version in ProduceRequest::VERSIONS {
             for _ in 0..300 {
@@ -222,7 +223,7 @@ mod tests {
                 let view = ProduceView::new(&frame, 0, version);
                 let message = ProduceRequest::decode(&mut Reader::new(&frame), version);
                 if matches!(message, Err(DecodeError::OverBudget { .. })) {
-                    continue; // The view takes no memory.
+                    continue; // The view does not allocate, so it has no budget.
                 }
                 assert_eq!(view.map(|view| owned(&view, &frame)), message, "version {version}: {frame:?}");
             }

@@ -1,22 +1,24 @@
-//! Seeded random number generators. The same seed gives the same numbers, so every decision can be reproduced.
+//! Seeded random number generators. The same seed gives the same numbers, so every decision can be
+//! reproduced.
 
 use rand_chacha::ChaCha20Rng;
 use rand_chacha::rand_core::{Rng, SeedableRng};
 
 use crate::types::Uuid;
 
-/// SplitMix64 generator for ids, jitter and placement. Its output is predictable: use [`SecretRandom`] for secrets.
+/// SplitMix64 generator for ids, jitter and placement. Its output is predictable: use [`SecretRandom`] for
+/// secrets.
 #[derive(Clone, Debug, Default)]
 pub struct Random(u64);
 
 impl Random {
-    /// The generator of this seed.
+    /// Creates a generator from `seed`.
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         Self(seed)
     }
 
-    /// The next 64 bits.
+    /// Returns the next 64 random bits.
     pub const fn next_u64(&mut self) -> u64 {
         self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mut z = self.0;
@@ -25,12 +27,12 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number below `bound`, which must not be 0. The bias is below `bound` / 2⁶⁴.
+    /// Returns a number in `0..bound`. The modulo bias is below `bound` / 2⁶⁴. Panics if `bound` is 0.
     pub const fn below(&mut self, bound: usize) -> usize {
         (self.next_u64() % bound as u64) as usize
     }
 
-    /// A random uuid that Kafka would hand out.
+    /// Returns a random UUID that Kafka could have generated: see [`Uuid::from_random_bits`].
     pub fn uuid(&mut self) -> Uuid {
         loop {
             let bits = (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64());
@@ -41,7 +43,7 @@ impl Random {
         }
     }
 
-    /// Puts the items in random order.
+    /// Shuffles `items` in place (Fisher-Yates).
     pub fn shuffle<T>(&mut self, items: &mut [T]) {
         for last in (1..items.len()).rev() {
             items.swap(last, self.below(last + 1));
@@ -54,7 +56,7 @@ impl Random {
 pub struct SecretRandom(ChaCha20Rng);
 
 impl SecretRandom {
-    /// Creates the generator of a 256-bit seed.
+    /// Creates a generator from a 256-bit seed.
     #[must_use]
     pub fn new(seed: [u8; 32]) -> Self {
         Self(ChaCha20Rng::from_seed(seed))
@@ -79,7 +81,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_same_seed_gives_the_same_numbers() {
+    fn same_seed_gives_same_sequence() {
         let draw = |seed| {
             let mut random = Random::new(seed);
             let mut items: Vec<usize> = (0..9).collect();

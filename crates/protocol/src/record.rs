@@ -5,8 +5,8 @@
 //! record           = varint size | attributes | timestamp delta | offset delta | key | value | headers
 //! ```
 //!
-//! Nothing here copies the bytes of a batch unless it has to change them, and nothing trusts a length that it has not
-//! checked against the bytes at hand.
+//! This module copies a batch only when it has to modify it, and checks every length against the available
+//! bytes.
 
 pub mod batch;
 pub mod builder;

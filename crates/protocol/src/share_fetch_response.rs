@@ -1,4 +1,5 @@
-//! A ShareFetch response whose record bytes stay where they are: see [`fetch_response`](crate::fetch_response).
+//! Encoder for ShareFetch responses that does not copy the record bytes. See
+//! [`fetch_response`](crate::fetch_response).
 
 use crate::fetch_response::Splice;
 use crate::message;
@@ -7,8 +8,9 @@ use crate::messages::share_fetch_response::{
 };
 use crate::wire::Writer;
 
-/// Writes a response whose records come from elsewhere: `records_sizes` has their size in bytes for each partition, in the
-/// order of the response over all topics, and `records` of the partitions is not looked at. Returns where they belong.
+/// Encodes `response` without its records, and returns the splices at which they belong. `records_sizes`
+/// holds the size of each partition's records in bytes, in response order across all topics. The partitions'
+/// `records` fields are ignored.
 pub fn encode(
     writer: &mut Writer,
     version: i16,
@@ -65,7 +67,7 @@ mod tests {
     use crate::message::Message;
 
     #[test]
-    fn what_is_streamed_is_what_the_owned_message_encodes() {
+    fn streamed_bytes_match_owned_message() {
         let mut random = Random::new(6);
         for version in ShareFetchResponse::VERSIONS {
             for _ in 0..200 {

@@ -1,10 +1,11 @@
-//! Time as a value. The core has no clock: every fact comes with the time at which it happened.
+//! Time types. The core never reads a clock: every input carries the time at which it occurred.
 
 use std::fmt;
 use std::ops::{Add, Sub};
 use std::time::Duration;
 
-/// Wall-clock time in milliseconds since the Unix epoch, as Kafka stores it. It may jump; never use it for timeouts.
+/// Wall-clock time in milliseconds since the Unix epoch, as Kafka stores it. It may jump; never use it for
+/// timeouts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(pub i64);
 
@@ -19,15 +20,15 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Time on a clock that never goes back, in nanoseconds since an arbitrary start. For timeouts and deadlines.
+/// Monotonic time in nanoseconds since an arbitrary origin. Used for timeouts and deadlines.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Monotonic(pub u64);
 
 impl Monotonic {
-    /// A deadline that never comes.
+    /// A deadline that never expires.
     pub const NEVER: Self = Self(u64::MAX);
 
-    /// Time passed since `earlier`; zero if `earlier` is later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     #[must_use]
     pub fn since(self, earlier: Self) -> Duration {
         Duration::from_nanos(self.0.saturating_sub(earlier.0))
@@ -50,29 +51,31 @@ impl Sub for Monotonic {
     }
 }
 
-/// The two clocks, read together.
+/// A simultaneous reading of the wall clock and the monotonic clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Now {
-    /// Wall-clock time, for what is stored and shown.
+    /// Wall-clock time, for timestamps that are stored or reported.
     pub wall: Timestamp,
     /// Monotonic time, for timeouts.
     pub mono: Monotonic,
 }
 
-/// Tells when the wall clock has jumped: what would be deleted for its age waits then, until the clock has stayed so.
+/// Detector for wall clock jumps. After a jump, callers postpone age-based deletion until the clock is
+/// stable.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct ClockWatch(Now);
 
 impl ClockWatch {
     const JUMP_MS_MIN: i64 = 60_000;
 
-    /// Watches from `now` on.
+    /// Creates a detector with `now` as the first reading.
     #[must_use]
     pub const fn new(now: Now) -> Self {
         Self(now)
     }
 
-    /// By how many milliseconds the wall clock has jumped since the last call, if it is more than a minute.
+    /// Returns the size of the wall clock's jump since the previous call, in milliseconds, if it exceeds one
+    /// minute.
     pub fn jump_ms(&mut self, now: Now) -> Option<i64> {
         let before = std::mem::replace(&mut self.0, now);
         let passed = i64::try_from(now.mono.since(before.mono).as_millis()).unwrap_or(i64::MAX);

@@ -1,4 +1,4 @@
-//! The words of the domain: offsets, epochs and ids. Raw integers stop at the wire's edge.
+//! Newtypes for offsets, epochs and ids. Raw integers are used only in wire messages.
 
 use std::fmt;
 use std::str::FromStr;
@@ -28,7 +28,7 @@ integer_type! {
     Offset(i64)
 }
 integer_type! {
-    /// Number of a leader's reign over a partition, or of a quorum leader's term.
+    /// Leader epoch of a partition, or the epoch (Raft term) of the metadata quorum.
     LeaderEpoch(i32)
 }
 integer_type! {
@@ -36,7 +36,7 @@ integer_type! {
     BrokerId(i32)
 }
 integer_type! {
-    /// Number of a broker's registration: the offset of the first record that the controller wrote for it.
+    /// Epoch of a broker's registration: the offset of the first record that the controller wrote for it.
     BrokerEpoch(i64)
 }
 integer_type! {
@@ -44,7 +44,7 @@ integer_type! {
     ProducerId(i64)
 }
 integer_type! {
-    /// Epoch of a producer id; a higher one fences the lower.
+    /// Epoch of a producer id. A higher epoch fences all lower ones.
     ProducerEpoch(i16)
 }
 
@@ -54,13 +54,13 @@ impl Offset {
     /// "No offset" on the wire.
     pub const UNKNOWN: Self = Self(-1);
 
-    /// The offset `count` records further on.
+    /// Returns the offset `count` records later.
     #[must_use]
     pub const fn plus(self, count: i64) -> Self {
         Self(self.0 + count)
     }
 
-    /// The offset after this one.
+    /// Returns the following offset.
     #[must_use]
     pub const fn next(self) -> Self {
         self.plus(1)
@@ -92,7 +92,8 @@ impl ProducerEpoch {
     pub const NONE: Self = Self(-1);
 }
 
-/// 128-bit id, most significant byte first. Written as 22 characters of unpadded URL-safe base64 (Kafka's `Uuid`).
+/// 128-bit id, most significant byte first. Written as 22 characters of unpadded URL-safe base64 (Kafka's
+/// `Uuid`).
 #[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Uuid(pub [u8; 16]);
 
@@ -100,26 +101,27 @@ impl Uuid {
     /// The all-zero id, which means "none".
     pub const ZERO: Self = Self([0; 16]);
 
-    /// The id whose 128-bit value is `value`.
+    /// Creates an id from its 128-bit value.
     #[must_use]
     pub const fn from_u128(value: u128) -> Self {
         Self(value.to_be_bytes())
     }
 
-    /// The id as a 128-bit value.
+    /// Returns the id as a 128-bit value.
     #[must_use]
     pub const fn as_u128(self) -> u128 {
         u128::from_be_bytes(self.0)
     }
 
-    /// Whether this is the all-zero id.
+    /// Returns `true` if this is the all-zero id.
     #[must_use]
     pub fn is_zero(self) -> bool {
         self == Self::ZERO
     }
 
-    /// A version 4 (random) id from 128 random bits, or `None` if Kafka would not hand it out: its text would start
-    /// with `-`, or it lies in the reserved range below 100. Draw again then. Source: Kafka `Uuid.randomUuid`.
+    /// Creates a version 4 (random) id from 128 random bits. Returns `None` if Kafka would not generate this
+    /// id, because its text starts with `-` or it is in the reserved range below 100. The caller then retries
+    /// with new bits. Source: Kafka `Uuid.randomUuid`.
     #[must_use]
     pub fn from_random_bits(bits: u128) -> Option<Self> {
         let id = Self::from_u128((bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62));
@@ -149,7 +151,7 @@ impl fmt::Debug for Uuid {
     }
 }
 
-/// A text that is not a base64 uuid.
+/// Error for a string that is not a base64 UUID.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{0}` is not a uuid (22 characters of URL-safe base64)")]
 pub struct ParseUuidError(String);
@@ -193,7 +195,7 @@ macro_rules! uuid_type {
 }
 
 uuid_type! {
-    /// Id of one life of a topic: deleting and creating a name again gives another id.
+    /// Unique id of a topic. A topic that is deleted and recreated under the same name gets a new id.
     TopicId
 }
 uuid_type! {
@@ -209,15 +211,15 @@ impl TopicId {
 }
 
 impl DirectoryId {
-    /// A replica whose directory is not known, from before directories had ids (`DirectoryId.MIGRATING`).
+    /// The replica's directory is unknown because it predates directory ids (`DirectoryId.MIGRATING`).
     pub const MIGRATING: Self = Self(Uuid::from_u128(0));
-    /// A replica that its broker has yet to place (`DirectoryId.UNASSIGNED`).
+    /// The broker has not yet assigned the replica to a directory (`DirectoryId.UNASSIGNED`).
     pub const UNASSIGNED: Self = Self(Uuid::from_u128(1));
-    /// A replica in a directory that is gone (`DirectoryId.LOST`).
+    /// The replica's directory is lost (`DirectoryId.LOST`).
     pub const LOST: Self = Self(Uuid::from_u128(2));
 }
 
-/// One partition of one life of a topic. Small and `Copy`: the key of every hot map.
+/// A partition identified by topic id. Small and `Copy`, so it is the key of the maps on hot paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct PartitionId {
     /// The topic's id.
@@ -237,7 +239,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn uuid_text_is_kafkas_base64() {
+    fn uuid_text_matches_kafka() {
         assert_eq!(TopicId::METADATA.to_string(), "AAAAAAAAAAAAAAAAAAAAAQ");
         let id: Uuid = "MkU3OEVBNTcwNTJENDM2Qg".parse().unwrap();
         assert_eq!(id.0, *b"2E78EA57052D436B");
@@ -245,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn uuid_text_of_the_wrong_length_or_alphabet_is_refused() {
+    fn uuid_text_with_wrong_length_or_alphabet_is_rejected() {
         for text in ["", "AAAA", "AAAAAAAAAAAAAAAAAAAAA+", "AAAAAAAAAAAAAAAAAAAAAAA", "ÄAAAAAAAAAAAAAAAAAAAA"]
         {
             assert!(text.parse::<Uuid>().is_err(), "{text}");
@@ -253,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn random_uuids_are_version_4_and_never_start_with_a_dash() {
+    fn random_uuids_are_version_4_and_never_start_with_dash() {
         assert_eq!(Uuid::from_random_bits(!(1 << 122)), None);
         let id = Uuid::from_random_bits(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef).unwrap();
         assert_eq!(id.0[6] >> 4, 4);

@@ -1,8 +1,9 @@
-//! Kafka's primitive encodings: a reader that trusts no byte, and a writer.
+//! Kafka's primitive encodings: a reader for untrusted input, and a writer.
 //!
-//! Numbers are big-endian. Text, bytes and arrays carry their length in front: in the classic form an i16 or i32 (negative is
-//! null), in the compact form of flexible versions an unsigned varint of length + 1 (0 is null). Flexible structs end
-//! with tagged fields. Source: KIP-482; Kafka `ByteBufferAccessor`, `ByteUtils`.
+//! Numbers are big-endian. Strings, bytes and arrays have a length prefix. In the classic encoding it is an
+//! i16 or i32 (negative means null). In the compact encoding of flexible versions it is an unsigned varint of
+//! length + 1 (0 means null). Flexible structs end with tagged fields. Source: KIP-482; Kafka
+//! `ByteBufferAccessor`, `ByteUtils`.
 
 mod error;
 mod reader;
@@ -18,7 +19,7 @@ mod tests {
 
     use super::*;
 
-    /// What `write` writes.
+    /// Returns the bytes that `write` produces.
     fn written(write: impl Fn(&mut Writer)) -> Vec<u8> {
         let mut writer = Writer::new();
         write(&mut writer);
@@ -32,7 +33,7 @@ mod tests {
     }
 
     #[test]
-    fn varints_are_kafkas_bytes_and_come_back() {
+    fn varints_match_kafka_and_round_trip() {
         for (value, bytes) in [
             (0, &[0][..]),
             (127, &[0x7f]),
@@ -52,7 +53,7 @@ mod tests {
     }
 
     #[test]
-    fn varints_of_too_many_bytes_or_bits_are_refused() {
+    fn overlong_varints_are_rejected() {
         let error = DecodeError::VarintTooLong { position: 0 };
         assert_eq!(Reader::new(&[0xff; 20]).unsigned_varint(), Err(error));
         assert_eq!(Reader::new(&[0xff, 0xff, 0xff, 0xff, 0x10]).unsigned_varint(), Err(error));
@@ -60,12 +61,12 @@ mod tests {
         let mut ten = [0xff; 10];
         ten[9] = 0x02;
         assert_eq!(Reader::new(&ten).varlong(), Err(error));
-        let cut = DecodeError::Truncated { position: 1, needed: 1, remaining: 0 };
-        assert_eq!(Reader::new(&[0x80]).unsigned_varint(), Err(cut));
+        let truncated = DecodeError::Truncated { position: 1, needed: 1, remaining: 0 };
+        assert_eq!(Reader::new(&[0x80]).unsigned_varint(), Err(truncated));
     }
 
     #[test]
-    fn text_is_classic_or_compact() {
+    fn strings_use_classic_or_compact_encoding() {
         for (is_flexible, text, bytes) in [
             (false, Some("ab"), &[0, 2, b'a', b'b'][..]),
             (false, None, &[0xff, 0xff]),
@@ -85,10 +86,10 @@ mod tests {
     }
 
     #[test]
-    fn bad_text_is_refused() {
+    fn invalid_strings_are_rejected() {
         assert_eq!(flexible(&[0]).string(), Err(DecodeError::UnexpectedNull { position: 0 }));
-        let cut = DecodeError::Truncated { position: 1, needed: 2, remaining: 1 };
-        assert_eq!(flexible(b"\x03a").string(), Err(cut));
+        let truncated = DecodeError::Truncated { position: 1, needed: 2, remaining: 1 };
+        assert_eq!(flexible(b"\x03a").string(), Err(truncated));
         let long = written(|writer| {
             writer.unsigned_varint(0x8001);
             writer.raw(&[b'a'; 0x8000]);
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn text_that_no_reader_takes_is_cut_at_a_characters_border() {
+    fn overlong_string_is_truncated_at_char_boundary() {
         let long = format!("a{}", "é".repeat(0x4000));
         for is_flexible in [false, true] {
             let bytes = written(|writer| {
@@ -120,13 +121,13 @@ mod tests {
     }
 
     #[test]
-    fn forged_array_counts_are_refused() {
+    fn forged_array_counts_are_rejected() {
         let i32s = |bytes: &[u8]| Reader::new(bytes).i32_array();
         let count = i32::MAX as usize;
         assert_eq!(i32s(&[0x7f, 0xff, 0xff, 0xff]), Err(DecodeError::TooManyElements { position: 0, count }));
         assert_eq!(i32s(&[0xff, 0xff, 0xff, 0xfe]), Err(DecodeError::UnexpectedNull { position: 0 }));
-        let cut = DecodeError::Truncated { position: 4, needed: 12, remaining: 11 };
-        assert_eq!(i32s(&[&[0, 0, 0, 3][..], &[0; 11]].concat()), Err(cut));
+        let truncated = DecodeError::Truncated { position: 4, needed: 12, remaining: 11 };
+        assert_eq!(i32s(&[&[0, 0, 0, 3][..], &[0; 11]].concat()), Err(truncated));
         assert_eq!(i32s(&[&[0, 0, 0, 3][..], &[0; 12]].concat()), Ok(vec![0; 3]));
         let many = [&1_000_001i32.to_be_bytes()[..], &vec![0; 1_000_001]].concat();
         let error = DecodeError::TooManyElements { position: 0, count: 1_000_001 };
@@ -211,8 +212,8 @@ mod tests {
     }
 
     #[test]
-    fn tagged_fields_are_skipped_or_must_have_the_size_they_claim() {
-        // Two fields: 1 of two bytes, 300 of none; then a byte of what follows.
+    fn tagged_fields_are_skipped_or_must_match_declared_size() {
+        // Two tagged fields (tag 1 with two bytes, tag 300 with none), then one byte of the next value.
         let bytes = [2, 1, 2, 7, 8, 0xac, 0x02, 0, 9];
         let mut reader = flexible(&bytes);
         assert_eq!(reader.skip_tagged_fields(), Ok(()));
@@ -230,7 +231,7 @@ mod tests {
     }
 
     #[test]
-    fn a_tagged_fields_size_takes_the_bytes_it_needs() {
+    fn tagged_field_size_prefix_grows_as_needed() {
         for size in [0, 1, 127, 128, 20_000] {
             let bytes = written(|writer| {
                 let start = writer.begin_tagged_field(5);

@@ -1,32 +1,34 @@
-//! Where two histories of one log part: the comparison that a follower's fetch rests on.
+//! Log divergence detection: the comparison of leader epochs that validates a follower's fetch.
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-/// The end of a leader's reign in a log, as OffsetForLeaderEpoch answers it.
+/// The end offset of a leader epoch in a log, as returned by OffsetForLeaderEpoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EpochEnd {
-    /// The leader epoch: the largest one of the log that is not above the epoch asked for.
+    /// The largest epoch in the log that is not above the requested epoch.
     pub epoch: LeaderEpoch,
     /// One past the last offset of the epoch: the start of the next one, or the log end.
     pub end_offset: Offset,
 }
 
 impl EpochEnd {
-    /// The answer for an epoch that the log cannot place.
+    /// The result for an epoch that the log cannot resolve.
     pub const UNKNOWN: Self = Self { epoch: LeaderEpoch::UNKNOWN, end_offset: Offset::UNKNOWN };
 }
 
-/// How a follower's log relates to its leader's.
+/// The relation of a follower's log to the leader's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Divergence {
-    /// The follower's log is a prefix of the leader's: it may go on fetching.
+    /// The follower's log is a prefix of the leader's, so it can continue fetching.
     None,
-    /// The histories part: the follower must cut its log to the smaller of this end and its own end of the same epoch.
+    /// The logs diverge. The follower must truncate to the smaller of this end offset and its own end offset
+    /// for the same epoch.
     At(EpochEnd),
 }
 
-/// Whether a follower whose log ends at `fetch_offset`, with its last record in `last_fetched_epoch`, has a prefix of
-/// the leader's log. `leader_end` is the leader's end of `last_fetched_epoch`, or [`EpochEnd::UNKNOWN`].
+/// Checks whether a follower's log is a prefix of the leader's. The follower's log ends at `fetch_offset`,
+/// and its last record has `last_fetched_epoch`. `leader_end` is the leader's end of that epoch, or
+/// [`EpochEnd::UNKNOWN`].
 ///
 /// Source: KIP-595, KIP-320; Kafka `Partition.readRecords`, `RaftLog.validateOffsetAndEpoch`.
 #[must_use]
@@ -44,7 +46,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_diverges_when_its_last_epoch_ended_earlier_on_the_leader() {
+    fn follower_diverges_if_its_last_epoch_ended_earlier_on_leader() {
         // The leader's epochs are 2 from 10, 5 from 20, 7 from 30; its log ends at 42.
         for (fetch_offset, last_epoch, leader_end, expected) in [
             (42, 7, end(7, 42), Divergence::None),

@@ -1,6 +1,7 @@
-//! How a log is agreed: the KRaft quorum and the in-sync replicas of a partition.
+//! Log replication: the KRaft metadata quorum, and ISR-based replication of partitions.
 //!
-//! Plain values and pure machines: facts in, effects out. Nothing here reads a clock, a file or a socket.
+//! The crate consists of plain values and sans-IO state machines that turn inputs into effects. It uses no
+//! clock, file or socket.
 
 pub mod divergence;
 pub mod partition;

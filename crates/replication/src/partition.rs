@@ -1,13 +1,13 @@
-//! A partition's replicas: the controller appoints the leader, and the followers fetch from it.
+//! Partition replication: the controller elects the leader, and the followers fetch from it.
 //!
 //! ```text
 //!   controller ──► Assignment ──► Leader ◄── fetches of followers
 //!       ▲                           │  └──► high watermark: on every in-sync replica
 //!       └────── IsrChange ──────────┘
-//!                                 follower: what to cut, where to go on, how far its readers see
+//!                                 follower: truncation, fetch offset, high watermark
 //! ```
-//! Both sides are values that take facts: the leader's in [`leader`], the follower's decisions in [`follower`]. The bytes
-//! are the host's.
+//! [`leader`] holds the leader's state machine, and [`follower`] the follower's decisions. Neither touches
+//! the log's bytes; the host does.
 
 pub mod follower;
 mod isr;
@@ -17,26 +17,28 @@ mod tests;
 
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch};
 
-/// What the controller has decided of a partition, as far as its leader acts on it.
+/// The part of a partition's registration that the leader acts on. The controller decides it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Assignment {
-    /// Number of the leader's reign.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Number of changes to the partition's registration.
+    /// The partition epoch, which increases with every change to the registration.
     pub partition_epoch: i32,
-    /// All replicas, the leader's own among them.
+    /// All replicas, including the leader.
     pub replicas: Vec<BrokerId>,
-    /// Those in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
 }
 
-/// A change of the in-sync replicas that the leader asks the controller for: one AlterPartition.
+/// An ISR change that the leader proposes to the controller in an AlterPartition request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct IsrChange {
     /// The leader's epoch.
     pub leader_epoch: LeaderEpoch,
-    /// The partition epoch that the change builds on: the controller refuses it if there is another by then.
+    /// The partition epoch that the change is based on. The controller rejects the change if the epoch has
+    /// moved on.
     pub partition_epoch: i32,
-    /// The in-sync replicas wanted, each with the registration in which it last fetched; the leader's own is unknown here.
+    /// The proposed ISR, with the broker epoch of each follower's last fetch. The leader's own broker epoch
+    /// is `UNKNOWN` here.
     pub isr: Vec<(BrokerId, BrokerEpoch)>,
 }

@@ -1,11 +1,11 @@
-//! The KRaft quorum: who leads the metadata log, who votes, and up to where the log is committed.
+//! The KRaft quorum: leader election, voter membership and commitment for the metadata log.
 //!
-//! A pure machine, one for each replica of the log. Facts go in with the time at which they happened ([`Input`]); what
-//! must be done comes out in order ([`Effect`]); the machine says when it wants to be woken. It knows no bytes of the log
-//! but those that it is handed, and no file.
+//! [`Quorum`] is a sans-IO state machine, one per replica of the log. It receives timestamped [`Input`]s,
+//! emits [`Effect`]s in order, and reports its next deadline. It opens no files and sees only the log bytes
+//! that it is given.
 //!
 //! ```text
-//!                       a request or response names the leader of an epoch that is not below ours
+//!                       a request or response names the leader of an epoch that is not stale
 //!            ┌────────────────────────────────────────────────────────────────────────────────────┐
 //!            │                                                                                    ▼
 //!       Unattached ──election timeout──► Prospective ──majority of pre-votes──► Candidate      Follower
@@ -15,21 +15,28 @@
 //!            │                                └───────────────────────────────────────┼──────────────┘
 //!            │ a higher epoch without a known leader                 majority of votes│
 //!            │                                                                        ▼
-//!       any other role        Resigned ◄── no majority fetches, asked to, or no voter any more ── Leader
+//!       any other role        Resigned ◄── check-quorum, shutdown or removal ─────── Leader
 //! ```
 //! Observers, which do not vote, are Unattached or Follower.
 //!
-//! The rules, each in its own file:
-//! * `vote`: one vote in an epoch, on disk before it is given, to a candidate whose log is not behind.
-//! * `candidate`: pre-vote first (KIP-996), so that a replica that was cut off disturbs nobody; a majority elects.
-//! * `leader`: committed is what a majority has on its disks, once that includes a record of the leader's own epoch.
-//! * `fetch`, `follower`: a follower has a prefix of the leader's log, or cuts its own back to where they part.
-//! * `snapshot`: what the leader's log has no more is fetched as a snapshot, which replaces the follower's log.
-//! * `membership`, `voter_change`: voters change one at a time, and a change counts as soon as it is in the log.
-//! * `outbox`: nothing leaves that the disk does not know.
+//! Each rule has its own module:
+//! * `vote`: a replica grants one vote per epoch, only to a candidate whose log is up to date, and persists
+//!   it first.
+//! * `candidate`: a pre-vote (KIP-996) keeps a partitioned replica from disrupting the quorum. A majority of
+//!   votes elects the leader.
+//! * `leader`: an offset is committed once a majority has synced it, along with a record of the leader's own
+//!   epoch.
+//! * `fetch`, `follower`: a follower's log is a prefix of the leader's, or is truncated to the point of
+//!   divergence.
+//! * `snapshot`: if the leader has deleted the records that a follower needs, a snapshot replaces the
+//!   follower's log.
+//! * `membership`, `voter_change`: voters change one at a time, and a change takes effect as soon as it is in
+//!   the log.
+//! * `outbox`: no message is sent before the election state that it depends on is durable.
 //!
-//! Sources: KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (voters that change), KIP-996 (pre-vote); Ongaro,
-//! "Consensus: Bridging Theory and Practice". What travels is Kafka's to the byte, so that both stand in one quorum.
+//! Sources: KIP-595 (the protocol), KIP-630 (snapshots), KIP-853 (dynamic voters), KIP-996 (pre-vote);
+//! Ongaro, "Consensus: Bridging Theory and Practice". The messages are byte-compatible with Kafka's, so Ottla
+//! and Kafka nodes can form one quorum.
 
 mod candidate;
 mod config;
@@ -39,7 +46,7 @@ mod describe;
 mod effect;
 mod election_state;
 mod fetch;
-mod fetched;
+mod fetched_batches;
 mod follower;
 mod leader;
 mod log_state;
@@ -85,28 +92,29 @@ pub use rpc::{
 pub use upgrade::UpgradeError;
 pub use voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet, endpoint};
 
-/// The last epoch that a peer may name: when epochs are used up, no leader can follow.
+/// The highest epoch accepted from a peer. If the epochs were exhausted, no leader could be elected again.
 const EPOCH_MAX: LeaderEpoch = LeaderEpoch(i32::MAX - (1 << 20));
 
-/// The last epoch that a request may leap to; beyond it only to the next one. A replica that is further behind learns the epoch from
-/// those whom it asks itself.
-const EPOCH_LEAP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
+/// The highest epoch to which a request may jump. Above it, a request may raise the epoch only by one. A
+/// replica that is further behind learns the epoch from the responses to its own requests.
+const EPOCH_JUMP_MAX: LeaderEpoch = LeaderEpoch(1 << 30);
 
-/// One replica's view of the quorum.
+/// The Raft state machine of one replica of the metadata log.
 #[derive(Debug)]
 pub struct Quorum {
     config: QuorumConfig,
     log: LogState,
     membership: Membership,
-    /// What `quorum-state` holds, or will: the highest epoch, its leader, and our vote in it.
+    /// The current or pending content of `quorum-state`: the highest epoch, its leader, and this replica's
+    /// vote.
     election: ElectionState,
     state: State,
-    /// Everything below is committed, as far as this replica knows. Never goes back.
+    /// Offset below which all records are known to be committed. Never decreases.
     high_watermark: Option<Offset>,
-    /// The nodes that have ever registered as controllers, as far as the host has told.
+    /// The nodes that have ever registered as controllers, as reported by the host.
     controllers: BTreeSet<BrokerId>,
-    /// See [`Self::last_heard`].
-    last_heard: Option<(BrokerId, Monotonic)>,
+    /// See [`Self::last_leader_contact`].
+    last_leader_contact: Option<(BrokerId, Monotonic)>,
     connections: Connections,
     random: Random,
     outbox: Outbox,
@@ -118,8 +126,9 @@ pub struct Quorum {
 }
 
 impl Quorum {
-    /// The machine as it stood when the node stopped: `durable` is the content of `quorum-state`, if there is one, `log`
-    /// what was found of the log. `seed` makes its election timeouts its own. It does nothing before [`Input::Start`].
+    /// Restores the state machine after a restart. `durable` is the content of `quorum-state`, if the file
+    /// exists, and `log` describes the recovered log. `seed` randomizes the election timeouts. Inputs before
+    /// [`Input::Start`] are ignored.
     #[must_use]
     pub fn new(
         config: QuorumConfig,
@@ -139,7 +148,7 @@ impl Quorum {
             state: State::unattached(Monotonic::NEVER),
             high_watermark: None,
             controllers: BTreeSet::new(),
-            last_heard: None,
+            last_leader_contact: None,
             random: Random::new(seed),
             outbox: Outbox::default(),
             is_started: false,
@@ -150,22 +159,22 @@ impl Quorum {
         }
     }
 
-    /// Takes note of a control record of the newest snapshot or the log, in the order of the log. Records of a snapshot
-    /// stand at its last offset.
+    /// Loads a control record from the latest snapshot or the log. Call it in log order. The records of a
+    /// snapshot have the snapshot's last offset.
     ///
     /// Panics after [`Input::Start`].
     pub fn load_control(&mut self, offset: Offset, record: &ControlRecord) {
-        assert!(!self.is_started, "a replica that takes part learns of records by what it appends");
+        assert!(!self.is_started, "control records must be loaded before Input::Start");
         self.membership.add(offset, record);
     }
 
-    /// Takes note of nodes that have registered as controllers. They may vote, or have voted, without this replica's log saying so: no
-    /// others get it to give up a leader that is alive.
-    pub fn know_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
+    /// Adds nodes that have registered as controllers. They may be, or may have been, voters without this
+    /// replica's log showing it. Apart from voters, only they can make this replica abandon a live leader.
+    pub fn add_known_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
         self.controllers.extend(ids);
     }
 
-    /// Tells the quorum a fact.
+    /// Handles one input.
     pub fn handle(&mut self, input: Input, now: Now) {
         if let Input::Start = input {
             self.start(now);
@@ -179,14 +188,14 @@ impl Quorum {
             Input::Response { correlation_id, result } => self.on_response(correlation_id, result, now),
             Input::Persisted { sequence } => {
                 self.outbox.persisted(sequence);
-                self.on_leader_progress(now);
+                self.maybe_advance_high_watermark(now);
             }
             Input::Appended { epoch, base_offset, last_offset, control } => {
                 self.on_appended(epoch, (base_offset, last_offset), &control, now);
             }
             Input::Synced(point) => {
                 self.log.synced(point);
-                self.on_leader_progress(now);
+                self.maybe_advance_high_watermark(now);
             }
             Input::SnapshotTaken { name, size } => self.log.insert_snapshot(name, size),
             Input::LogStartAdvanced(offset) => {
@@ -196,110 +205,114 @@ impl Quorum {
             Input::SnapshotFetched { name, control } => {
                 self.on_snapshot_fetched(name, control.as_deref(), now)
             }
-            Input::Resign(epoch) => self.on_resign_asked(epoch, now),
+            Input::Resign(epoch) => self.on_resign(epoch, now),
             Input::Shutdown => self.is_shutting_down = true,
         }
         self.poll(now);
     }
 
-    /// The next thing that the host must do.
+    /// Returns the next effect that the host must perform.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         self.outbox.pop()
     }
 
-    /// When the machine wants to be told of the time: [`Input::Tick`].
+    /// Returns the time at which the host must deliver the next [`Input::Tick`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         self.wake_at
     }
 
-    /// What this replica is to the quorum.
+    /// Returns this replica's current role.
     #[must_use]
     pub fn role(&self) -> Role {
         self.state.role(&self.election)
     }
 
-    /// Whether this replica may append.
+    /// Returns `true` if this replica is the leader, and may append.
     #[must_use]
     pub fn is_leader(&self) -> bool {
         matches!(self.state, State::Leader(_))
     }
 
-    /// Whether this replica votes, by the last voters in its log.
+    /// Returns `true` if this replica is a voter according to the latest voter set in its log.
     #[must_use]
     pub fn is_voter(&self) -> bool {
         self.is_voter_key(self.config.local.key)
     }
 
-    /// The highest epoch seen.
+    /// Returns the highest epoch seen.
     #[must_use]
     pub fn epoch(&self) -> LeaderEpoch {
         self.election.epoch
     }
 
-    /// Who leads the epoch, if known.
+    /// Returns the leader of the current epoch, if known.
     #[must_use]
     pub fn leader(&self) -> Option<BrokerId> {
         self.election.leader
     }
 
-    /// The last leader that has answered a fetch, and when it last did; `None` if this replica has led a whole term since.
+    /// Returns the leader that most recently responded to a fetch, and the time of that response. It is reset
+    /// to `None` when this replica's own leadership ends.
     #[must_use]
-    pub fn last_heard(&self) -> Option<(BrokerId, Monotonic)> {
-        self.last_heard
+    pub fn last_leader_contact(&self) -> Option<(BrokerId, Monotonic)> {
+        self.last_leader_contact
     }
 
-    /// Where the leader of the epoch listens; empty if that is not known.
+    /// Returns the endpoints of the current leader, or an empty slice if they are unknown.
     #[must_use]
     pub fn leader_endpoints(&self) -> &[VoterEndpoint] {
         self.state.leader_endpoints(&self.config.local)
     }
 
-    /// The epoch, its leader and our vote: what `quorum-state` holds, or is about to.
+    /// Returns the election state: the current or pending content of `quorum-state`.
     #[must_use]
     pub fn election(&self) -> &ElectionState {
         &self.election
     }
 
-    /// Offset below which everything is committed, as far as this replica knows; `None` if it does not know yet.
+    /// Returns the offset below which all records are known to be committed, or `None` if it is not known
+    /// yet.
     #[must_use]
     pub fn high_watermark(&self) -> Option<Offset> {
         self.high_watermark
     }
 
-    /// Who votes, by which rules.
+    /// Returns the history of voter sets and `kraft.version` levels.
     #[must_use]
     pub fn membership(&self) -> &Membership {
         &self.membership
     }
 
-    /// What is known of the log.
+    /// Returns the offsets, epochs and snapshots of the log.
     #[must_use]
     pub fn log(&self) -> &LogState {
         &self.log
     }
 
-    /// Where a sync that begins now will bring the log: for [`Input::Synced`].
+    /// Returns the point that a sync starting now will make durable, for [`Input::Synced`].
     #[must_use]
     pub fn sync_point(&self) -> SyncPoint {
         self.log.sync_point()
     }
 
-    /// This replica as a voter.
+    /// Returns this replica's own identity, endpoints and supported versions.
     #[must_use]
     pub fn local(&self) -> &Voter {
         &self.config.local
     }
 
-    /// Whether the node may stop: somebody else leads, or nobody needs to be told. Kafka waits for the next leader even when all
-    /// voters know that they are to elect one (`KafkaRaftClient.maybeCompleteShutdown`).
+    /// Returns `true` if the node may stop: another node leads, or no voter remains to be notified. Kafka
+    /// waits for the next leader even after all voters have acknowledged the resignation
+    /// (`KafkaRaftClient.maybeCompleteShutdown`).
     #[must_use]
     pub fn is_shutdown_complete(&self) -> bool {
         let local = self.config.local.key;
         let is_led_by_another = self.election.leader.is_some_and(|leader| leader != local.id);
         let is_alone = self.membership.voters().is_only_voter(local);
-        let is_over = matches!(&self.state, State::Resigned(resigned) if resigned.is_known_to_all());
-        self.is_shutting_down && (!self.is_voter() || is_alone || is_led_by_another || is_over)
+        let is_acknowledged =
+            matches!(&self.state, State::Resigned(resigned) if resigned.is_acknowledged_by_all());
+        self.is_shutting_down && (!self.is_voter() || is_alone || is_led_by_another || is_acknowledged)
     }
 
     fn on_request(&mut self, context: RequestContext, request: Request, now: Now) {
@@ -319,7 +332,7 @@ impl Quorum {
                 self.on_remove_voter(&request, &context, now).map(Into::into)
             }
             Request::UpdateRaftVoter(request) => Some(self.on_update_voter(&request, &context, now).into()),
-            // The host's own API, which says nothing of the quorum.
+            // The host serves ApiVersions itself.
             Request::ApiVersions(_) => None,
         };
         if let Some(response) = response {
@@ -334,7 +347,7 @@ impl Quorum {
         now: Now,
     ) {
         let Some(source) = self.connections.expects(correlation_id) else {
-            if let (true, Ok(response)) = (self.has_bug(Bug::HearLateAnswers), result) {
+            if let (true, Ok(response)) = (self.has_bug(Bug::AcceptLateResponses), result) {
                 self.on_expected_response(BrokerId::NONE, response, now);
             }
             return;
@@ -346,7 +359,7 @@ impl Quorum {
         self.connections.finish(correlation_id, is_success, now.mono);
     }
 
-    /// Whether the peer may be asked again at once.
+    /// Dispatches a response. Returns `true` if the next request to the peer needs no backoff.
     fn on_expected_response(&mut self, source: BrokerId, response: Response, now: Now) -> bool {
         match response {
             Response::Vote(response) => self.on_vote_response(source, &response, now),
@@ -364,7 +377,7 @@ impl Quorum {
 
     fn on_failure(&mut self, source: BrokerId, failure: RequestFailure, now: Now) -> bool {
         match (&self.state, failure) {
-            // A peer without pre-vote: nobody can be asked first. Source: Kafka `handleVoteResponse`.
+            // The peer does not support pre-vote, so skip that phase. Source: Kafka `handleVoteResponse`.
             (State::Prospective(_), RequestFailure::UnsupportedVersion) => {
                 self.become_candidate(now);
                 true
@@ -382,10 +395,10 @@ impl Quorum {
         }
     }
 
-    /// Runs the timers of the role, and sends what it wants to send, until it stays the same.
+    /// Runs the current role's timers and sends its requests, until the role stops changing.
     fn poll(&mut self, now: Now) {
-        // Roles only change a few times without the world outside: the only voter goes from Follower over Prospective
-        // and Candidate to Leader.
+        // Without external input the role changes only a few times: a sole voter goes from Follower through
+        // Prospective and Candidate to Leader.
         for _ in 0..8 {
             let before = self.role();
             let epoch = self.election.epoch;
@@ -409,18 +422,18 @@ impl Quorum {
 
     fn respond(&mut self, id: RequestId, response: Response, attachment: Option<Attachment>) {
         let effect = Effect::Respond { id, response, attachment };
-        if self.has_bug(Bug::AnswerBeforePersisting) {
+        if self.has_bug(Bug::RespondBeforePersisting) {
             self.outbox.push(effect);
         } else {
             self.outbox.send(effect);
         }
     }
 
-    /// Changes what must be remembered over a crash.
+    /// Updates the election state and has it persisted if it changed.
     fn set_election(&mut self, election: ElectionState) {
         assert!(
             election.epoch >= self.election.epoch,
-            "epoch {} follows {}",
+            "epoch {} is below the current epoch {}",
             election.epoch,
             self.election.epoch
         );
@@ -441,12 +454,13 @@ impl Quorum {
         self.membership.voters().is_voter(replica)
     }
 
-    /// Whether this replica may stand for election: it votes, or its removal may not be committed.
-    fn may_stand(&self) -> bool {
+    /// Returns `true` if this replica may start an election: it is a voter, or its removal may not be
+    /// committed yet.
+    fn may_start_election(&self) -> bool {
         self.membership.may_be_voter(self.config.local.key, self.high_watermark)
     }
 
-    /// Where the replicas of a voter's node are reached.
+    /// Returns the address of the voter on node `id`.
     fn voter_destination(&self, id: BrokerId) -> Option<Destination> {
         let voter = self.membership.voters().voter(id)?;
         self.destination(id, &voter.endpoints)
@@ -457,7 +471,7 @@ impl Quorum {
         Some(Destination { id, host: host.clone(), port: *port })
     }
 
-    /// Where a voter listens, as far as the log knows.
+    /// Returns the endpoints of voter `id` according to the current voter set.
     fn known_endpoints(&self, id: BrokerId) -> Vec<VoterEndpoint> {
         self.membership.voters().voter(id).map(|voter| voter.endpoints.clone()).unwrap_or_default()
     }
@@ -466,12 +480,13 @@ impl Quorum {
         cluster_id.is_none_or(|id| id == self.config.cluster_id)
     }
 
-    /// Refuses a request that tells who leads or wants to, if it is of a past epoch or of nobody (Kafka `validateVoterOnlyRequest`),
-    /// or if a stranger would end the epoch of a leader that is alive (Ongaro, 4.2.3).
+    /// Validates the sender and epoch of a Vote, BeginQuorumEpoch or EndQuorumEpoch request. Rejects a stale
+    /// epoch or an invalid node id (Kafka `validateVoterOnlyRequest`), and an unknown node that would end the
+    /// epoch of a live leader (Ongaro, 4.2.3).
     fn check_epoch_claim(&self, sender: i32, epoch: i32) -> Result<(BrokerId, LeaderEpoch), ErrorCode> {
         let epoch = LeaderEpoch(epoch);
-        let furthest = LeaderEpoch(self.election.epoch.0.saturating_add(1)).clamp(EPOCH_LEAP_MAX, EPOCH_MAX);
-        if epoch > furthest {
+        let epoch_max = LeaderEpoch(self.election.epoch.0.saturating_add(1)).clamp(EPOCH_JUMP_MAX, EPOCH_MAX);
+        if epoch > epoch_max {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         if epoch < self.election.epoch {
@@ -479,15 +494,15 @@ impl Quorum {
         }
         let sender = rpc::node(sender).ok_or(ErrorCode::INVALID_REQUEST)?;
         let is_known = self.membership.voters().voter(sender).is_some() || self.controllers.contains(&sender);
-        if epoch > self.election.epoch && !is_known && self.has_living_leader() {
+        if epoch > self.election.epoch && !is_known && self.has_live_leader() {
             return Err(ErrorCode::INCONSISTENT_VOTER_SET);
         }
         Ok((sender, epoch))
     }
 
-    /// Refuses a request that is for the leader of `epoch`, if that is not this replica. Source: Kafka
+    /// Rejects a request for the leader of `epoch` unless this replica is that leader. Source: Kafka
     /// `validateLeaderOnlyRequest`.
-    fn check_leads(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+    fn check_is_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
         if epoch < self.election.epoch && !self.has_bug(Bug::IgnoreFencing) {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
         } else if epoch > self.election.epoch && !self.has_bug(Bug::IgnoreFencing) {
@@ -501,15 +516,21 @@ impl Quorum {
         }
     }
 
-    /// Whether a request that names a replica means this one.
-    fn is_meant(&self, voter_id: i32, voter: ReplicaKey) -> bool {
+    /// Returns `true` if the voter key in a request is absent or identifies this replica.
+    fn is_local_voter_key(&self, voter_id: i32, voter: ReplicaKey) -> bool {
         let local = self.config.local.key;
-        voter_id < 0 || voter.names(local) || voter_id == local.id.0 && self.has_bug(Bug::AnyDirectoryCounts)
+        voter_id < 0
+            || voter.matches(local)
+            || voter_id == local.id.0 && self.has_bug(Bug::AnyDirectoryCounts)
     }
 
-    /// Takes in what a response says of the leader. `None` if the response itself is to be looked into; else whether
-    /// the peer may be asked again at once: not if it told nothing new, or replicas that look for a leader would ask each
-    /// other without a pause. Source: Kafka `maybeHandleCommonResponse`, which has no such pause.
+    /// Handles the leader and epoch that every response carries.
+    ///
+    /// Returns `None` if the caller must process the rest of the response. Otherwise returns whether the next
+    /// request to the peer needs no backoff. A response without new information causes a backoff, or replicas
+    /// that are searching for a leader would poll each other in a busy loop.
+    ///
+    /// Source: Kafka `maybeHandleCommonResponse`, which has no such backoff.
     fn on_leader_hint(&mut self, hint: LeaderHint, now: Now) -> Option<bool> {
         let LeaderHint { error, epoch, leader, mut endpoints } = hint;
         if epoch > EPOCH_MAX {
@@ -518,7 +539,7 @@ impl Quorum {
         if let (Some(leader), true) = (leader, endpoints.is_empty()) {
             endpoints = self.known_endpoints(leader);
         }
-        let hears_all = self.has_bug(Bug::HearLateAnswers) || self.has_bug(Bug::IgnoreFencing);
+        let hears_all = self.has_bug(Bug::AcceptLateResponses) || self.has_bug(Bug::IgnoreFencing);
         if epoch < self.election.epoch && !hears_all || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
             Some(false)
         } else if epoch > self.election.epoch
@@ -526,19 +547,20 @@ impl Quorum {
             || error == ErrorCode::NOT_LEADER_OR_FOLLOWER
         {
             let before = (self.election.clone(), self.role());
-            let goes_with = self.learn_of_leader(leader, epoch, endpoints, now);
-            Some(goes_with && before != (self.election.clone(), self.role()))
+            let is_consistent = self.maybe_transition(leader, epoch, endpoints, now);
+            Some(is_consistent && before != (self.election.clone(), self.role()))
         } else if leader.is_some()
             && (self.election.leader.is_none() || matches!(self.state, State::Unattached(_)))
         {
-            // The leader was not known, or not where it listens.
-            if !self.learn_of_leader(leader, epoch, endpoints, now) {
+            // The leader or its endpoints were unknown until now.
+            if !self.maybe_transition(leader, epoch, endpoints, now) {
                 return Some(false);
             }
             (error != ErrorCode::NONE).then_some(true)
         } else {
             match error {
-                // The peer is not who we take it for, or not ready. Kafka asks again at once in the third case.
+                // The peer is not ready, or is not the expected replica. Kafka retries `INVALID_VOTER_KEY`
+                // without a backoff.
                 ErrorCode::BROKER_NOT_AVAILABLE
                 | ErrorCode::INVALID_REQUEST
                 | ErrorCode::INVALID_VOTER_KEY => Some(false),
@@ -547,11 +569,12 @@ impl Quorum {
         }
     }
 
-    /// Takes in that `leader` leads `epoch`, or that `epoch` has begun. Whether that goes with what is known: no two
-    /// replicas lead one epoch, and nobody else knows better whether we lead.
+    /// Handles the information that `epoch` has started, and is led by `leader` if that is `Some`. Returns
+    /// `false` if it contradicts the local state: an epoch has only one leader, and only this replica can
+    /// know that it leads.
     ///
     /// Source: Kafka `maybeTransition`, `hasConsistentLeader`.
-    fn learn_of_leader(
+    fn maybe_transition(
         &mut self,
         leader: Option<BrokerId>,
         epoch: LeaderEpoch,
@@ -588,8 +611,8 @@ impl Quorum {
     }
 }
 
-/// The servers that are asked who leads, ourselves left out. Those of the configuration have no node id: they get
-/// negative ones.
+/// Returns the servers to query for the leader, excluding this replica. Configured bootstrap servers have no
+/// node id, so they get negative ids.
 fn bootstrap_servers(config: &QuorumConfig, static_voters: &VoterSet) -> Vec<Destination> {
     let is_other = |to: &Destination| {
         let local = &config.local.endpoints;

@@ -1,8 +1,8 @@
-//! Damage to valid bytes, of the kinds that break decoders.
+//! Mutations of valid input that tend to break decoders.
 
 use super::Random;
 
-/// What forged lengths and counts look like, in the classic and the compact form.
+/// Forged lengths and counts, in the classic and the compact encoding.
 const FORGED: [&[u8]; 9] = [
     &[0x7f, 0xff, 0xff, 0xff],
     &[0xff, 0xff, 0xff, 0xff],
@@ -16,7 +16,7 @@ const FORGED: [&[u8]; 9] = [
 ];
 
 impl Random {
-    /// The bytes with one to four random changes.
+    /// Returns `bytes` with one to four random mutations.
     #[must_use]
     pub fn mutated(&mut self, mut bytes: Vec<u8>) -> Vec<u8> {
         for _ in 0..=self.below(4) {
@@ -46,7 +46,7 @@ impl Random {
                 let end = at + self.below(bytes.len() - at + 1).min(64);
                 bytes.drain(at..end);
             }
-            // A long run of one byte: many empty elements.
+            // A long run of one byte, which decodes as many empty elements.
             _ => {
                 let fill = *self.choose(&[0x00, 0x01, 0x02, 0xff]);
                 let count = if self.one_in(50) { 200_000 } else { 300 };

@@ -1,4 +1,5 @@
-//! The fuzz targets: functions that take any bytes, and must come back soon, without a panic, in bounded memory.
+//! Fuzz targets for messages. Each accepts arbitrary bytes and must return quickly, without panicking and
+//! within bounded memory.
 
 use super::{CATALOG, Entry, Random};
 use crate::api::ApiKey;
@@ -12,35 +13,35 @@ use crate::messages::request::RequestKind;
 use crate::produce_view::ProduceView;
 use crate::wire::{DecodeError, Reader, Writer};
 
-/// A function to be fuzzed.
+/// A fuzz target.
 #[derive(Clone, Copy, Debug)]
 pub struct Target {
-    /// Its name on the command line.
+    /// The target's name on the command line.
     pub name: &'static str,
-    /// Takes any bytes, and gives whether they were valid. Panics if a rule is broken.
+    /// Runs the target and returns `true` if the input was valid. Panics if an invariant is violated.
     pub run: fn(&[u8]) -> bool,
-    /// Makes a valid input.
+    /// Generates a valid input.
     pub seed: fn(&mut Random) -> Vec<u8>,
-    /// Most bytes that `run` may allocate for an input of the given size.
+    /// Maximum number of bytes that `run` may allocate for an input of the given size.
     pub memory_max: fn(usize) -> u64,
 }
 
-/// What a decoder of bytes from a peer may allocate: 32 times their size plus 1 MiB.
+/// Allocation limit for decoding untrusted input: 32 times its size plus 1 MiB.
 fn decoder_memory(size: usize) -> u64 {
     32 * size as u64 + (1 << 20)
 }
 
-/// What a decoder of bytes from our own disk may allocate, and then again to write and read them.
+/// Allocation limit for decoding trusted input from disk, then encoding and decoding it again.
 fn recoder_memory(size: usize) -> u64 {
     40 * size as u64 + (4 << 20)
 }
 
-/// Memory that a view may allocate: only for malformed strings, in each of its walks over the request.
+/// Allocation limit for a view, which allocates only for malformed strings, once per pass over the request.
 fn view_memory(size: usize) -> u64 {
     32 * size as u64
 }
 
-/// Every target of this module.
+/// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "request_head", run: request_head, seed: request_frame_seed, memory_max: view_memory },
     Target {
@@ -66,12 +67,12 @@ pub const TARGETS: &[Target] = &[
     Target { name: "fetch_view", run: fetch_view, seed: fetch_view_seed, memory_max: view_memory },
 ];
 
-/// What a broker reads of a frame before it knows anything about the peer.
+/// Decodes only the header, which a broker does before it knows anything about the client.
 fn request_head(input: &[u8]) -> bool {
     decode_request_head(input).is_ok()
 }
 
-/// What a broker reads of a frame in all.
+/// Decodes the header and the body of a request.
 fn request_frame(input: &[u8]) -> bool {
     let Ok(head) = decode_request_head(input) else { return false };
     if !head.is_version_known() {
@@ -101,7 +102,7 @@ fn pick(random: &mut Random, versions: std::ops::RangeInclusive<i16>) -> i16 {
     versions.start() + random.below(count) as i16
 }
 
-/// Two bytes choose the message, one the version; the message follows.
+/// Splits the input: two bytes select the message type, one selects the version, and the rest is the message.
 fn chosen(input: &[u8]) -> Option<(&'static Entry, i16, &[u8])> {
     let (&[high, low, version], bytes) = input.split_first_chunk()?;
     let entry = &CATALOG[usize::from(u16::from_be_bytes([high, low])) % CATALOG.len()];
@@ -123,7 +124,7 @@ fn decode_any_message(input: &[u8]) -> bool {
     chosen(input).is_some_and(|(entry, version, bytes)| (entry.decode)(bytes, version).is_ok())
 }
 
-/// What was read once is written in one form, which is read and written the same.
+/// Checks that encoding is canonical: recoding an already recoded message does not change it.
 fn recode_any_message(input: &[u8]) -> bool {
     let Some((entry, version, bytes)) = chosen(input) else { return false };
     let Ok(once) = (entry.recode)(bytes, version) else { return false };
@@ -154,7 +155,7 @@ fn metadata_seed(random: &mut Random) -> Vec<u8> {
     writer.into_vec()
 }
 
-/// One byte chooses the version; the body follows.
+/// Returns the version that the first byte selects. The rest of the input is the body.
 fn versioned<M: Message>(input: &[u8]) -> Option<i16> {
     let count = M::VERSIONS.end() - M::VERSIONS.start() + 1;
     input.first().map(|byte| M::VERSIONS.start() + i16::from(*byte) % count)
@@ -164,8 +165,8 @@ fn produce_view(input: &[u8]) -> bool {
     let Some(version) = versioned::<ProduceRequest>(input) else { return false };
     let Ok(view) = ProduceView::new(input, 1, version) else { return false };
     let count = view.topics().flat_map(|topic| topic.partitions()).count();
-    let promised: usize = view.topics().map(|topic| topic.partitions().len()).sum();
-    assert_eq!(count, promised);
+    let declared: usize = view.topics().map(|topic| topic.partitions().len()).sum();
+    assert_eq!(count, declared);
     true
 }
 
@@ -177,11 +178,11 @@ fn fetch_view(input: &[u8]) -> bool {
     let Some(version) = versioned::<FetchRequest>(input) else { return false };
     let Ok(view) = FetchView::new(input, 1, version) else { return false };
     let count = view.topics().flat_map(|topic| topic.partitions()).count();
-    let promised: usize = view.topics().map(|topic| topic.partitions().len()).sum();
-    assert_eq!(count, promised);
+    let declared: usize = view.topics().map(|topic| topic.partitions().len()).sum();
+    assert_eq!(count, declared);
     let forgotten = view.forgotten_topics().flat_map(|topic| topic.partitions()).count();
-    let promised: usize = view.forgotten_topics().map(|topic| topic.partitions().len()).sum();
-    assert_eq!(forgotten, promised);
+    let declared: usize = view.forgotten_topics().map(|topic| topic.partitions().len()).sum();
+    assert_eq!(forgotten, declared);
     true
 }
 

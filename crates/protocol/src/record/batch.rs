@@ -1,4 +1,5 @@
-//! Whole batches in memory: views over them, the walk from one to the next, and the fields that a leader may change.
+//! Record batches in memory: borrowed views, iteration over consecutive batches, and in-place updates of the
+//! header fields that a leader sets.
 
 use super::checksum::crc32c;
 use super::compression::{Compression, CompressionError, decompress};
@@ -13,26 +14,27 @@ use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset};
 use std::borrow::Cow;
 
-/// Bytes that are not a batch of magic 2.
+/// Error for bytes that are not a magic 2 batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchError {
-    /// The bytes end before the batch does: at the end of a file, a torn tail; in a fetch, a cut that is allowed.
+    /// The input ends before the batch does. At the end of a file this is a torn write; in a fetch response
+    /// it is allowed.
     #[error("the batch needs {needed} bytes, of which {available} are here")]
     Incomplete {
-        /// Bytes that the batch, or its header as far as it must be read, takes.
+        /// Size in bytes of the batch, or of the part of its header that must be read.
         needed: usize,
-        /// Bytes at hand.
+        /// Number of bytes available.
         available: usize,
     },
-    /// The length is negative, or leaves no room for a header.
+    /// The length is negative, or too small for a header.
     #[error("batch length {length} is below the minimum of {minimum}")]
     LengthTooSmall {
-        /// The length as it stands in the batch.
+        /// The length field of the batch.
         length: i32,
-        /// The least length of the format.
+        /// The minimum length for the format.
         minimum: usize,
     },
-    /// A batch of magic 0 or 1, where only magic 2 will do (see `legacy`).
+    /// A batch of magic 0 or 1 where magic 2 is required (see `legacy`).
     #[error("batch of the old magic {magic}")]
     Legacy {
         /// 0 or 1.
@@ -41,12 +43,12 @@ pub enum BatchError {
     /// A magic that no version of Kafka has written.
     #[error("unknown batch magic {magic}")]
     UnknownMagic {
-        /// The magic as it stands in the batch.
+        /// The magic byte of the batch.
         magic: i8,
     },
 }
 
-/// A batch whose bytes are not those over which its CRC was computed.
+/// Error for a batch whose stored CRC does not match its contents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("batch crc {stored:#010x} does not match computed {computed:#010x}")]
 pub struct CrcMismatch {
@@ -56,7 +58,7 @@ pub struct CrcMismatch {
     pub computed: u32,
 }
 
-/// One whole batch of magic 2, borrowed. Its CRC has not been checked.
+/// Borrowed view of one complete magic 2 batch. The CRC has not been verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchView<'a> {
     bytes: &'a [u8],
@@ -64,7 +66,7 @@ pub struct BatchView<'a> {
 }
 
 impl<'a> BatchView<'a> {
-    /// The batch at the beginning of `bytes`, which may go on behind it. O(1).
+    /// Returns the batch at the start of `bytes`, ignoring any bytes after it. O(1).
     pub fn first_of(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = BatchHeader::parse(bytes)?;
         let needed = header.size_bytes;
@@ -72,19 +74,19 @@ impl<'a> BatchView<'a> {
         Ok(Self { bytes, header })
     }
 
-    /// The header.
+    /// Returns the header.
     #[must_use]
     pub const fn header(&self) -> &BatchHeader {
         &self.header
     }
 
-    /// The whole batch.
+    /// Returns the bytes of the whole batch.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
     }
 
-    /// What follows the header: the records, compressed if the header says so.
+    /// Returns the records section after the header, still compressed if the batch is.
     #[must_use]
     pub fn records_bytes(&self) -> &'a [u8] {
         &self.bytes[RECORD_BATCH_OVERHEAD..]
@@ -97,7 +99,8 @@ impl<'a> BatchView<'a> {
         if stored == computed { Ok(()) } else { Err(CrcMismatch { stored, computed }) }
     }
 
-    /// The records uncompressed, borrowed if they are so already. `limit` bounds the decompressed size in bytes.
+    /// Returns the uncompressed records, borrowed if the batch is not compressed. `limit` is the maximum
+    /// decompressed size in bytes.
     pub fn uncompressed_records(&self, limit: usize) -> Result<Cow<'a, [u8]>, CompressionError> {
         match self.header.attributes.compression()? {
             Compression::None => Ok(Cow::Borrowed(self.records_bytes())),
@@ -106,14 +109,14 @@ impl<'a> BatchView<'a> {
     }
 }
 
-/// The batches in `bytes`, one behind the other. Ends after the first error; an incomplete batch at the end is the
-/// error [`BatchError::Incomplete`].
+/// Iterates over the consecutive batches in `bytes`, and stops after the first error. An incomplete batch at
+/// the end yields [`BatchError::Incomplete`].
 #[must_use]
 pub const fn batches(bytes: &[u8]) -> Batches<'_> {
     Batches { rest: bytes, position: 0 }
 }
 
-/// The iterator of [`batches`].
+/// Iterator returned by [`batches`].
 #[derive(Clone, Debug)]
 pub struct Batches<'a> {
     rest: &'a [u8],
@@ -121,7 +124,7 @@ pub struct Batches<'a> {
 }
 
 impl Batches<'_> {
-    /// Where the next batch begins; after an error, where the bytes that are no batch begin.
+    /// Returns the byte position of the next batch or, after an error, of the invalid bytes.
     #[must_use]
     pub const fn position(&self) -> usize {
         self.position
@@ -149,23 +152,23 @@ impl<'a> Iterator for Batches<'a> {
 
 impl std::iter::FusedIterator for Batches<'_> {}
 
-/// One whole batch of magic 2, whose header fields the leader stamps before it appends.
+/// Mutable view of one complete magic 2 batch, for the header fields that the leader sets before it appends.
 #[derive(Debug)]
 pub struct BatchMut<'a> {
     bytes: &'a mut [u8],
 }
 
 impl<'a> BatchMut<'a> {
-    /// The batch at the beginning of `bytes`, which may go on behind it. O(1).
+    /// Returns the batch at the start of `bytes`, ignoring any bytes after it. O(1).
     pub fn first_of(bytes: &'a mut [u8]) -> Result<Self, BatchError> {
         let size_bytes = BatchView::first_of(bytes)?.bytes.len();
         Ok(Self { bytes: &mut bytes[..size_bytes] })
     }
 
-    /// The batch as it is.
+    /// Returns a read-only view of the batch.
     #[must_use]
     pub fn view(&self) -> BatchView<'_> {
-        BatchView::first_of(self.bytes).expect("no stamp touches length or magic")
+        BatchView::first_of(self.bytes).expect("setters change neither length nor magic")
     }
 
     /// Sets the offset of the first record. The CRC does not cover it.
@@ -178,7 +181,8 @@ impl<'a> BatchMut<'a> {
         self.put(LEADER_EPOCH_OFFSET, leader_epoch.0.to_be_bytes());
     }
 
-    /// Sets timestamp type and max timestamp, and the CRC if either changes. O(size) then, else O(1).
+    /// Sets the timestamp type and the max timestamp. If either changes, recomputes the CRC in O(size);
+    /// otherwise O(1).
     ///
     /// Source: Kafka `DefaultRecordBatch.setMaxTimestamp`.
     pub fn set_max_timestamp(&mut self, timestamp_type: TimestampType, max_timestamp: Timestamp) {
@@ -221,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_follow_each_other_up_to_the_torn_tail() {
+    fn iteration_stops_at_torn_tail() {
         let whole = [batch(0, 3), batch(3, 1), batch(4, 2)];
         let bytes = whole.concat();
         let ends: Vec<usize> = whole
@@ -231,27 +235,27 @@ mod tests {
                 Some(*end)
             })
             .collect();
-        for cut in 0..=bytes.len() {
-            let mut walk = batches(&bytes[..cut]);
+        for size in 0..=bytes.len() {
+            let mut walk = batches(&bytes[..size]);
             let found: Vec<_> =
                 walk.by_ref().map_while(Result::ok).map(|batch| batch.bytes().to_vec()).collect();
-            let whole_count = ends.iter().filter(|&&end| end <= cut).count();
-            assert_eq!(found, whole[..whole_count], "{cut}");
-            assert_eq!(walk.position(), whole_count.checked_sub(1).map_or(0, |last| ends[last]), "{cut}");
-            let mut last = batches(&bytes[..cut]).skip(whole_count);
+            let whole_count = ends.iter().filter(|&&end| end <= size).count();
+            assert_eq!(found, whole[..whole_count], "{size}");
+            assert_eq!(walk.position(), whole_count.checked_sub(1).map_or(0, |last| ends[last]), "{size}");
+            let mut last = batches(&bytes[..size]).skip(whole_count);
             match last.next() {
-                None => assert!(cut == 0 || ends.contains(&cut)),
+                None => assert!(size == 0 || ends.contains(&size)),
                 Some(Err(BatchError::Incomplete { needed, available })) => {
-                    assert!(needed > available, "{cut}")
+                    assert!(needed > available, "{size}")
                 }
-                other => panic!("{cut}: {other:?}"),
+                other => panic!("{size}: {other:?}"),
             }
             assert!(last.next().is_none());
         }
     }
 
     #[test]
-    fn a_flipped_bit_under_the_crc_is_found() {
+    fn crc_detects_every_bit_flip() {
         let bytes = batch(0, 2);
         BatchView::first_of(&bytes).unwrap().verify_crc().unwrap();
         for bit in CRC_OFFSET * 8..bytes.len() * 8 {
@@ -262,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn stamps_touch_their_fields_only() {
+    fn setters_change_only_their_fields() {
         let original = batch(0, 2);
         let mut bytes = [original.clone(), vec![9; 5]].concat();
         let mut stamped = BatchMut::first_of(&mut bytes).unwrap();
@@ -274,7 +278,7 @@ mod tests {
         stamped.view().verify_crc().unwrap();
 
         stamped.set_max_timestamp(TimestampType::CreateTime, before.max_timestamp);
-        assert_eq!(*stamped.view().header(), after, "nothing changes, nothing is written");
+        assert_eq!(*stamped.view().header(), after, "an unchanged value leaves the header as it is");
         stamped.set_max_timestamp(TimestampType::LogAppendTime, Timestamp(5_000));
         let view = stamped.view();
         view.verify_crc().unwrap();
@@ -291,7 +295,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_bytes_are_walked_to_an_end(bytes: Vec<u8>) {
+        fn iteration_terminates_on_arbitrary_bytes(bytes: Vec<u8>) {
             let total: usize = batches(&bytes).filter_map(Result::ok).map(|batch| batch.bytes().len()).sum();
             prop_assert!(total <= bytes.len());
         }

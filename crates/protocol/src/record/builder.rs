@@ -1,4 +1,5 @@
-//! Writes batches: uncompressed ones byte for byte as Kafka's `MemoryRecordsBuilder` does.
+//! Builder for record batches. Uncompressed output is byte-identical to that of Kafka's
+//! `MemoryRecordsBuilder`.
 
 use super::compression::{Compression, compress_onto};
 use super::header::{Attributes, BatchHeader, MAGIC_V2, NO_SEQUENCE, RECORD_BATCH_OVERHEAD, TimestampType};
@@ -7,31 +8,31 @@ use super::varint::{size_of_varint, size_of_varlong, write_varint, write_varlong
 use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-/// What the header of a new batch says. The default is what a plain producer sends: base offset 0, no codec,
-/// `CreateTime`, no producer id, no leader epoch.
+/// Header fields of a new batch. The default matches a plain producer: base offset 0, no compression,
+/// `CreateTime`, no producer id and no leader epoch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchOptions {
     /// Offset of the first record. Producers send 0.
     pub base_offset: Offset,
-    /// Epoch of the leader; producers do not know it.
+    /// Partition leader epoch. Producers leave it unknown.
     pub leader_epoch: LeaderEpoch,
     /// Codec of the records.
     pub compression: Compression,
-    /// Level of the codec, or `None` for its default.
+    /// Compression level, or `None` for the codec's default.
     pub compression_level: Option<i32>,
     /// `Some` makes the batch `LogAppendTime`, with this as the timestamp of every record.
     pub log_append_time: Option<Timestamp>,
     /// Id of the idempotent or transactional producer.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// Epoch of the producer.
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record.
     pub base_sequence: i32,
     /// Whether the records belong to a transaction. Needs a producer id.
     pub is_transactional: bool,
-    /// Whether they are control records.
+    /// Whether the records are control records.
     pub is_control: bool,
-    /// When compaction may drop the tombstones of this batch.
+    /// Time after which compaction may remove the tombstones of this batch.
     pub delete_horizon: Option<Timestamp>,
 }
 
@@ -53,21 +54,21 @@ impl Default for BatchOptions {
     }
 }
 
-/// A record that cannot go into the batch. The batch is as it was before.
+/// Error for a record that cannot be appended. The batch is unchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AppendRecordError {
-    /// A timestamp below zero that is not "none".
+    /// The timestamp is negative and is not [`Timestamp::NONE`].
     #[error("negative timestamp {timestamp}")]
     NegativeTimestamp {
         /// The timestamp.
         timestamp: Timestamp,
     },
-    /// An offset that does not come after the record before it, or lies below the batch's base offset.
+    /// The offset is not above the previous record's, or is below the base offset.
     #[error("offset {offset} where {expected} or more is expected")]
     OffsetOutOfOrder {
         /// The offset.
         offset: Offset,
-        /// The least offset that the batch takes.
+        /// The lowest offset that the batch accepts.
         expected: Offset,
     },
     /// The offset is too far from the base offset, or the batch would reach 2 GiB.
@@ -75,11 +76,11 @@ pub enum AppendRecordError {
     Full,
 }
 
-/// A batch in the making. Records are held uncompressed until [`Self::build`].
+/// Builder for one batch. Records stay uncompressed until [`Self::build`].
 #[derive(Clone, Debug)]
 pub struct BatchBuilder {
     options: BatchOptions,
-    /// Room for the header, then the records.
+    /// Space reserved for the header, followed by the records.
     bytes: Vec<u8>,
     base_timestamp: Option<Timestamp>,
     max_timestamp: Timestamp,
@@ -88,16 +89,17 @@ pub struct BatchBuilder {
 }
 
 impl BatchBuilder {
-    /// An empty batch. Panics if the options contradict each other (see [`BatchOptions::check`]).
+    /// Creates an empty batch. Panics if the options are inconsistent (see [`BatchOptions::check`]).
     #[must_use]
     pub fn new(options: BatchOptions) -> Self {
         Self::with_capacity(options, 0)
     }
 
-    /// An empty batch with room for `records_bytes` bytes of uncompressed records. Panics as [`Self::new`].
+    /// Creates an empty batch with capacity for `records_bytes` bytes of uncompressed records. Panics like
+    /// [`Self::new`].
     #[must_use]
     pub fn with_capacity(options: BatchOptions, records_bytes: usize) -> Self {
-        options.check().expect("options that a batch can have");
+        options.check().expect("batch options must be consistent");
         let mut bytes = Vec::with_capacity(RECORD_BATCH_OVERHEAD + records_bytes);
         bytes.resize(RECORD_BATCH_OVERHEAD, 0);
         Self {
@@ -110,7 +112,7 @@ impl BatchBuilder {
         }
     }
 
-    /// Appends a record at the offset after the last one's.
+    /// Appends a record at the next offset.
     pub fn append(
         &mut self,
         timestamp: Timestamp,
@@ -122,7 +124,8 @@ impl BatchBuilder {
         self.append_at(offset, timestamp, key, value, headers)
     }
 
-    /// Appends a record at `offset`, which must come after the last record's: compaction leaves gaps.
+    /// Appends a record at `offset`, which must be above the previous record's. Compaction uses this to leave
+    /// gaps.
     pub fn append_at(
         &mut self,
         offset: Offset,
@@ -134,8 +137,8 @@ impl BatchBuilder {
         self.append_parts(offset, timestamp, key, value, headers.iter().copied())
     }
 
-    /// Appends the key, value and headers of a record from another batch at `offset`. The headers are not collected
-    /// first: a small compressed batch can hold millions of them.
+    /// Appends the key, value and headers of a record from another batch at `offset`. The headers are not
+    /// collected first: a small compressed batch can hold millions of them.
     pub fn append_copy(
         &mut self,
         offset: Offset,
@@ -161,7 +164,7 @@ impl BatchBuilder {
             return Err(AppendRecordError::NegativeTimestamp { timestamp });
         }
         let base_timestamp = self.base_timestamp.unwrap_or(timestamp);
-        let record = RecordForm {
+        let record = RecordFields {
             timestamp_delta: timestamp.0 - base_timestamp.0,
             offset_delta: self.offset_delta(offset).ok_or(AppendRecordError::Full)?,
             key,
@@ -180,30 +183,30 @@ impl BatchBuilder {
         Ok(())
     }
 
-    /// Makes the header name `last_offset` as the last one, although the record there is gone (compaction).
+    /// Sets the last offset in the header, even if compaction has removed the record at that offset.
     ///
-    /// Panics if a record lies behind it.
+    /// Panics if the batch has a record after `last_offset`.
     pub fn set_last_offset(&mut self, last_offset: Offset) {
         assert!(
             self.last_offset.is_none_or(|last| last <= last_offset),
-            "last offset {last_offset} goes back"
+            "last offset {last_offset} is below the last record"
         );
         self.last_offset = Some(last_offset);
     }
 
-    /// Count of records so far.
+    /// Returns the number of records appended so far.
     #[must_use]
     pub const fn record_count(&self) -> i32 {
         self.record_count
     }
 
-    /// Size of the batch so far in bytes, before compression.
+    /// Returns the current size of the batch in bytes, before compression.
     #[must_use]
     pub const fn uncompressed_size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Size that the batch would have with one more record, in bytes, before compression.
+    /// Returns the size in bytes, before compression, that the batch would have after appending this record.
     #[must_use]
     pub fn uncompressed_size_with(
         &self,
@@ -212,7 +215,7 @@ impl BatchBuilder {
         value: Option<&[u8]>,
         headers: &[RecordHeader<'_>],
     ) -> usize {
-        let record = RecordForm {
+        let record = RecordFields {
             timestamp_delta: timestamp.0.wrapping_sub(self.base_timestamp.unwrap_or(timestamp).0),
             offset_delta: self.next_offset().and_then(|offset| self.offset_delta(offset)).unwrap_or(i32::MAX),
             key,
@@ -223,7 +226,7 @@ impl BatchBuilder {
         self.bytes.len() + size_of_varint(body_size as i32) + body_size
     }
 
-    /// The batch, or nothing at all if no record was appended, as in Kafka.
+    /// Returns the encoded batch. As in Kafka, the result is empty if no record was appended.
     #[must_use]
     pub fn build(mut self) -> Vec<u8> {
         let Some(last_offset) = self.last_offset.filter(|_| self.record_count > 0) else { return Vec::new() };
@@ -256,7 +259,7 @@ impl BatchBuilder {
         self.bytes
     }
 
-    /// The least offset that the next record may have; `None` behind the last offset that there is.
+    /// Returns the lowest valid offset for the next record, or `None` if it would overflow.
     fn next_offset(&self) -> Option<Offset> {
         self.last_offset.map_or(Some(self.options.base_offset), |last| last.0.checked_add(1).map(Offset))
     }
@@ -266,7 +269,7 @@ impl BatchBuilder {
     }
 }
 
-/// Options that contradict each other.
+/// Error for inconsistent [`BatchOptions`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchOptionsError {
     /// A transaction without a producer id.
@@ -275,19 +278,19 @@ pub enum BatchOptionsError {
     /// A producer id without an epoch.
     #[error("a batch with a producer id has no producer epoch")]
     NoProducerEpoch,
-    /// A producer id without a sequence, in a batch of data.
+    /// A data batch with a producer id but no sequence.
     #[error("base sequence {base_sequence} of a batch with a producer id")]
     NoSequence {
         /// The base sequence.
         base_sequence: i32,
     },
-    /// A delete horizon before the epoch of time.
+    /// A delete horizon before the Unix epoch.
     #[error("negative delete horizon {0}")]
     DeleteHorizon(Timestamp),
 }
 
 impl BatchOptions {
-    /// Whether a batch can have these options. Source: Kafka `MemoryRecordsBuilder.validateProducerState`.
+    /// Checks that the options are consistent. Source: Kafka `MemoryRecordsBuilder.validateProducerState`.
     pub fn check(&self) -> Result<(), BatchOptionsError> {
         let has_producer_id = self.producer_id != ProducerId::NONE;
         if self.is_transactional && !has_producer_id {
@@ -325,8 +328,8 @@ impl BatchOptions {
     }
 }
 
-/// The parts of a record, in the order in which they are written.
-struct RecordForm<'a, H> {
+/// The fields of a record, in encoding order.
+struct RecordFields<'a, H> {
     timestamp_delta: i64,
     offset_delta: i32,
     key: Option<&'a [u8]>,
@@ -334,7 +337,7 @@ struct RecordForm<'a, H> {
     headers: H,
 }
 
-impl<'a, H: ExactSizeIterator<Item = RecordHeader<'a>> + Clone> RecordForm<'a, H> {
+impl<'a, H: ExactSizeIterator<Item = RecordHeader<'a>> + Clone> RecordFields<'a, H> {
     fn body_size(&self) -> usize {
         let headers: usize =
             self.headers.clone().map(|h| size_of_field(Some(h.key)) + size_of_field(h.value)).sum();
@@ -346,7 +349,7 @@ impl<'a, H: ExactSizeIterator<Item = RecordHeader<'a>> + Clone> RecordForm<'a, H
             + headers
     }
 
-    /// Appends the record. `body_size` and with it every length in the record is below 2^31.
+    /// Appends the record to `out`. `body_size`, and therefore every length in the record, is below 2^31.
     fn write(&self, body_size: usize, out: &mut Vec<u8>) {
         out.reserve(body_size + 5);
         write_varint(out, body_size as i32);

@@ -1,14 +1,14 @@
-//! The codecs of record batches, in the framings that Kafka's clients write and read.
+//! Compression codecs for record batches, in the framings that Kafka's clients write and read.
 //!
 //! | codec | written | read as well |
 //! |---|---|---|
-//! | gzip | one member | several members, rubbish behind them |
+//! | gzip | one member | several members, trailing garbage |
 //! | snappy | snappy-java's stream of 32 KiB blocks | blocks of other sizes, joined streams, one raw block |
 //! | lz4 | frame of independent 64 KiB blocks, no checksums | blocks up to 4 MiB, linked blocks, checksums |
 //! | zstd | one frame | several frames, skippable frames, windows up to 128 MiB |
 //!
-//! Compressed bytes come from peers. Decompression is a stream with a cap: it never holds much more than what it has
-//! really produced, whatever sizes the bytes declare.
+//! Compressed input is untrusted. Decompression is streamed and has a size limit. It never allocates much
+//! more than the output produced so far, whatever sizes the input declares.
 
 mod gzip;
 mod lz4;
@@ -22,7 +22,7 @@ use std::ops::RangeInclusive;
 /// A codec of record batches (`compression.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Compression {
-    /// Records as they are.
+    /// No compression.
     #[default]
     None,
     /// RFC 1952.
@@ -35,7 +35,7 @@ pub enum Compression {
     Zstd,
 }
 
-/// A codec number that names no codec.
+/// Error for an unknown codec id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("unknown compression code {0}")]
 pub struct UnknownCompression(pub u8);
@@ -44,7 +44,7 @@ impl Compression {
     /// Every codec, in the order of their codes.
     pub const ALL: [Self; 5] = [Self::None, Self::Gzip, Self::Snappy, Self::Lz4, Self::Zstd];
 
-    /// The code in a batch's attributes.
+    /// Returns the codec id used in batch attributes.
     #[must_use]
     pub const fn code(self) -> u8 {
         match self {
@@ -56,7 +56,7 @@ impl Compression {
         }
     }
 
-    /// The codec with this code.
+    /// Returns the codec with the id `code`.
     pub const fn from_code(code: u8) -> Result<Self, UnknownCompression> {
         match code {
             0 => Ok(Self::None),
@@ -68,7 +68,7 @@ impl Compression {
         }
     }
 
-    /// The name in configurations.
+    /// Returns the codec's name in configs.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -80,14 +80,14 @@ impl Compression {
         }
     }
 
-    /// The codec with this name.
+    /// Returns the codec called `name`.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|compression| compression.name() == name)
     }
 
-    /// The levels that a configuration may name (`compression.gzip.level` and its like), the default among them;
-    /// `None` for codecs without levels. Source: KIP-390; Kafka `CompressionType`.
+    /// Returns the valid range for `compression.<codec>.level`, or `None` for a codec without levels. Source:
+    /// KIP-390; Kafka `CompressionType`.
     #[must_use]
     pub const fn levels(self) -> Option<RangeInclusive<i32>> {
         match self {
@@ -98,7 +98,8 @@ impl Compression {
         }
     }
 
-    /// The level that is taken when none is named; for gzip -1, "the library's choice".
+    /// Returns the level used when none is configured. For gzip it is -1, which selects the library's
+    /// default.
     #[must_use]
     pub const fn default_level(self) -> Option<i32> {
         match self {
@@ -116,35 +117,35 @@ impl fmt::Display for Compression {
     }
 }
 
-/// Bytes that cannot be decompressed.
+/// Error for input that cannot be decompressed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CompressionError {
-    /// The code in the attributes names no codec.
+    /// The codec id in the attributes is unknown.
     #[error("unknown compression code {code}")]
     Unknown {
-        /// The code.
+        /// The codec id.
         code: u8,
     },
-    /// The bytes are not what the codec writes.
+    /// The input is not valid for the codec.
     #[error("{compression} data is corrupt: {reason}")]
     Corrupt {
         /// The codec.
         compression: Compression,
-        /// What is wrong.
+        /// Description of the defect.
         reason: &'static str,
     },
-    /// The bytes use a part of the format that no reader of Kafka's takes.
+    /// The input uses a feature of the format that Kafka does not support.
     #[error("{compression} data is not supported: {reason}")]
     Unsupported {
         /// The codec.
         compression: Compression,
-        /// What it uses.
+        /// Description of the feature.
         reason: &'static str,
     },
-    /// The bytes decompress to more than the caller allows.
+    /// The decompressed size exceeds the caller's limit.
     #[error("data decompresses to more than {limit} bytes")]
     LimitExceeded {
-        /// What the caller allows.
+        /// The limit in bytes.
         limit: usize,
     },
 }
@@ -155,10 +156,10 @@ impl From<UnknownCompression> for CompressionError {
     }
 }
 
-/// Compresses `bytes`. `level` is one of [`Compression::levels`], or `None` for the default; a level out of range counts
-/// as the nearest one.
+/// Compresses `bytes`. `level` is one of [`Compression::levels`], or `None` for the default; a level out of
+/// range counts as the nearest one.
 ///
-/// Lz4 has one level here: higher ones cost time at the producer only, and no reader can tell.
+/// LZ4 ignores the level. Higher levels only cost time when compressing, and make no difference to a decoder.
 #[must_use]
 pub fn compress(compression: Compression, level: Option<i32>, bytes: &[u8]) -> Vec<u8> {
     let mut out = Vec::new();
@@ -180,12 +181,12 @@ pub fn compress_onto(compression: Compression, level: Option<i32>, bytes: &[u8],
 
 /// Decompresses `bytes` to at most `limit` bytes.
 ///
-/// Errors: bytes that are not the codec's, that end too early, or that hold more than `limit`.
+/// Errors: the input is corrupt or truncated, or decompresses to more than `limit` bytes.
 pub fn decompress(compression: Compression, bytes: &[u8], limit: usize) -> Result<Vec<u8>, CompressionError> {
     Decoder::new(compression, bytes, limit)?.read_all(Vec::with_capacity(limit.min(bytes.len())))
 }
 
-/// Decompresses a message set of magic 0, whose lz4 frames have a header checksum that is wrong by today's rules.
+/// Decompresses a magic 0 message set. Its LZ4 frames have an incorrect header checksum, which is ignored.
 ///
 /// Source: KIP-57; Kafka `Lz4BlockInputStream.ignoreFlagDescriptorChecksum`.
 pub fn decompress_magic_0(
@@ -200,7 +201,7 @@ pub fn decompress_magic_0(
     Decoder { source, limit, produced: 0 }.read_all(Vec::new())
 }
 
-/// A stream of decompressed bytes, for those who need not see them all at once.
+/// Streaming decompressor, for callers that do not need the whole output at once.
 #[derive(Debug)]
 pub struct Decoder<'a> {
     source: Source<'a>,
@@ -217,11 +218,12 @@ enum Source<'a> {
     Zstd(zstandard::ZstdReader<'a>),
 }
 
-/// About how many bytes one step of a decoder produces, for codecs that can stop anywhere.
+/// Approximate output of one decoder step in bytes, for codecs that can pause anywhere.
 const CHUNK_SIZE: usize = 64 << 10;
 
 impl<'a> Decoder<'a> {
-    /// A stream of what `bytes` decompress to, of `limit` bytes at most. Errors: a header that is not the codec's.
+    /// Creates a decoder for `bytes` that produces at most `limit` bytes. Errors: the codec's header is
+    /// invalid.
     pub fn new(compression: Compression, bytes: &'a [u8], limit: usize) -> Result<Self, CompressionError> {
         let source = match compression {
             Compression::None => Source::None(bytes),
@@ -238,28 +240,28 @@ impl<'a> Decoder<'a> {
         Ok(out)
     }
 
-    /// Appends the next bytes of the stream to `out` and returns how many; 0 means the end. A step is 4 MiB at most,
-    /// apart from a raw snappy block, which is one step.
+    /// Appends the next chunk of output to `out` and returns its size, or 0 at the end of the stream. A chunk
+    /// is at most 4 MiB, except that a raw snappy block is always one chunk.
     pub fn read_onto(&mut self, out: &mut Vec<u8>) -> Result<usize, CompressionError> {
         let before = out.len();
-        // One byte more than allowed, so that a stream that ends exactly at the limit can be told from a longer one.
-        let room = (self.limit - self.produced).saturating_add(1);
+        // Allow one extra byte, to distinguish a stream that ends exactly at the limit from a longer one.
+        let remaining = (self.limit - self.produced).saturating_add(1);
         let step = match &mut self.source {
             Source::None(rest) => {
-                let (now, later) = rest.split_at(rest.len().min(CHUNK_SIZE).min(room));
+                let (now, later) = rest.split_at(rest.len().min(CHUNK_SIZE).min(remaining));
                 out.extend_from_slice(now);
                 *rest = later;
                 Ok(())
             }
-            Source::Gzip(reader) => reader.read_onto(out, room),
-            Source::Snappy(reader) => reader.read_onto(out, room),
-            Source::Lz4(reader) => reader.read_onto(out, room),
-            Source::Zstd(reader) => reader.read_onto(out, room),
+            Source::Gzip(reader) => reader.read_onto(out, remaining),
+            Source::Snappy(reader) => reader.read_onto(out, remaining),
+            Source::Lz4(reader) => reader.read_onto(out, remaining),
+            Source::Zstd(reader) => reader.read_onto(out, remaining),
         };
         let limit = self.limit;
         step.map_err(|error| match error {
             StepError::Codec(error) => error,
-            StepError::NoRoom => CompressionError::LimitExceeded { limit },
+            StepError::LimitExceeded => CompressionError::LimitExceeded { limit },
         })?;
         let count = out.len() - before;
         self.produced += count;
@@ -270,12 +272,12 @@ impl<'a> Decoder<'a> {
     }
 }
 
-/// Why a codec could not take a step.
+/// Error of one decoder step.
 #[derive(Debug)]
 enum StepError {
     Codec(CompressionError),
-    /// The next block does not fit in the room that is left.
-    NoRoom,
+    /// The next block exceeds the remaining output limit.
+    LimitExceeded,
 }
 
 impl From<CompressionError> for StepError {
@@ -289,7 +291,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// Text that compresses, and is larger than the blocks of every codec.
+    /// Returns `size` bytes of compressible text.
     fn text(size: usize) -> Vec<u8> {
         (0u32..)
             .flat_map(|i| format!("line {} of {}\n", i, i.wrapping_mul(2_654_435_761) >> 20).into_bytes())
@@ -298,7 +300,7 @@ mod tests {
     }
 
     #[test]
-    fn codes_and_names_are_kafkas() {
+    fn codes_and_names_match_kafka() {
         let table = Compression::ALL.map(|codec| (codec.code(), codec.name()));
         assert_eq!(table, [(0, "none"), (1, "gzip"), (2, "snappy"), (3, "lz4"), (4, "zstd")]);
         for codec in Compression::ALL {
@@ -327,7 +329,7 @@ mod tests {
     }
 
     #[test]
-    fn more_than_the_limit_is_refused() {
+    fn output_above_limit_is_rejected() {
         let plain = text(200_000);
         for codec in Compression::ALL {
             for size in [1, 100, 32 << 10, 64 << 10, 200_000] {
@@ -341,21 +343,21 @@ mod tests {
     }
 
     #[test]
-    fn cut_streams_are_refused() {
+    fn truncated_streams_are_rejected() {
         let plain = text(5_000);
         for codec in Compression::ALL.into_iter().skip(1) {
             let compressed = compress(codec, None, &plain);
-            for cut in 0..compressed.len() {
-                match decompress(codec, &compressed[..cut], 1 << 20) {
-                    // snappy-java cannot tell a stream that is cut between blocks, or in a block's size.
+            for end in 0..compressed.len() {
+                match decompress(codec, &compressed[..end], 1 << 20) {
+                    // snappy-java cannot detect truncation between blocks or inside a block's size.
                     Ok(bytes) if codec == Compression::Snappy => {
-                        assert!(bytes.is_empty() && cut < 20, "{cut}")
+                        assert!(bytes.is_empty() && end < 20, "{end}")
                     }
-                    // No frame at all is an empty stream.
-                    Ok(bytes) if codec == Compression::Zstd => assert!(bytes.is_empty() && cut == 0, "{cut}"),
-                    Ok(_) => panic!("{codec} cut at {cut}"),
+                    // Input without any frame is an empty stream.
+                    Ok(bytes) if codec == Compression::Zstd => assert!(bytes.is_empty() && end == 0, "{end}"),
+                    Ok(_) => panic!("{codec} truncated at {end}"),
                     Err(CompressionError::Corrupt { compression, .. }) => assert_eq!(compression, codec),
-                    Err(error) => panic!("{codec} cut at {cut}: {error}"),
+                    Err(error) => panic!("{codec} truncated at {end}: {error}"),
                 }
             }
         }
@@ -371,14 +373,14 @@ mod tests {
         }
 
         #[test]
-        fn mutated_bytes_never_panic(size in 0usize..2_000, at: usize, with: u8, cut: usize) {
+        fn mutated_bytes_never_panic(size in 0usize..2_000, at: usize, with: u8, removed: usize) {
             let plain = text(size);
             for codec in Compression::ALL {
                 let mut bytes = compress(codec, None, &plain);
                 if !bytes.is_empty() {
                     let at = at % bytes.len();
                     bytes[at] ^= with;
-                    bytes.truncate(bytes.len().saturating_sub(cut % 4));
+                    bytes.truncate(bytes.len().saturating_sub(removed % 4));
                     if let Ok(out) = decompress(codec, &bytes, 1 << 20) {
                         prop_assert!(out.len() <= 1 << 20);
                     }

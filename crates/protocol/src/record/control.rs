@@ -1,14 +1,15 @@
-//! Control records: what coordinators and the metadata quorum write into a log for its readers, not for consumers.
+//! Control records: transaction markers and quorum records, which are stored in a log but not delivered to
+//! applications.
 //!
-//! The key is a version (0) and a type. A transaction marker's value is a version and the body; a quorum record's value is
-//! the message alone, which holds its version itself. Source: Kafka `ControlRecordType`, `EndTransactionMarker`,
-//! `ControlRecordUtils`; KIP-98, KIP-595, KIP-630, KIP-853.
+//! The key is a version (0) and a type. The value of a transaction marker is a version followed by the body.
+//! The value of a quorum record is just the message, which contains its own version. Source: Kafka
+//! `ControlRecordType`, `EndTransactionMarker`, `ControlRecordUtils`; KIP-98, KIP-595, KIP-630, KIP-853.
 
 use super::builder::{BatchBuilder, BatchOptions};
 use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-/// What a control record says. The value of a quorum record is a message of the same name.
+/// The type of a control record. The value of a quorum record is the message named in its variant.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum ControlRecordType {
     /// A transaction of the batch's producer has been aborted.
@@ -27,7 +28,7 @@ pub enum ControlRecordType {
     KraftVoters,
 }
 
-/// A control record that cannot be read.
+/// Error for a control record that cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ControlRecordError {
     /// Key or value is missing or too short.
@@ -35,7 +36,7 @@ pub enum ControlRecordError {
     TooShort {
         /// `key` or `value`.
         part: &'static str,
-        /// Its size.
+        /// Size of that part in bytes.
         size: usize,
     },
     /// A negative version.
@@ -61,7 +62,7 @@ impl ControlRecordType {
         Self::KraftVoters,
     ];
 
-    /// The code in the key.
+    /// Returns the type code used in the key.
     #[must_use]
     pub const fn code(self) -> i16 {
         match self {
@@ -75,7 +76,7 @@ impl ControlRecordType {
         }
     }
 
-    /// The key of records of this type.
+    /// Returns the key for records of this type.
     #[must_use]
     pub const fn key(self) -> [u8; 4] {
         let [a, b] = KEY_VERSION.to_be_bytes();
@@ -83,8 +84,8 @@ impl ControlRecordType {
         [a, b, c, d]
     }
 
-    /// The type that a key names; `None` for a type of the future, which readers skip. A newer key version may add fields
-    /// behind.
+    /// Decodes the type from `key`. Returns `None` for an unknown type, which readers skip. Trailing bytes
+    /// are ignored, because a newer key version may add fields.
     pub fn from_key(key: Option<&[u8]>) -> Result<Option<Self>, ControlRecordError> {
         let key = key.unwrap_or_default();
         let Some(&[a, b, c, d]) = key.first_chunk() else {
@@ -98,19 +99,19 @@ impl ControlRecordType {
         Ok(Self::ALL.into_iter().find(|kind| kind.code() == code))
     }
 
-    /// Whether records of this type end a transaction.
+    /// Returns `true` if records of this type end a transaction.
     #[must_use]
     pub const fn is_transaction_marker(self) -> bool {
         matches!(self, Self::Abort | Self::Commit)
     }
 }
 
-/// How a transaction ended.
+/// The outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TransactionResult {
-    /// Its records are to be skipped by readers of committed data.
+    /// `read_committed` consumers skip the transaction's records.
     Abort,
-    /// Its records are valid.
+    /// The transaction's records become visible to `read_committed` consumers.
     Commit,
 }
 
@@ -123,17 +124,17 @@ impl From<TransactionResult> for ControlRecordType {
     }
 }
 
-/// The mark that ends a transaction on a partition.
+/// The marker that ends a transaction on one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct EndTransactionMarker {
-    /// How it ended.
+    /// The outcome of the transaction.
     pub result: TransactionResult,
-    /// Epoch of the transaction coordinator: a deposed one's marks are refused.
+    /// Epoch of the transaction coordinator. Markers from a fenced coordinator are rejected.
     pub coordinator_epoch: i32,
 }
 
 impl EndTransactionMarker {
-    /// The marker that a control record holds, or `None` if it is another kind of control record.
+    /// Decodes the marker in a control record. Returns `None` for any other type of control record.
     pub fn from_record(key: Option<&[u8]>, value: Option<&[u8]>) -> Result<Option<Self>, ControlRecordError> {
         let result = match ControlRecordType::from_key(key)? {
             Some(ControlRecordType::Abort) => TransactionResult::Abort,
@@ -151,7 +152,7 @@ impl EndTransactionMarker {
         Ok(Some(Self { result, coordinator_epoch: i32::from_be_bytes(epoch) }))
     }
 
-    /// The value of the marker's record.
+    /// Returns the encoded value of the marker record.
     #[must_use]
     pub fn value(&self) -> [u8; 6] {
         let [a, b] = MARKER_VERSION.to_be_bytes();
@@ -159,9 +160,10 @@ impl EndTransactionMarker {
         [a, b, c, d, e, f]
     }
 
-    /// The batch of one marker for a producer's transaction, uncompressed, at offset 0.
+    /// Builds an uncompressed batch at offset 0 that holds this marker for the given producer.
     ///
-    /// Panics if `producer_id` or `producer_epoch` is "none". Source: Kafka `MemoryRecords.withEndTransactionMarker`.
+    /// Panics if `producer_id` or `producer_epoch` is `NONE`. Source: Kafka
+    /// `MemoryRecords.withEndTransactionMarker`.
     #[must_use]
     pub fn batch(
         &self,
@@ -175,9 +177,9 @@ impl EndTransactionMarker {
     }
 }
 
-/// A batch of quorum records, uncompressed. A record's value is the encoded message.
+/// Builds an uncompressed batch of quorum records. Each value is an encoded message.
 ///
-/// Source: Kafka `MemoryRecords.withLeaderChangeMessage` and its like.
+/// Source: Kafka `MemoryRecords.withLeaderChangeMessage` and related methods.
 #[must_use]
 pub fn quorum_batch(
     base_offset: Offset,
@@ -198,7 +200,7 @@ fn control_batch(
     for (kind, value) in records {
         builder
             .append(timestamp, Some(&kind.key()), Some(value), &[])
-            .expect("a few small records of the present");
+            .expect("control records are small and have a valid timestamp");
     }
     builder.build()
 }
@@ -208,12 +210,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn keys_name_their_types() {
+    fn keys_round_trip() {
         for (kind, code) in ControlRecordType::ALL.into_iter().zip(0u8..) {
             assert_eq!(kind.key(), [0, 0, 0, code]);
             assert_eq!(ControlRecordType::from_key(Some(&kind.key())), Ok(Some(kind)));
         }
-        assert_eq!(ControlRecordType::from_key(Some(&[0, 0, 0, 7])), Ok(None), "a type of the future");
+        assert_eq!(ControlRecordType::from_key(Some(&[0, 0, 0, 7])), Ok(None), "unknown type");
         assert_eq!(ControlRecordType::from_key(Some(&[0, 9, 0, 1, 5])), Ok(Some(ControlRecordType::Commit)));
         assert_eq!(
             ControlRecordType::from_key(Some(&[0xff, 0xff, 0, 1])),

@@ -1,5 +1,5 @@
-//! What a fuzzer calls with bytes of its own. Nothing here may panic, run for long, or hold much more than its input and
-//! the output that it allows; what comes out must agree with itself.
+//! Fuzz entry points for record batches. They must not panic, run for long, or allocate much more than the
+//! input plus the output limit, and they check that their results are self-consistent.
 
 use super::batch::{BatchMut, BatchView, batches};
 use super::compression::{Compression, compress, decompress, decompress_magic_0};
@@ -14,10 +14,10 @@ use super::validate::{
 use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset};
 
-/// Most that a fuzzed stream may decompress to, in bytes.
+/// Maximum decompressed size of a fuzzed stream, in bytes.
 const LIMIT: usize = 1 << 18;
 
-/// Walks `data` as batches, new and old, and reads everything in them.
+/// Parses `data` as current and legacy batches, and reads all their records.
 pub fn fuzz_batches(data: &[u8]) {
     let mut walk = batches(data);
     for batch in walk.by_ref().flatten() {
@@ -57,7 +57,7 @@ fn read_records(batch: &BatchView<'_>) {
 
 fn stamp(mut bytes: Vec<u8>) {
     let records = bytes.len();
-    let mut batch = BatchMut::first_of(&mut bytes).expect("it has been read");
+    let mut batch = BatchMut::first_of(&mut bytes).expect("the batch was parsed before");
     batch.set_base_offset(Offset(5));
     batch.set_leader_epoch(LeaderEpoch(6));
     batch.set_max_timestamp(TimestampType::LogAppendTime, Timestamp(7));
@@ -66,7 +66,8 @@ fn stamp(mut bytes: Vec<u8>) {
     assert_eq!((header.log_append_time(), header.size_bytes), (Some(Timestamp(7)), records));
 }
 
-/// Decompresses what follows the first byte, which chooses codec and limit, and compresses what comes out.
+/// Decompresses `data` and checks that the output round-trips. The first byte selects the codec and the
+/// limit.
 pub fn fuzz_decompress(data: &[u8]) {
     let Some((&choice, bytes)) = data.split_first() else { return };
     let codec = Compression::ALL[usize::from(choice) % Compression::ALL.len()];
@@ -78,8 +79,8 @@ pub fn fuzz_decompress(data: &[u8]) {
     assert_eq!(decompress(codec, &again, plain.len()).as_ref(), Ok(&plain));
 }
 
-/// Validates what follows the first two bytes, which choose the policy, and rebuilds it if it must be. The CRC is made
-/// right first, so that the fuzzer gets behind it.
+/// Validates the batch in `data`, and rebuilds it if necessary. The first two bytes select the policy. The
+/// CRC is corrected first, so that the fuzzer reaches the checks after it.
 pub fn fuzz_validate(data: &[u8]) {
     let Some(([choice, codec], bytes)) = data.split_first_chunk::<2>() else { return };
     let mut bytes = bytes.to_vec();
@@ -130,8 +131,8 @@ mod tests {
     use crate::record::records::RecordHeader;
     use proptest::prelude::*;
 
-    /// A batch of this codec, in which some of the bytes that follow the header are others, under a good CRC.
-    fn seed(codec: Compression, count: usize, value: &[u8], spots: &[(usize, u8)]) -> Vec<u8> {
+    /// Builds a batch with `codec`, then XORs the bytes at the positions in `mutations`.
+    fn seed(codec: Compression, count: usize, value: &[u8], mutations: &[(usize, u8)]) -> Vec<u8> {
         let mut builder = BatchBuilder::new(BatchOptions { compression: codec, ..BatchOptions::default() });
         let header = RecordHeader { key: b"name", value: Some(value) };
         for i in 0..count {
@@ -140,15 +141,15 @@ mod tests {
             builder.append(timestamp, Some(&key[..i % 4]), Some(value), &[header; 2][..i % 3]).unwrap();
         }
         let mut bytes = builder.build();
-        for &(at, with) in spots {
+        for &(at, with) in mutations {
             let at = at % bytes.len();
             bytes[at] ^= with;
         }
         bytes
     }
 
-    fn any_spots() -> impl Strategy<Value = Vec<(usize, u8)>> {
-        // Most spots lie in the records, where the formats are.
+    fn any_mutations() -> impl Strategy<Value = Vec<(usize, u8)>> {
+        // Most mutations hit the records section, which has the most parsing logic.
         prop::collection::vec((prop_oneof![0usize..61, 61usize..100, 61usize..4_000], any::<u8>()), 0..4)
     }
 
@@ -156,27 +157,27 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 512, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn mutated_batches_hold(codec in 0usize..5, count in 1usize..9, value: Vec<u8>, spots in any_spots(), cut in 0usize..40) {
-            let bytes = seed(Compression::ALL[codec], count, &value, &spots);
+        fn mutated_batches_never_panic(codec in 0usize..5, count in 1usize..9, value: Vec<u8>, mutations in any_mutations(), removed in 0usize..40) {
+            let bytes = seed(Compression::ALL[codec], count, &value, &mutations);
             fuzz_batches(&bytes);
-            fuzz_batches(&bytes[..bytes.len() - cut]);
+            fuzz_batches(&bytes[..bytes.len() - removed]);
             fuzz_batches(&[&bytes[..], &bytes].concat());
         }
 
         #[test]
-        fn mutated_streams_hold(choice: u8, count in 1usize..9, value: Vec<u8>, spots in any_spots()) {
-            let bytes = seed(Compression::ALL[usize::from(choice) % 5], count, &value, &spots);
+        fn mutated_streams_never_panic(choice: u8, count in 1usize..9, value: Vec<u8>, mutations in any_mutations()) {
+            let bytes = seed(Compression::ALL[usize::from(choice) % 5], count, &value, &mutations);
             fuzz_decompress(&[&[choice], &bytes[61..]].concat());
         }
 
         #[test]
-        fn mutated_produces_hold(choice: u8, target in 0u8..7, codec in 0usize..5, count in 1usize..9, value: Vec<u8>, spots in any_spots()) {
-            let bytes = seed(Compression::ALL[codec], count, &value, &spots);
+        fn mutated_batches_never_panic_in_validation(choice: u8, target in 0u8..7, codec in 0usize..5, count in 1usize..9, value: Vec<u8>, mutations in any_mutations()) {
+            let bytes = seed(Compression::ALL[codec], count, &value, &mutations);
             fuzz_validate(&[&[choice, target], &bytes[..]].concat());
         }
 
         #[test]
-        fn any_bytes_hold(bytes: Vec<u8>) {
+        fn arbitrary_bytes_never_panic(bytes: Vec<u8>) {
             fuzz_batches(&bytes);
             fuzz_decompress(&bytes);
             fuzz_validate(&bytes);
@@ -184,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn forged_lengths_hold() {
+    fn forged_lengths_never_panic() {
         for codec in Compression::ALL {
             let bytes = seed(codec, 3, b"some value", &[]);
             for at in 8..bytes.len() {

@@ -1,4 +1,4 @@
-//! Bytes of other clients, and what must come out of them. The files and the programs that wrote them are in `golden/`.
+//! Encoding and decoding of record batches, compared with bytes written by Kafka and by other clients.
 
 use super::batch::{BatchView, batches};
 use super::builder::{BatchBuilder, BatchOptions};
@@ -18,7 +18,7 @@ const STREAMS: &str = include_str!("golden/streams.hex");
 const CLIENTS: &str = include_str!("golden/clients.hex");
 const LEGACY: &str = include_str!("golden/legacy.hex");
 
-/// The cases of a golden file: `= name`, then lines of hexadecimal.
+/// Parses a golden file. Each case is a line `= name` followed by lines of hexadecimal.
 fn cases(file: &str) -> Vec<(&str, Vec<u8>)> {
     let mut cases: Vec<(&str, Vec<u8>)> = Vec::new();
     for line in file.lines().filter(|line| !line.starts_with('#')) {
@@ -49,7 +49,7 @@ fn hex(bytes: &[u8]) -> String {
     bytes.iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// The records of `codecs.hex` and `clients.hex`.
+/// Returns the records stored in `codecs.hex` and `clients.hex`.
 fn text_records() -> Vec<OwnedRecord> {
     let record = |i: usize| OwnedRecord {
         offset: Offset(i as i64),
@@ -68,7 +68,7 @@ fn text_records() -> Vec<OwnedRecord> {
 }
 
 #[test]
-fn plain_batches_are_byte_for_byte_kafkas() {
+fn plain_batches_match_kafka() {
     let mut one = BatchBuilder::new(BatchOptions::default());
     one.append(Timestamp(1_000_000), Some(b"key"), Some(b"value"), &[]).unwrap();
     assert_golden(UNCOMPRESSED, "one record", &one.build());
@@ -90,7 +90,7 @@ fn plain_batches_are_byte_for_byte_kafkas() {
 }
 
 #[test]
-fn every_option_of_a_batch_is_byte_for_byte_kafkas() {
+fn every_batch_option_matches_kafka() {
     let mut stamped = BatchBuilder::new(BatchOptions {
         base_offset: Offset(1_234_567_890_123),
         leader_epoch: LeaderEpoch(42),
@@ -146,7 +146,7 @@ fn every_option_of_a_batch_is_byte_for_byte_kafkas() {
 }
 
 #[test]
-fn control_batches_are_byte_for_byte_kafkas() {
+fn control_batches_match_kafka() {
     let abort = EndTransactionMarker { result: TransactionResult::Abort, coordinator_epoch: 5 };
     assert_golden(CONTROL, "abort", &abort.batch(ProducerId(11), ProducerEpoch(2), Timestamp(1_000)));
     let commit = EndTransactionMarker { result: TransactionResult::Commit, coordinator_epoch: 6 };
@@ -212,7 +212,7 @@ fn streams_in_every_framing_are_read() {
 }
 
 #[test]
-fn old_message_sets_are_read() {
+fn legacy_message_sets_are_read() {
     for (name, bytes) in cases(LEGACY) {
         let &[magic, codec, timestamp_type] = &name["magic ".len()..].split(' ').collect::<Vec<_>>()[..]
         else {

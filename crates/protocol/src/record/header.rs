@@ -1,4 +1,4 @@
-//! The 61-byte header of a magic 2 batch, as a value.
+//! The 61-byte header of a magic 2 record batch.
 //!
 //! ```text
 //!  0 i64 base offset        16 i8  magic               35 i64 max timestamp
@@ -16,37 +16,38 @@ use super::compression::{Compression, UnknownCompression};
 use crate::time::Timestamp;
 use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-/// Where the base offset lies in a batch of any magic.
+/// Byte position of the base offset, for any magic.
 pub const BASE_OFFSET_OFFSET: usize = 0;
-/// Where the length of the rest of the batch lies, in a batch of any magic.
+/// Byte position of the batch length, for any magic.
 pub const LENGTH_OFFSET: usize = BASE_OFFSET_OFFSET + 8;
-/// Bytes of base offset and length: what the length does not count.
+/// Size of the base offset and length fields, which the batch length excludes.
 pub const LOG_OVERHEAD: usize = LENGTH_OFFSET + 4;
-/// Where the leader epoch lies.
+/// Byte position of the partition leader epoch.
 pub const LEADER_EPOCH_OFFSET: usize = LOG_OVERHEAD;
-/// Where the magic lies, in a batch of any magic.
+/// Byte position of the magic byte, for any magic.
 pub const MAGIC_OFFSET: usize = LEADER_EPOCH_OFFSET + 4;
-/// Bytes up to and with the magic: enough to tell any batch's size and format.
+/// Size of the header up to and including the magic byte: enough to determine the size and format of any
+/// batch.
 pub const HEADER_SIZE_UP_TO_MAGIC: usize = MAGIC_OFFSET + 1;
-/// Where the CRC lies.
+/// Byte position of the CRC.
 pub const CRC_OFFSET: usize = MAGIC_OFFSET + 1;
-/// Where the attributes lie: the first byte that the CRC covers.
+/// Byte position of the attributes, the first field that the CRC covers.
 pub const ATTRIBUTES_OFFSET: usize = CRC_OFFSET + 4;
-/// Where the last record's offset delta lies.
+/// Byte position of the last offset delta.
 pub const LAST_OFFSET_DELTA_OFFSET: usize = ATTRIBUTES_OFFSET + 2;
-/// Where the base timestamp lies.
+/// Byte position of the base timestamp.
 pub const BASE_TIMESTAMP_OFFSET: usize = LAST_OFFSET_DELTA_OFFSET + 4;
-/// Where the max timestamp lies.
+/// Byte position of the max timestamp.
 pub const MAX_TIMESTAMP_OFFSET: usize = BASE_TIMESTAMP_OFFSET + 8;
-/// Where the producer id lies.
+/// Byte position of the producer id.
 pub const PRODUCER_ID_OFFSET: usize = MAX_TIMESTAMP_OFFSET + 8;
-/// Where the producer epoch lies.
+/// Byte position of the producer epoch.
 pub const PRODUCER_EPOCH_OFFSET: usize = PRODUCER_ID_OFFSET + 8;
-/// Where the base sequence lies.
+/// Byte position of the base sequence.
 pub const BASE_SEQUENCE_OFFSET: usize = PRODUCER_EPOCH_OFFSET + 2;
-/// Where the record count lies.
+/// Byte position of the record count.
 pub const RECORD_COUNT_OFFSET: usize = BASE_SEQUENCE_OFFSET + 4;
-/// Size of the header: where the records begin.
+/// Size of the header in bytes. The records start here.
 pub const RECORD_BATCH_OVERHEAD: usize = RECORD_COUNT_OFFSET + 4;
 
 const _: () = assert!(LOG_OVERHEAD == 12);
@@ -67,18 +68,18 @@ pub const MAGIC_V2: i8 = 2;
 /// A batch without a sequence (`RecordBatch.NO_SEQUENCE`).
 pub const NO_SEQUENCE: i32 = -1;
 
-/// Which clock a record's timestamp comes from (`message.timestamp.type`).
+/// The source of a record's timestamp (`message.timestamp.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub enum TimestampType {
-    /// The producer's.
+    /// The producer's clock.
     #[default]
     CreateTime,
-    /// The broker's, at the time of the append.
+    /// The broker's clock at the time of the append.
     LogAppendTime,
 }
 
 impl TimestampType {
-    /// The name in configurations: `CreateTime` or `LogAppendTime`.
+    /// Returns the name used in configs: `CreateTime` or `LogAppendTime`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -87,14 +88,14 @@ impl TimestampType {
         }
     }
 
-    /// The type with this configuration name.
+    /// Returns the type with this config name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::CreateTime, Self::LogAppendTime].into_iter().find(|kind| kind.name() == name)
     }
 }
 
-/// The flags of a batch. Kafka reads the low byte only; the high byte is kept as it came.
+/// The attribute flags of a batch. Kafka reads only the low byte; the high byte is preserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 pub struct Attributes(pub i16);
 
@@ -106,24 +107,24 @@ impl Attributes {
     const DELETE_HORIZON: i16 = 0x40;
     const USED: i16 = 0x7f;
 
-    /// Attributes with this codec and no flag.
+    /// Creates attributes with this codec and no flags.
     #[must_use]
     pub const fn of(compression: Compression) -> Self {
         Self(compression.code() as i16)
     }
 
-    /// The codec of the records. Errors: codes 5 to 7 name none.
+    /// Returns the codec of the records. Errors: codec ids 5 to 7 are unknown.
     pub const fn compression(self) -> Result<Compression, UnknownCompression> {
         Compression::from_code((self.0 & Self::COMPRESSION_MASK) as u8)
     }
 
-    /// Whether the records are compressed, by any codec, known or not.
+    /// Returns `true` if the records are compressed, by any codec, known or not.
     #[must_use]
     pub const fn is_compressed(self) -> bool {
         self.0 & Self::COMPRESSION_MASK != 0
     }
 
-    /// Whose clock the timestamps come from.
+    /// Returns the timestamp type.
     #[must_use]
     pub const fn timestamp_type(self) -> TimestampType {
         if self.0 & Self::TIMESTAMP_TYPE == 0 {
@@ -133,25 +134,27 @@ impl Attributes {
         }
     }
 
-    /// Whether the records belong to a transaction.
+    /// Returns `true` if the records belong to a transaction.
     #[must_use]
     pub const fn is_transactional(self) -> bool {
         self.0 & Self::TRANSACTIONAL != 0
     }
 
-    /// Whether the records are the cluster's own (transaction markers, quorum records) and not for clients.
+    /// Returns `true` if the batch holds control records (transaction markers or quorum records).
     #[must_use]
     pub const fn is_control(self) -> bool {
         self.0 & Self::CONTROL != 0
     }
 
-    /// Whether the base timestamp is the time at which compaction may drop tombstones (KIP-534).
+    /// Returns `true` if the base timestamp is the delete horizon, after which compaction may remove
+    /// tombstones (KIP-534).
     #[must_use]
     pub const fn has_delete_horizon(self) -> bool {
         self.0 & Self::DELETE_HORIZON != 0
     }
 
-    /// The same with another timestamp type. Bits without a meaning are cleared, as Kafka does when it rewrites them.
+    /// Returns a copy with `timestamp_type`. Unused bits are cleared, as Kafka does when it rewrites the
+    /// attributes.
     #[must_use]
     pub const fn with_timestamp_type(self, timestamp_type: TimestampType) -> Self {
         let used = self.0 & Self::USED;
@@ -161,32 +164,32 @@ impl Attributes {
         }
     }
 
-    /// The same, marked as part of a transaction.
+    /// Returns a copy with the transactional flag set.
     #[must_use]
     pub const fn with_transactional(self) -> Self {
         Self(self.0 | Self::TRANSACTIONAL)
     }
 
-    /// The same, marked as control records.
+    /// Returns a copy with the control flag set.
     #[must_use]
     pub const fn with_control(self) -> Self {
         Self(self.0 | Self::CONTROL)
     }
 
-    /// The same, saying that the base timestamp is a delete horizon.
+    /// Returns a copy with the delete horizon flag set.
     #[must_use]
     pub const fn with_delete_horizon(self) -> Self {
         Self(self.0 | Self::DELETE_HORIZON)
     }
 }
 
-/// Every field of a batch's header. Nothing but size and magic is checked: the CRC says whether the others are whole,
-/// and the leader's validation whether they make sense.
+/// All fields of a batch header. Parsing checks only the size and the magic. The CRC protects the other
+/// fields against corruption, and the leader's validation checks their values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchHeader {
     /// Offset of the first record that the batch had when it was written; compaction keeps it.
     pub base_offset: Offset,
-    /// Size of the whole batch in bytes, header and all. At least 61.
+    /// Size of the whole batch in bytes, including the header. At least 61.
     pub size_bytes: usize,
     /// Epoch of the leader that appended the batch.
     pub leader_epoch: LeaderEpoch,
@@ -194,11 +197,11 @@ pub struct BatchHeader {
     pub magic: i8,
     /// CRC-32C of everything from the attributes on, as stored.
     pub crc: u32,
-    /// The flags.
+    /// The attribute flags.
     pub attributes: Attributes,
-    /// Last offset less base offset; compaction keeps it, so it may exceed the count of records.
+    /// Last offset minus base offset. Compaction preserves it, so it may exceed the record count.
     pub last_offset_delta: i32,
-    /// What the records' timestamp deltas add to; the delete horizon if the attributes say so.
+    /// The base for the records' timestamp deltas. It is also the delete horizon if that flag is set.
     pub base_timestamp: Timestamp,
     /// Largest timestamp, or the time of the append under `LogAppendTime`.
     pub max_timestamp: Timestamp,
@@ -208,14 +211,14 @@ pub struct BatchHeader {
     pub producer_epoch: ProducerEpoch,
     /// Sequence of the first record, or [`NO_SEQUENCE`].
     pub base_sequence: i32,
-    /// Count of records; 0 in a batch that compaction emptied.
+    /// Number of records, or 0 if compaction removed all of them.
     pub record_count: i32,
 }
 
 impl BatchHeader {
-    /// Reads the header from the first 61 bytes of a batch; the rest need not be at hand.
+    /// Parses the header from the first 61 bytes of a batch. The records need not be present.
     ///
-    /// Errors: fewer bytes, a length that leaves no room for a header, a magic other than 2.
+    /// Errors: fewer than 61 bytes, a length too small for a header, or a magic other than 2.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let peek = BatchPeek::parse(bytes)?;
         peek.require_v2()?;
@@ -239,9 +242,9 @@ impl BatchHeader {
         })
     }
 
-    /// The header's 61 bytes, with the CRC that it holds (see [`Self::seal`]).
+    /// Encodes the header with its current CRC (see [`Self::seal`]).
     ///
-    /// Panics if `size_bytes` is no size of a batch: that is a bug of the caller.
+    /// Panics if `size_bytes` is not a valid batch size.
     #[must_use]
     pub fn to_bytes(&self) -> [u8; RECORD_BATCH_OVERHEAD] {
         assert!(self.size_bytes >= RECORD_BATCH_OVERHEAD, "a batch of {} bytes", self.size_bytes);
@@ -263,15 +266,16 @@ impl BatchHeader {
         header
     }
 
-    /// Sets size and CRC to those of this header followed by `records`, as they will be stored.
+    /// Sets the size and the CRC for a batch that consists of this header and `records`.
     pub fn seal(&mut self, records: &[u8]) {
         self.size_bytes = RECORD_BATCH_OVERHEAD + records.len();
         let head = self.to_bytes();
         self.crc = crc32c_append(crc32c(&head[ATTRIBUTES_OFFSET..]), records);
     }
 
-    /// The header of the same batch once compaction has taken all of its records: offsets, producer and epoch stay, so that
-    /// the producer's last sequence is still known. It is a whole batch.
+    /// Returns the header for this batch after compaction has removed all its records. Offsets, producer id
+    /// and epoch are kept, so the producer's last sequence is preserved. The header alone is a complete
+    /// batch.
     ///
     /// Source: Kafka `DefaultRecordBatch.writeEmptyHeader`.
     #[must_use]
@@ -289,19 +293,20 @@ impl BatchHeader {
         header
     }
 
-    /// Offset of the last record that the batch had when it was written.
+    /// Returns the offset of the last record that the batch had when it was written.
     #[must_use]
     pub const fn last_offset(&self) -> Offset {
         Offset(self.base_offset.0.wrapping_add(self.last_offset_delta as i64))
     }
 
-    /// Offset after the batch: the base offset of the one that follows it, unless compaction took that one.
+    /// Returns the offset after the batch. This is the base offset of the next batch, unless compaction
+    /// removed it.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
-    /// Sequence of the last record, or [`NO_SEQUENCE`].
+    /// Returns the sequence of the last record, or [`NO_SEQUENCE`].
     #[must_use]
     pub const fn last_sequence(&self) -> i32 {
         if self.base_sequence == NO_SEQUENCE {
@@ -310,20 +315,20 @@ impl BatchHeader {
         increment_sequence(self.base_sequence, self.last_offset_delta)
     }
 
-    /// Whether an idempotent or transactional producer wrote the batch.
+    /// Returns `true` if an idempotent or transactional producer wrote the batch.
     #[must_use]
     pub const fn has_producer_id(&self) -> bool {
-        // Kafka asks whether it is above NO_PRODUCER_ID, so that other negative ids mean none as well.
+        // Kafka compares with `> NO_PRODUCER_ID`, so every negative id means "none".
         self.producer_id.0 > ProducerId::NONE.0
     }
 
-    /// The time from which compaction may drop the batch's tombstones, if it has been set (KIP-534).
+    /// Returns the time after which compaction may remove the batch's tombstones, if it is set (KIP-534).
     #[must_use]
     pub const fn delete_horizon(&self) -> Option<Timestamp> {
         if self.attributes.has_delete_horizon() { Some(self.base_timestamp) } else { None }
     }
 
-    /// The timestamp of every record under `LogAppendTime`; `None` means that each has its own.
+    /// Returns the timestamp of all records under `LogAppendTime`, or `None` if each record has its own.
     #[must_use]
     pub const fn log_append_time(&self) -> Option<Timestamp> {
         match self.attributes.timestamp_type() {
@@ -333,7 +338,7 @@ impl BatchHeader {
     }
 }
 
-/// What the first 17 bytes tell of a batch of any format: enough to walk a file from batch to batch.
+/// The first 17 bytes of a batch of any magic: enough to step through a segment batch by batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BatchPeek {
     /// The offset field: the base offset in magic 2, the last offset of the set in magic 0 and 1.
@@ -345,7 +350,8 @@ pub struct BatchPeek {
 }
 
 impl BatchPeek {
-    /// Reads the first 17 bytes. Errors: fewer bytes, a length below the format's minimum, an unknown magic.
+    /// Parses the first 17 bytes. Errors: fewer bytes, a length below the format's minimum, or an unknown
+    /// magic.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         let Some(head) = bytes.first_chunk::<HEADER_SIZE_UP_TO_MAGIC>() else {
             return Err(BatchError::Incomplete { needed: HEADER_SIZE_UP_TO_MAGIC, available: bytes.len() });
@@ -373,7 +379,7 @@ impl BatchPeek {
     }
 }
 
-/// The sequence `increment` records after `sequence`: 2147483647 is followed by 0.
+/// Adds `increment` to `sequence`, wrapping from 2147483647 to 0.
 #[must_use]
 pub const fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     if sequence > i32::MAX.wrapping_sub(increment) {
@@ -382,7 +388,7 @@ pub const fn increment_sequence(sequence: i32, increment: i32) -> i32 {
     sequence.wrapping_add(increment)
 }
 
-/// The sequence `decrement` records before `sequence`: 0 follows 2147483647.
+/// Subtracts `decrement` from `sequence`, wrapping from 0 to 2147483647.
 #[must_use]
 pub const fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     if sequence < decrement {
@@ -391,7 +397,7 @@ pub const fn decrement_sequence(sequence: i32, decrement: i32) -> i32 {
     sequence.wrapping_sub(decrement)
 }
 
-/// The `N` bytes at `AT`; that they lie inside is checked when the program is compiled.
+/// Returns the `N` bytes at position `AT`. Callers pass an array that is known to be long enough.
 fn field<const AT: usize, const N: usize>(header: &[u8]) -> [u8; N] {
     header[AT..AT + N].try_into().expect("a range of N bytes")
 }
@@ -423,7 +429,7 @@ mod tests {
     }
 
     #[test]
-    fn every_field_has_its_place() {
+    fn every_field_is_encoded_at_its_position() {
         let bytes = header().to_bytes();
         assert_eq!(
             bytes.map(|byte| format!("{byte:02x}")).concat(),
@@ -473,7 +479,7 @@ mod tests {
     }
 
     #[test]
-    fn a_peek_tells_size_and_magic_of_any_format() {
+    fn peek_returns_size_and_magic() {
         let mut bytes = header().to_bytes();
         let peek = BatchPeek { base_offset: header().base_offset, size_bytes: 66, magic: 2 };
         assert_eq!(BatchPeek::parse(&bytes[..17]), Ok(peek));

@@ -1,12 +1,14 @@
-//! Message sets of magic 0 and 1, which Kafka wrote before 0.11: readable on disk, refused in Produce.
+//! Message sets of magic 0 and 1, which Kafka wrote before 0.11. They can be read from disk but are rejected
+//! in Produce requests.
 //!
 //! ```text
 //! i64 offset | i32 size | u32 CRC-32 of the rest | i8 magic | i8 attributes | [i64 timestamp, magic 1] |
 //! i32 key size | key | i32 value size | value
 //! ```
 //!
-//! An uncompressed message is a batch of one record. A compressed set is one message whose value is a compressed sequence of
-//! messages; its offset is that of the last one inside. Source: Kafka `LegacyRecord`, `AbstractLegacyRecordBatch`.
+//! An uncompressed message is a batch of one record. A compressed set is one message whose value is a
+//! compressed sequence of messages; its offset is that of the last one inside. Source: Kafka `LegacyRecord`,
+//! `AbstractLegacyRecordBatch`.
 
 mod set;
 
@@ -17,9 +19,9 @@ use crate::time::Timestamp;
 use crate::types::Offset;
 pub use set::{LegacyError, LegacyRecord, LegacyRecords};
 
-/// Least length of a message of magic 0: CRC, magic, attributes, key size, value size.
+/// Minimum length of a magic 0 message: CRC, magic, attributes, key size and value size.
 pub const RECORD_OVERHEAD_V0: usize = 4 + 1 + 1 + 4 + 4;
-/// Least length of a message of magic 1, which has a timestamp as well.
+/// Minimum length of a magic 1 message, which adds a timestamp.
 pub const RECORD_OVERHEAD_V1: usize = RECORD_OVERHEAD_V0 + 8;
 
 const CRC_OFFSET: usize = LOG_OVERHEAD;
@@ -28,10 +30,10 @@ const TIMESTAMP_OFFSET: usize = ATTRIBUTES_OFFSET + 1;
 const COMPRESSION_MASK: u8 = 0x07;
 const LOG_APPEND_TIME: u8 = 0x08;
 
-/// Fixed fields of a message, with the offset and size in front.
+/// The fixed-size fields of a legacy message, including the offset and size prefix.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LegacyHeader {
-    /// Offset of the message; of a compressed set, of the last message inside.
+    /// Offset of the message or, for a compressed set, of its last inner message.
     pub last_offset: Offset,
     /// Size of the whole message in bytes.
     pub size_bytes: usize,
@@ -41,15 +43,15 @@ pub struct LegacyHeader {
     pub magic: i8,
     /// Codec in bits 0 to 2, timestamp type in bit 3.
     pub attributes: u8,
-    /// Timestamp; of a compressed set, the largest inside. `NONE` in magic 0.
+    /// Timestamp of the message or, for a compressed set, the largest inner timestamp. `NONE` for magic 0.
     pub timestamp: Timestamp,
 }
 
 impl LegacyHeader {
-    /// Most bytes that [`Self::parse`] looks at.
+    /// Maximum number of bytes that [`Self::parse`] reads.
     pub const SIZE_MAX: usize = TIMESTAMP_OFFSET + 8;
 
-    /// Reads the fixed fields from the beginning of a message; the rest need not be at hand.
+    /// Parses the fixed-size fields at the start of a message. The key and value need not be present.
     ///
     /// Errors: too few bytes, a length below the minimum, a magic other than 0 and 1.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
@@ -71,18 +73,18 @@ impl LegacyHeader {
         Ok(Self { last_offset, size_bytes, crc, magic, attributes: bytes[ATTRIBUTES_OFFSET], timestamp })
     }
 
-    /// The codec of a compressed set. Errors: a code that names none.
+    /// Returns the codec of the message. Errors: the codec id is unknown.
     pub const fn compression(&self) -> Result<Compression, UnknownCompression> {
         Compression::from_code(self.attributes & COMPRESSION_MASK)
     }
 
-    /// Whether this is a compressed set.
+    /// Returns `true` if this is a compressed set.
     #[must_use]
     pub const fn is_compressed(&self) -> bool {
         self.attributes & COMPRESSION_MASK != 0
     }
 
-    /// Whose clock the timestamp comes from; magic 0 has none.
+    /// Returns the timestamp type, or `None` for magic 0, which has no timestamps.
     #[must_use]
     pub const fn timestamp_type(&self) -> Option<TimestampType> {
         match (self.magic, self.attributes & LOG_APPEND_TIME) {
@@ -93,7 +95,7 @@ impl LegacyHeader {
     }
 }
 
-/// The header of a batch of any magic, for those who walk a file. 61 bytes are enough for any.
+/// The header of a batch of any magic, for scanning segment files. Parsing needs at most 61 bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AnyHeader {
     /// Magic 2.
@@ -103,7 +105,7 @@ pub enum AnyHeader {
 }
 
 impl AnyHeader {
-    /// Reads the header at the beginning of `bytes`; the rest of the batch need not be at hand.
+    /// Parses the header at the start of `bytes`. The rest of the batch need not be present.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
         match BatchPeek::parse(bytes)?.magic {
             0 | 1 => LegacyHeader::parse(bytes).map(Self::Legacy),
@@ -111,7 +113,7 @@ impl AnyHeader {
         }
     }
 
-    /// Size of the whole batch in bytes.
+    /// Returns the size of the whole batch in bytes.
     #[must_use]
     pub const fn size_bytes(&self) -> usize {
         match self {
@@ -120,7 +122,7 @@ impl AnyHeader {
         }
     }
 
-    /// Format of the batch.
+    /// Returns the magic byte.
     #[must_use]
     pub const fn magic(&self) -> i8 {
         match self {
@@ -129,7 +131,8 @@ impl AnyHeader {
         }
     }
 
-    /// Offset of the first record; `None` for a compressed set of old, which only its inside can tell.
+    /// Returns the offset of the first record, or `None` for a compressed legacy set, which must be
+    /// decompressed to find it.
     #[must_use]
     pub const fn base_offset(&self) -> Option<Offset> {
         match self {
@@ -139,7 +142,7 @@ impl AnyHeader {
         }
     }
 
-    /// Offset of the last record.
+    /// Returns the offset of the last record.
     #[must_use]
     pub const fn last_offset(&self) -> Offset {
         match self {
@@ -148,13 +151,13 @@ impl AnyHeader {
         }
     }
 
-    /// Offset after the batch.
+    /// Returns the offset after the batch.
     #[must_use]
     pub const fn next_offset(&self) -> Offset {
         Offset(self.last_offset().0.wrapping_add(1))
     }
 
-    /// Largest timestamp, or `NONE`.
+    /// Returns the largest timestamp, or `NONE`.
     #[must_use]
     pub const fn max_timestamp(&self) -> Timestamp {
         match self {
@@ -164,7 +167,7 @@ impl AnyHeader {
     }
 }
 
-/// One whole message of magic 0 or 1, borrowed. Its CRC has not been checked.
+/// Borrowed view of one complete message of magic 0 or 1. The CRC has not been verified.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LegacyView<'a> {
     bytes: &'a [u8],
@@ -172,7 +175,7 @@ pub struct LegacyView<'a> {
 }
 
 impl<'a> LegacyView<'a> {
-    /// The message at the beginning of `bytes`, which may go on behind it.
+    /// Returns the message at the start of `bytes`, ignoring any bytes after it.
     pub fn first_of(bytes: &'a [u8]) -> Result<Self, BatchError> {
         let header = LegacyHeader::parse(bytes)?;
         let needed = header.size_bytes;
@@ -180,13 +183,13 @@ impl<'a> LegacyView<'a> {
         Ok(Self { bytes, header })
     }
 
-    /// The fixed fields.
+    /// Returns the fixed-size fields.
     #[must_use]
     pub const fn header(&self) -> &LegacyHeader {
         &self.header
     }
 
-    /// The whole message.
+    /// Returns the bytes of the whole message.
     #[must_use]
     pub const fn bytes(&self) -> &'a [u8] {
         self.bytes
@@ -200,12 +203,13 @@ impl<'a> LegacyView<'a> {
         if stored == computed { Ok(()) } else { Err(super::batch::CrcMismatch { stored, computed }) }
     }
 
-    /// The records: the message itself, or those inside a compressed set, which may decompress to `limit` bytes.
+    /// Returns the records: the message itself, or the inner messages of a compressed set. `limit` is the
+    /// maximum decompressed size in bytes.
     pub fn records(&self, limit: usize) -> Result<LegacyRecords<'a>, LegacyError> {
         LegacyRecords::of(self, limit)
     }
 
-    /// Key and value.
+    /// Returns the key and the value.
     fn key_and_value(&self) -> Result<[Option<&'a [u8]>; 2], LegacyError> {
         let at = if self.header.magic == 0 { TIMESTAMP_OFFSET } else { Self::KEY_OFFSET_V1 };
         let (key, rest) = field(&self.bytes[at..])?;
@@ -216,7 +220,7 @@ impl<'a> LegacyView<'a> {
     const KEY_OFFSET_V1: usize = TIMESTAMP_OFFSET + 8;
 }
 
-/// A size and as many bytes, and what follows them; a negative size is null.
+/// Splits a size-prefixed field off `bytes`, and returns it with the remainder. A negative size means null.
 fn field(bytes: &[u8]) -> Result<(Option<&[u8]>, &[u8]), LegacyError> {
     let (size, rest) = bytes.split_first_chunk().ok_or(LegacyError::FieldTooLong)?;
     match usize::try_from(i32::from_be_bytes(*size)) {

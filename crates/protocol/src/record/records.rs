@@ -1,4 +1,4 @@
-//! Records of a batch, read in place from uncompressed bytes.
+//! Zero-copy access to the records of an uncompressed batch.
 
 use super::batch::BatchView;
 use super::compression::CompressionError;
@@ -7,16 +7,16 @@ use super::varint::{VarintError, read_varint, read_varlong};
 use crate::time::Timestamp;
 use crate::types::Offset;
 
-/// A record's header: a name, and a value that may be null. The name is UTF-8 by custom; brokers do not look.
+/// A record header: a key and a nullable value. The key is UTF-8 by convention; brokers do not check it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeader<'a> {
-    /// The name.
+    /// The header key.
     pub key: &'a [u8],
-    /// The value.
+    /// The header value, or null.
     pub value: Option<&'a [u8]>,
 }
 
-/// Bytes that are not the records that the batch's header announces.
+/// Error for a records section that is malformed or does not match the batch header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum RecordError {
     /// The bytes end inside a record.
@@ -25,12 +25,12 @@ pub enum RecordError {
         /// Index of the record in the batch.
         index: i32,
     },
-    /// A length or count inside a record is impossible.
+    /// A length or count inside a record is invalid.
     #[error("record {index} is malformed: {reason}")]
     Malformed {
         /// Index of the record in the batch.
         index: i32,
-        /// What is wrong.
+        /// Description of the defect.
         reason: &'static str,
     },
     /// The batch's record count is negative.
@@ -39,10 +39,10 @@ pub enum RecordError {
         /// The count in the header.
         count: i32,
     },
-    /// Bytes are left behind the last record.
+    /// There are trailing bytes after the last record.
     #[error("{size} bytes are left behind the last of {count} records")]
     TrailingBytes {
-        /// How many.
+        /// Number of trailing bytes.
         size: usize,
         /// The count in the header.
         count: i32,
@@ -55,13 +55,13 @@ pub enum RecordError {
 /// One record, borrowed from uncompressed bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordView<'a> {
-    /// Size in bytes, with the length in front.
+    /// Size in bytes, including the length prefix.
     pub size_bytes: usize,
-    /// Flags; none has a meaning so far.
+    /// Record attributes, currently unused.
     pub attributes: i8,
-    /// Timestamp less the batch's base timestamp, in milliseconds.
+    /// Timestamp minus the batch's base timestamp, in milliseconds.
     pub timestamp_delta: i64,
-    /// Offset less the batch's base offset.
+    /// Offset minus the batch's base offset.
     pub offset_delta: i32,
     /// The key, or null.
     pub key: Option<&'a [u8]>,
@@ -72,7 +72,8 @@ pub struct RecordView<'a> {
 }
 
 impl<'a> RecordView<'a> {
-    /// Reads the record at `*position` of `bytes` and moves `*position` behind it. All of it is checked, headers too.
+    /// Reads the record at `*position` in `bytes` and advances `*position` past it. Validates the whole
+    /// record, including its headers.
     pub fn read(bytes: &'a [u8], position: &mut usize) -> Result<Self, RecordFault> {
         let start = *position;
         let body_size = read_varint(bytes, position)?;
@@ -83,11 +84,11 @@ impl<'a> RecordView<'a> {
         Self::of_body(body, *position - start)
     }
 
-    /// The record of `size_bytes` whose bytes behind the length are `body`.
+    /// Parses a record from `body`, the bytes after its length prefix. `size_bytes` includes the prefix.
     pub(super) fn of_body(body: &'a [u8], size_bytes: usize) -> Result<Self, RecordFault> {
         match Self::read_body(body) {
             Ok(record) => Ok(Self { size_bytes, ..record }),
-            // Inside a body of known size, bytes that are missing are a fault of the record.
+            // The body is complete, so a field that overruns it makes the record malformed.
             Err(RecordFault::Incomplete) => Err(RecordFault::Malformed("a field ends beyond it")),
             Err(fault) => Err(fault),
         }
@@ -114,13 +115,13 @@ impl<'a> RecordView<'a> {
         Ok(Self { size_bytes: 0, attributes, timestamp_delta, offset_delta, key, value, headers })
     }
 
-    /// The record's offset in the batch with this header.
+    /// Returns the record's absolute offset, given the header of its batch.
     #[must_use]
     pub const fn offset(&self, batch: &BatchHeader) -> Offset {
         Offset(batch.base_offset.0.wrapping_add(self.offset_delta as i64))
     }
 
-    /// The record's timestamp in the batch with this header.
+    /// Returns the record's timestamp, given the header of its batch.
     #[must_use]
     pub fn timestamp(&self, batch: &BatchHeader) -> Timestamp {
         let own = Timestamp(batch.base_timestamp.0.wrapping_add(self.timestamp_delta));
@@ -128,23 +129,23 @@ impl<'a> RecordView<'a> {
     }
 }
 
-/// A record that owns its bytes, for tools and tests: one allocation a field.
+/// An owned record, for tools and tests. It allocates once per field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnedRecord {
-    /// Its offset in the log.
+    /// The offset in the log.
     pub offset: Offset,
-    /// Its timestamp, as readers see it.
+    /// The timestamp that consumers see.
     pub timestamp: Timestamp,
     /// The key, or null.
     pub key: Option<Vec<u8>>,
     /// The value, or null.
     pub value: Option<Vec<u8>>,
-    /// Names and values of the headers.
+    /// Keys and values of the headers.
     pub headers: Vec<(Vec<u8>, Option<Vec<u8>>)>,
 }
 
 impl OwnedRecord {
-    /// A copy of a record of the batch with this header.
+    /// Copies `record`, given the header of its batch.
     #[must_use]
     pub fn of(record: &RecordView<'_>, batch: &BatchHeader) -> Self {
         Self {
@@ -157,17 +158,17 @@ impl OwnedRecord {
     }
 }
 
-/// What is wrong with one record.
+/// A decoding error in one record, without the record's index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordFault {
-    /// The bytes end before it does.
+    /// The input ends inside the record.
     Incomplete,
-    /// Something in it is impossible.
+    /// A field of the record is invalid.
     Malformed(&'static str),
 }
 
 impl RecordFault {
-    /// The error of the record at `index` with this fault.
+    /// Converts the fault to the error for the record at `index`.
     #[must_use]
     pub const fn at(self, index: i32) -> RecordError {
         match self {
@@ -186,7 +187,7 @@ impl From<VarintError> for RecordFault {
     }
 }
 
-/// The headers of a record: an iterator. All of them have been checked.
+/// Iterator over the headers of a record, all of which have been validated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordHeaders<'a> {
     bytes: &'a [u8],
@@ -222,17 +223,17 @@ impl<'a> Iterator for RecordHeaders<'a> {
 
 impl ExactSizeIterator for RecordHeaders<'_> {}
 
-/// The records of a batch whose header says that there are `count` of them, in `bytes`, which are not compressed.
+/// Iterates over the `count` records in the uncompressed `bytes`.
 ///
-/// Yields an error and ends if a record is broken, if the bytes end early, or if bytes are left at the end. A batch of no
-/// records yields nothing, whatever its bytes.
+/// Yields an error and stops if a record is malformed, if the input ends early, or if there are trailing
+/// bytes. If `count` is 0, yields nothing regardless of `bytes`.
 #[must_use]
 pub const fn records(bytes: &[u8], count: i32) -> Records<'_> {
     Records { bytes, position: 0, index: 0, count }
 }
 
 impl<'a> BatchView<'a> {
-    /// The records of a batch that is not compressed. Of a compressed one, use
+    /// Iterates over the records of an uncompressed batch. For a compressed batch, use
     /// [`uncompressed_records`](Self::uncompressed_records) and [`records`].
     #[must_use]
     pub fn records(&self) -> Records<'a> {
@@ -240,11 +241,11 @@ impl<'a> BatchView<'a> {
     }
 }
 
-/// The iterator of [`records`].
+/// Iterator returned by [`records`].
 #[derive(Clone, Debug)]
 pub struct Records<'a> {
     pub(super) bytes: &'a [u8],
-    /// Where in `bytes` the next record begins.
+    /// Position of the next record in `bytes`.
     pub(super) position: usize,
     /// Index of the next record.
     pub(super) index: i32,
@@ -285,7 +286,7 @@ impl<'a> Iterator for Records<'a> {
 
 impl std::iter::FusedIterator for Records<'_> {}
 
-/// A length and as many bytes; a negative length is null.
+/// Reads a length-prefixed field. A negative length means null.
 #[inline]
 fn read_field<'a>(bytes: &'a [u8], position: &mut usize) -> Result<Option<&'a [u8]>, RecordFault> {
     let Ok(size) = usize::try_from(read_varint(bytes, position)?) else { return Ok(None) };

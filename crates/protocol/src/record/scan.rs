@@ -1,7 +1,8 @@
-//! Walks the records of a batch, compressed or not, for those who need their shape but neither keys nor values.
+//! Streaming scan over the records of a batch, compressed or not, for callers that need neither keys nor
+//! values.
 //!
-//! A compressed batch is decompressed piece by piece, and a piece is dropped once it has been read: memory stays at a few
-//! pieces, whatever the batch decompresses to.
+//! A compressed batch is decompressed in chunks, and each chunk is dropped once it has been read. Memory use
+//! stays at a few chunks, regardless of the decompressed size.
 
 use super::compression::{Compression, CompressionError, Decoder};
 use super::header::BatchHeader;
@@ -11,23 +12,23 @@ use super::varint::{
 };
 use crate::time::Timestamp;
 
-/// The shape of a record.
+/// The metadata of a record, without its key, value and headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RecordShape {
-    /// Size in bytes, with the length in front.
+    /// Size in bytes, including the length prefix.
     pub size_bytes: usize,
-    /// Timestamp less the batch's base timestamp, in milliseconds.
+    /// Timestamp minus the batch's base timestamp, in milliseconds.
     pub timestamp_delta: i64,
-    /// Offset less the batch's base offset.
+    /// Offset minus the batch's base offset.
     pub offset_delta: i32,
-    /// Whether there is a key, if only an empty one.
+    /// Whether the key is non-null. It may be empty.
     pub has_key: bool,
-    /// Whether there is a value, if only an empty one.
+    /// Whether the value is non-null. It may be empty.
     pub has_value: bool,
 }
 
 impl RecordShape {
-    /// The record's timestamp in the batch with this header.
+    /// Returns the record's timestamp, given the header of its batch.
     #[must_use]
     pub fn timestamp(&self, batch: &BatchHeader) -> Timestamp {
         let own = Timestamp(batch.base_timestamp.0.wrapping_add(self.timestamp_delta));
@@ -47,10 +48,13 @@ impl From<RecordView<'_>> for RecordShape {
     }
 }
 
-/// Calls `visit` with the index and shape of every record of a batch with this header and these bytes behind it, in order.
+/// Calls `visit` with the index and shape of every record, in order. `bytes` is the records section after
+/// `header`.
 ///
-/// `limit` bounds what the records may decompress to, in bytes. Errors: a codec that is none, bytes that cannot be
-/// decompressed, records that are broken, fewer or more than the header says. `visit` has seen those before it.
+/// `limit` is the maximum decompressed size in bytes.
+///
+/// Errors: an unknown codec, corrupt compressed data, a malformed record, or a record count that differs from
+/// the header's. `visit` has been called for the records before the error.
 pub fn scan_records(
     header: &BatchHeader,
     bytes: &[u8],
@@ -62,8 +66,9 @@ pub fn scan_records(
     if compression == Compression::None {
         let mut rest = records(bytes, count);
         loop {
-            // What is unusual about a record, faults above all, is left to the iterator itself.
-            scan_usual(&mut rest, &mut visit);
+            // The general iterator handles every record that the fast path does not, including malformed
+            // ones.
+            scan_simple(&mut rest, &mut visit);
             let index = rest.index;
             let Some(record) = rest.next() else { return Ok(()) };
             visit(index, record?.into());
@@ -90,12 +95,13 @@ pub fn scan_records(
     }
 }
 
-/// Moves over records as long as they are usual. The last one is left: behind it bytes may be that do not belong there.
+/// Fast path: visits records for as long as they are simple. Leaves the last record to the general iterator,
+/// which checks for trailing bytes.
 #[inline]
-fn scan_usual(records: &mut Records<'_>, visit: &mut impl FnMut(i32, RecordShape)) {
+fn scan_simple(records: &mut Records<'_>, visit: &mut impl FnMut(i32, RecordShape)) {
     let mut rest = &records.bytes[records.position..];
     while records.index < records.count.saturating_sub(1)
-        && let Some(shape) = usual_shape(rest)
+        && let Some(shape) = simple_shape(rest)
     {
         visit(records.index, shape);
         records.index += 1;
@@ -104,20 +110,21 @@ fn scan_usual(records: &mut Records<'_>, visit: &mut impl FnMut(i32, RecordShape
     records.position = records.bytes.len() - rest.len();
 }
 
-/// The record at the beginning of `bytes`, if it is whole and has no headers, and its numbers are short: nearly every record.
+/// Parses the record at the start of `bytes` if it is simple: complete, without headers, and with varints of
+/// at most two bytes. Nearly every record is.
 #[inline]
-fn usual_shape(bytes: &[u8]) -> Option<RecordShape> {
+fn simple_shape(bytes: &[u8]) -> Option<RecordShape> {
     let mut position = 0;
     let body_size = read_short_form(bytes, &mut position)?;
     let size_bytes = position + (body_size >> 1) as usize;
     position += 1;
     let timestamp_delta = read_short_form(bytes, &mut position)?;
     let offset_delta = read_short_form(bytes, &mut position)?;
-    let has_key = skip_usual_field(bytes, &mut position)?;
-    let has_value = skip_usual_field(bytes, &mut position)?;
+    let has_key = skip_simple_field(bytes, &mut position)?;
+    let has_value = skip_simple_field(bytes, &mut position)?;
     let has_headers = *bytes.get(position)? != 0;
-    let is_usual = !has_headers && position + 1 == size_bytes && body_size & 1 == 0;
-    is_usual.then_some(RecordShape {
+    let is_simple = !has_headers && position + 1 == size_bytes && body_size & 1 == 0;
+    is_simple.then_some(RecordShape {
         size_bytes,
         timestamp_delta: i64::from(zigzag_to_i32(timestamp_delta)),
         offset_delta: zigzag_to_i32(offset_delta),
@@ -126,15 +133,16 @@ fn usual_shape(bytes: &[u8]) -> Option<RecordShape> {
     })
 }
 
-/// Moves behind a key or a value; whether it is there. In zigzag form the negative lengths, which stand for null, are the odd numbers.
+/// Skips a key or value, and returns whether it is non-null. In zigzag encoding the negative lengths, which
+/// mean null, are the odd numbers.
 #[inline]
-fn skip_usual_field(bytes: &[u8], position: &mut usize) -> Option<bool> {
+fn skip_simple_field(bytes: &[u8], position: &mut usize) -> Option<bool> {
     let size = read_short_form(bytes, position)?;
-    let is_there = size & 1 == 0;
-    if is_there {
+    let is_present = size & 1 == 0;
+    if is_present {
         *position += (size >> 1) as usize;
     }
-    Some(is_there)
+    Some(is_present)
 }
 
 #[derive(Debug)]
@@ -161,10 +169,10 @@ impl From<CompressionError> for StreamFault {
     }
 }
 
-/// A record that is buffered whole is read in place; a larger one field by field.
+/// Maximum size in bytes of a record that is buffered whole. A larger one is read field by field.
 const WHOLE_RECORD_SIZE_MAX: usize = 64 << 10;
 
-/// Records out of a decoder.
+/// Reader of records from a streaming decoder.
 #[derive(Debug)]
 struct RecordStream<'a> {
     decoder: Decoder<'a>,
@@ -195,7 +203,7 @@ impl<'a> RecordStream<'a> {
         Ok(shape)
     }
 
-    /// Reads a record whose length has been read, field by field.
+    /// Reads the body of a large record field by field. The length prefix has been consumed.
     fn next_large_shape(&mut self, length_size: usize, body_size: usize) -> Result<RecordShape, StreamFault> {
         let mut body = Body { stream: self, left: body_size };
         body.skip(1)?;
@@ -229,7 +237,7 @@ impl<'a> RecordStream<'a> {
         &self.buffer[self.position..]
     }
 
-    /// Decompresses until `size` bytes lie ahead; false if the stream ends before.
+    /// Decompresses until `size` unread bytes are buffered. Returns `false` if the stream ends first.
     fn buffer_ahead(&mut self, size: usize) -> Result<bool, CompressionError> {
         while self.buffered().len() < size {
             self.buffer.drain(..self.position);
@@ -246,7 +254,7 @@ impl<'a> RecordStream<'a> {
     }
 }
 
-/// The rest of a record that is larger than the buffer.
+/// The unread part of a record that is larger than the buffer.
 struct Body<'s, 'a> {
     stream: &'s mut RecordStream<'a>,
     left: usize,
@@ -275,7 +283,7 @@ impl Body<'_, '_> {
         Ok(value)
     }
 
-    /// Skips a length and as many bytes; false if it was null.
+    /// Skips a length-prefixed field. Returns `false` if it is null.
     fn skip_field(&mut self) -> Result<bool, StreamFault> {
         match usize::try_from(self.read_varint()?) {
             Ok(size) => self.skip(size).map(|()| true),
@@ -358,7 +366,7 @@ mod tests {
     }
 
     #[test]
-    fn memory_stays_at_a_few_pieces() {
+    fn memory_stays_within_few_chunks() {
         let fields = vec![(None, Some(300_000), vec![]); 20];
         for codec in Compression::ALL.into_iter().skip(1) {
             let bytes = batch(codec, &fields);
@@ -372,17 +380,19 @@ mod tests {
     }
 
     #[test]
-    fn every_cut_of_a_large_record_is_found() {
+    fn every_truncation_of_large_record_is_detected() {
         let bytes = batch(Compression::None, &[(Some(5), Some(70_000), vec![(4, Some(6)), (2, None)])]);
         let view = BatchView::first_of(&bytes).unwrap();
         let text = view.records_bytes();
         let head_and_tail = (0..40).chain(text.len() - 40..text.len());
-        for cut in head_and_tail {
-            let compressed = compress(Compression::Lz4, None, &text[..cut]);
+        for end in head_and_tail {
+            let compressed = compress(Compression::Lz4, None, &text[..end]);
             let mut header = *view.header();
             header.attributes.0 |= i16::from(Compression::Lz4.code());
-            let outcome = scan_records(&header, &compressed, text.len(), |_, _| panic!("it is cut at {cut}"));
-            assert!(outcome.is_err(), "{cut}");
+            let outcome = scan_records(&header, &compressed, text.len(), |_, _| {
+                panic!("record truncated at {end} was visited")
+            });
+            assert!(outcome.is_err(), "{end}");
         }
     }
 
@@ -407,34 +417,34 @@ mod tests {
         #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
         #[test]
-        fn the_quick_way_sees_what_the_careful_one_does(
+        fn fast_path_matches_general_iterator(
             fields in prop::collection::vec(
                 (prop::option::of(0usize..9), prop::option::of(0usize..99), prop::collection::vec((0usize..3, prop::option::of(0usize..3)), 0..2)),
                 1..5,
             ),
-            broken in prop::collection::vec((0usize..400, 0u8..=255), 0..3),
-            cut in 0usize..4,
+            mutations in prop::collection::vec((0usize..400, 0u8..=255), 0..3),
+            removed in 0usize..4,
             count in -1i32..6,
         ) {
             let plain = batch(Compression::None, &fields);
             let mut bytes = BatchView::first_of(&plain).unwrap().records_bytes().to_vec();
-            for (index, byte) in broken {
-                if let Some(place) = bytes.get_mut(index) {
-                    *place = byte;
+            for (index, byte) in mutations {
+                if let Some(slot) = bytes.get_mut(index) {
+                    *slot = byte;
                 }
             }
-            bytes.truncate(bytes.len() - cut.min(bytes.len()));
+            bytes.truncate(bytes.len() - removed.min(bytes.len()));
             let header = BatchHeader { record_count: count, ..*BatchView::first_of(&plain).unwrap().header() };
-            let careful: Vec<Result<RecordShape, RecordError>> =
+            let general: Vec<Result<RecordShape, RecordError>> =
                 records(&bytes, count).map(|record| record.map(RecordShape::from)).collect();
-            let mut quick = Vec::new();
-            let end = scan_records(&header, &bytes, 0, |_, shape| quick.push(Ok(shape)));
-            quick.extend(end.err().map(Err));
-            prop_assert_eq!(quick, careful);
+            let mut fast = Vec::new();
+            let end = scan_records(&header, &bytes, 0, |_, shape| fast.push(Ok(shape)));
+            fast.extend(end.err().map(Err));
+            prop_assert_eq!(fast, general);
         }
 
         #[test]
-        fn every_codec_shows_the_same_records(
+        fn every_codec_yields_same_records(
             fields in prop::collection::vec(
                 (
                     prop::option::of(0usize..300),
@@ -449,10 +459,10 @@ mod tests {
     }
 
     #[test]
-    fn a_plain_walk_sees_what_records_sees() {
+    fn uncompressed_scan_matches_record_iterator() {
         let bytes = batch(Compression::None, &[(Some(1), None, vec![(1, Some(1))])]);
         let view = BatchView::first_of(&bytes).unwrap();
         let record = records(view.records_bytes(), 1).next().unwrap().unwrap();
-        assert_eq!(scan(&bytes, 0), Ok(vec![record.into()]), "the limit is for decompression");
+        assert_eq!(scan(&bytes, 0), Ok(vec![record.into()]), "the limit applies only to decompression");
     }
 }

@@ -1,17 +1,20 @@
-//! What a leader checks of a batch before it appends it, and what it changes: a pure function of the bytes that came, the
-//! topic's configuration and the time.
+//! Validation of a batch before the leader appends it. This is a pure function of the received bytes, the
+//! topic config and the time.
 //!
 //! ```text
 //! bytes ── single_batch: one batch of magic 2 ── header: base offset, size, crc, counts, flags
 //!       ── records: keys, timestamps, offset deltas ── [rebuild: another codec] ── header and records to append
 //! ```
 //!
-//! Offsets and sequences against the log's state are not checked here: that is the log's job.
+//! Offsets and sequences are not checked against the log's state here; the log does that.
 //!
-//! The answers are Kafka's (see `golden/validation.txt`) with these exceptions. Kafka 4.3.1 fails with an unexpected error on a
-//! compressed batch whose offsets have gaps: it is rebuilt here, as Kafka means to. Kafka does not see that a record inside
-//! a compressed batch belies its own size, which no consumer could read: it is refused here. What decompresses to too much
-//! is refused. Where two things are wrong, the one that is named may be another.
+//! The results match Kafka's (see `tests/golden/validation.txt`), with these exceptions:
+//! * Kafka 4.3.1 fails with an unexpected error on a compressed batch whose offsets have gaps. Ottla rebuilds
+//!   the batch, as Kafka intends to.
+//! * Kafka accepts a compressed batch with a record whose declared size is wrong, although no consumer could
+//!   read it. Ottla rejects it.
+//! * Ottla rejects a batch that exceeds the limit on decompressed size.
+//! * If a batch has two defects, Ottla may report a different one.
 //!
 //! Source: Kafka `ProduceRequest.validateRecords`, `UnifiedLog.analyzeAndValidateRecords`, `LogValidator`.
 
@@ -33,63 +36,64 @@ use records::{check_records, timestamp_is_out_of_range};
 pub use shape::single_batch;
 use std::borrow::Cow;
 
-/// Whose batch it is. Source: Kafka `AppendOrigin`.
+/// The writer of a batch. Source: Kafka `AppendOrigin`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BatchOrigin {
-    /// A client's, by Produce.
+    /// A client, through Produce.
     #[default]
     Client,
-    /// A coordinator's of this broker. It may hold control records, and its base offset does not matter.
+    /// A coordinator on this broker. The batch may hold control records, and its base offset is ignored.
     Coordinator,
 }
 
 /// The codec in which a topic stores batches (`compression.type`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TargetCompression {
-    /// `producer`: as the producer sent it.
+    /// `producer`: keep the producer's codec.
     #[default]
     Producer,
-    /// This codec. A batch that comes in it is kept as it is, whatever its level.
+    /// A fixed codec. A batch that already uses it is not recompressed, whatever its level.
     Fixed {
         /// The codec.
         compression: Compression,
-        /// Its level, or `None` for the default.
+        /// The compression level, or `None` for the default.
         level: Option<i32>,
     },
 }
 
-/// How far a batch is looked into.
+/// The extent to which the records of a batch are validated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ValidationDepth {
-    /// Every record is read, as Kafka does; a compressed batch is decompressed for it.
+    /// Every record is read, as in Kafka. This requires decompressing a compressed batch.
     #[default]
     Thorough,
-    /// Records are read only if the topic asks something of them that the header does not answer: keys on a compacted
-    /// topic, timestamps if the header's largest is out of bounds or there is a bound on the smallest, or another codec.
-    /// What the producer's header says of count, offsets and largest timestamp is believed.
+    /// Records are read only if the header is not enough: on a compacted topic (keys), if the header's max
+    /// timestamp is out of range or old timestamps are limited, or if the codec changes. Otherwise the record
+    /// count, offsets and max timestamp in the producer's header are trusted.
     HeaderOnly,
 }
 
-/// What a topic asks of batches. The default is Kafka's for a new topic.
+/// A topic's requirements for batches. The default matches Kafka's defaults for a new topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ValidationPolicy {
-    /// Whose batches these are.
+    /// The writer of the batches.
     pub origin: BatchOrigin,
-    /// How far they are looked into.
+    /// The extent to which records are validated.
     pub depth: ValidationDepth,
     /// Codec of stored batches.
     pub compression: TargetCompression,
-    /// Whose clock counts (`message.timestamp.type`).
+    /// The topic's timestamp type (`message.timestamp.type`).
     pub timestamp_type: TimestampType,
-    /// How far in the past a `CreateTime` may lie, in ms (`message.timestamp.before.max.ms`).
+    /// Maximum age of a `CreateTime` timestamp, in milliseconds (`message.timestamp.before.max.ms`).
     pub timestamp_before_max_ms: i64,
-    /// How far in the future a `CreateTime` may lie, in ms (`message.timestamp.after.max.ms`).
+    /// Maximum distance of a `CreateTime` timestamp into the future, in milliseconds
+    /// (`message.timestamp.after.max.ms`).
     pub timestamp_after_max_ms: i64,
-    /// Whether records must have keys (`cleanup.policy` holds `compact`).
+    /// Whether records must have keys (`cleanup.policy` contains `compact`).
     pub compacted: bool,
-    /// Largest batch, in bytes, as it comes and as it is stored (`max.message.bytes`).
+    /// Maximum batch size in bytes, both as received and as stored (`max.message.bytes`).
     pub batch_size_max: usize,
-    /// Most that the records of a batch may decompress to, in bytes. Kafka has no such bound.
+    /// Maximum decompressed size of a batch's records, in bytes. Kafka has no such limit.
     pub decompressed_size_max: usize,
 }
 
@@ -109,36 +113,36 @@ impl Default for ValidationPolicy {
     }
 }
 
-/// A batch that may be appended, once it has been rebuilt if it must be. Base offset and leader epoch are as they came:
-/// the CRC does not cover them, and the log sets them.
+/// A validated batch, which can be appended after a rebuild if it needs one. Base offset and leader epoch are
+/// as received: the CRC does not cover them, and the log sets them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ValidBatch<'a> {
-    /// The header, with the topic's timestamp type, the right max timestamp and the CRC that goes with them.
+    /// The header, with the topic's timestamp type, the corrected max timestamp and a matching CRC.
     pub header: BatchHeader,
-    /// What goes behind the header.
+    /// The records section after the header.
     pub records: Cow<'a, [u8]>,
-    /// The time of the append, if that is the timestamp of the records (`LogAppendTimeMs` of the response).
+    /// The append time under `LogAppendTime` (`LogAppendTimeMs` in the response).
     pub log_append_time: Option<Timestamp>,
     /// Offset delta of the first record with the largest timestamp, if the records were read.
     pub offset_delta_of_max_timestamp: Option<i32>,
-    /// Whether the records must be written anew before they are appended (see [`rebuild`]).
+    /// Whether the records must be re-encoded before they are appended (see [`rebuild`]).
     pub needs_rebuild: bool,
-    /// The one timestamp of all records, if the batch came as `LogAppendTime`.
+    /// The timestamp of all records, if the batch was received with `LogAppendTime`.
     shared_timestamp: Option<Timestamp>,
 }
 
 impl ValidBatch<'_> {
-    /// Size of the batch in bytes.
+    /// Returns the size of the batch in bytes.
     #[must_use]
     pub fn size_bytes(&self) -> usize {
         self.header.size_bytes
     }
 }
 
-/// Checks one batch (see [`single_batch`]) that came at the time `now`.
+/// Validates one batch (see [`single_batch`]) that was received at `now`.
 ///
-/// O(size) for the CRC; reads the records as far as `policy.depth` says. If the result needs a rebuild, that is still to
-/// be done, and may take long.
+/// Verifies the CRC in O(size), and reads the records as `policy.depth` requires. If the result needs a
+/// rebuild, the caller must run it, which may be slow.
 pub fn validate<'a>(
     batch: BatchView<'a>,
     policy: &ValidationPolicy,
@@ -148,7 +152,7 @@ pub fn validate<'a>(
     let mut header = *batch.header();
     let mut needs_rebuild = match policy.compression {
         TargetCompression::Producer => false,
-        // Control records stay uncompressed if they came so.
+        // Uncompressed control batches are never compressed.
         TargetCompression::Fixed { compression: target, .. } => {
             target != compression && !(compression == Compression::None && header.attributes.is_control())
         }
@@ -157,7 +161,7 @@ pub fn validate<'a>(
     let mut offset_delta_of_max_timestamp = None;
     if needs_rebuild || must_read_records(&header, policy, now) {
         let found = check_records(&batch, policy, now)?;
-        // Kafka does not look at the offset deltas of a batch that is and stays uncompressed.
+        // Kafka does not check the offset deltas of a batch that stays uncompressed.
         needs_rebuild |= !found.offsets_are_sequential && compression != Compression::None;
         max_timestamp = found.max_timestamp;
         offset_delta_of_max_timestamp = Some(found.offset_delta_of_max_timestamp);
@@ -182,7 +186,7 @@ pub fn validate<'a>(
     })
 }
 
-/// The checks that need the header and the CRC only, in Kafka's order. Returns the codec of the batch.
+/// Runs the checks that need only the header and the CRC, in Kafka's order. Returns the codec of the batch.
 fn check_batch(batch: &BatchView<'_>, policy: &ValidationPolicy) -> Result<Compression, ValidationError> {
     let header = batch.header();
     let is_client = policy.origin == BatchOrigin::Client;
@@ -220,7 +224,7 @@ fn check_client_header(header: &BatchHeader) -> Result<(), ValidationError> {
     Ok(())
 }
 
-/// Whether the header leaves open what the policy asks.
+/// Returns `true` if the header alone is not enough to check the batch against `policy`.
 fn must_read_records(header: &BatchHeader, policy: &ValidationPolicy, now: Timestamp) -> bool {
     if policy.depth == ValidationDepth::Thorough || policy.compacted {
         return true;
@@ -231,12 +235,12 @@ fn must_read_records(header: &BatchHeader, policy: &ValidationPolicy, now: Times
             policy.timestamp_before_max_ms != i64::MAX
                 || timestamp_is_out_of_range(header.max_timestamp, policy, now)
         }
-        // Such a batch is refused, or taken as one of CreateTime if its one timestamp is in range.
+        // Such a batch is rejected, or accepted as `CreateTime` if its single timestamp is in range.
         (_, TimestampType::LogAppendTime) => true,
     }
 }
 
-/// Sets timestamp type and max timestamp, and the CRC if either changes.
+/// Sets the timestamp type and the max timestamp, and recomputes the CRC if either changes.
 fn stamp(header: &mut BatchHeader, records: &[u8], timestamp_type: TimestampType, max_timestamp: Timestamp) {
     if header.attributes.timestamp_type() == timestamp_type && header.max_timestamp == max_timestamp {
         return;

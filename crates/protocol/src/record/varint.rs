@@ -1,25 +1,25 @@
 //! Variable-length integers of records: zigzag LEB128, at most 5 bytes for 32 bits and 10 for 64.
 //!
-//! Source: Kafka `ByteUtils.readVarint`, `readVarlong`. A number may be written in more bytes than it needs, and bits
-//! beyond the type's width are dropped, as in Kafka.
+//! Source: Kafka `ByteUtils.readVarint`, `readVarlong`. As in Kafka, padded encodings are accepted, and bits
+//! beyond the type's width are dropped.
 
-/// An integer whose last byte is missing, or that goes on beyond its longest form.
+/// Error for a varint that is truncated or too long.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum VarintError {
     /// The bytes end inside the integer.
     #[error("the bytes end inside a variable-length integer")]
     Truncated,
-    /// The integer has more bytes than its type can need.
+    /// The integer has more bytes than its type allows.
     #[error("a variable-length integer is too long")]
     TooLong,
 }
 
-/// Longest form of a 32-bit integer, in bytes.
+/// Maximum encoded size of a 32-bit integer, in bytes.
 pub const VARINT_SIZE_MAX: usize = 5;
-/// Longest form of a 64-bit integer, in bytes.
+/// Maximum encoded size of a 64-bit integer, in bytes.
 pub const VARLONG_SIZE_MAX: usize = 10;
 
-/// Reads a zigzag 32-bit integer at `*position` of `bytes` and moves `*position` behind it.
+/// Reads a zigzag 32-bit integer at `*position` in `bytes` and advances `*position` past it.
 #[inline]
 pub fn read_varint(bytes: &[u8], position: &mut usize) -> Result<i32, VarintError> {
     match read_short_form(bytes, position) {
@@ -28,7 +28,7 @@ pub fn read_varint(bytes: &[u8], position: &mut usize) -> Result<i32, VarintErro
     }
 }
 
-/// Reads a zigzag 64-bit integer at `*position` of `bytes` and moves `*position` behind it.
+/// Reads a zigzag 64-bit integer at `*position` in `bytes` and advances `*position` past it.
 #[inline]
 pub fn read_varlong(bytes: &[u8], position: &mut usize) -> Result<i64, VarintError> {
     match read_short_form(bytes, position) {
@@ -37,8 +37,9 @@ pub fn read_varlong(bytes: &[u8], position: &mut usize) -> Result<i64, VarintErr
     }
 }
 
-/// A number in zigzag form of one or two bytes: nearly all integers of a record are deltas, lengths or counts below 8192. `None`, without a
-/// move, for longer ones and at the end of `bytes`.
+/// Fast path for varints of one or two bytes: nearly all integers in a record are deltas, lengths or counts
+/// below 8192. Returns the raw zigzag value. Returns `None` without advancing for a longer varint or at the
+/// end of `bytes`.
 #[inline]
 pub(super) fn read_short_form(bytes: &[u8], position: &mut usize) -> Option<u32> {
     let low = *bytes.get(*position)?;
@@ -63,14 +64,14 @@ pub fn write_varlong(out: &mut Vec<u8>, value: i64) {
     write_unsigned(out, i64_to_zigzag(value));
 }
 
-/// Bytes that [`write_varint`] takes for `value`.
+/// Returns the number of bytes that [`write_varint`] writes for `value`.
 #[must_use]
 #[inline]
 pub const fn size_of_varint(value: i32) -> usize {
     size_of_unsigned(i32_to_zigzag(value) as u64)
 }
 
-/// Bytes that [`write_varlong`] takes for `value`.
+/// Returns the number of bytes that [`write_varlong`] writes for `value`.
 #[must_use]
 #[inline]
 pub const fn size_of_varlong(value: i64) -> usize {
@@ -154,7 +155,7 @@ mod tests {
     }
 
     #[test]
-    fn forms_that_never_end_are_refused() {
+    fn unterminated_varints_are_rejected() {
         assert_eq!(read_all(&[]), Err(VarintError::Truncated));
         assert_eq!(read_all(&[0x80; 4]), Err(VarintError::Truncated));
         assert_eq!(read_all(&[0x80; 5]), Err(VarintError::TooLong));
@@ -165,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn padded_forms_are_read() {
+    fn padded_varints_are_accepted() {
         assert_eq!(read_all(&[0x82, 0x80, 0x00]), Ok(1));
     }
 

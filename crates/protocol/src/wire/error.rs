@@ -1,44 +1,44 @@
-//! Why bytes are not a message.
+//! Decoding errors.
 
-/// Bytes that are not what they claim to be. `position` is where in the reader's bytes, counted from 0.
+/// Error for a malformed message. `position` is a zero-based byte position in the reader's input.
 ///
-/// A broker answers none of these: it closes the connection, as Kafka does.
+/// A broker sends no response for these errors. It closes the connection, as Kafka does.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum DecodeError {
-    /// Fewer bytes are left than the next value needs or claims.
+    /// The input ends before the next value does.
     #[error("{needed} bytes needed at byte {position}, {remaining} left")]
     Truncated {
-        /// Where the value begins.
+        /// Position of the value.
         position: usize,
-        /// Bytes that the value takes.
+        /// Size of the value in bytes.
         needed: usize,
-        /// Bytes that are left.
+        /// Number of bytes remaining.
         remaining: usize,
     },
-    /// A varint that goes on beyond its 5 (or 10) bytes, or holds more than 32 (or 64) bits.
+    /// A varint is longer than 5 (or 10) bytes, or has more than 32 (or 64) bits.
     #[error("varint at byte {position} is too long")]
     VarintTooLong {
-        /// Where the varint begins.
+        /// Position of the varint.
         position: usize,
     },
-    /// A null where this version allows none.
+    /// A field is null but is not nullable in this version.
     #[error("null at byte {position}, where none is allowed")]
     UnexpectedNull {
-        /// Where the length stands.
+        /// Position of the length prefix.
         position: usize,
     },
-    /// Text of more than [`STRING_BYTES_MAX`](super::STRING_BYTES_MAX) bytes.
+    /// A string is longer than [`STRING_BYTES_MAX`](super::STRING_BYTES_MAX) bytes.
     #[error("text of {length} bytes at byte {position} is too long")]
     StringTooLong {
-        /// Where the length stands.
+        /// Position of the length prefix.
         position: usize,
-        /// Claimed size in bytes.
+        /// Declared size in bytes.
         length: usize,
     },
     /// More than [`ARRAY_ELEMENTS_MAX`](super::ARRAY_ELEMENTS_MAX) array elements in one message.
     #[error("{count} array elements up to byte {position} exceed the limit of {}", super::ARRAY_ELEMENTS_MAX)]
     TooManyElements {
-        /// Where the count stands.
+        /// Position of the element count.
         position: usize,
         /// Number of elements in this array and all earlier ones.
         count: usize,
@@ -46,51 +46,51 @@ pub enum DecodeError {
     /// More than [`TAGGED_FIELDS_MAX`](super::TAGGED_FIELDS_MAX) tagged fields in one struct.
     #[error("{count} tagged fields at byte {position} are too many")]
     TooManyTaggedFields {
-        /// Where the count stands.
+        /// Position of the field count.
         position: usize,
-        /// Claimed count.
+        /// Declared number of fields.
         count: usize,
     },
-    /// A tagged field whose value is longer or shorter than its size says.
+    /// The value of a tagged field is longer or shorter than its declared size.
     #[error("tagged field {tag} that ends at byte {position} is not of the size it claims")]
     TaggedFieldSize {
-        /// Where the value ended.
+        /// Position at which the value ended.
         position: usize,
-        /// The field's number.
+        /// The field's tag.
         tag: u32,
     },
-    /// The value would take more memory than the reader may hand out.
+    /// Decoding the value would exceed the reader's memory budget.
     #[error("{needed} bytes of memory needed at byte {position}, {budget} left")]
     OverBudget {
-        /// Where the value begins.
+        /// Position of the value.
         position: usize,
-        /// Bytes of memory that the value takes.
+        /// Memory needed for the value, in bytes.
         needed: usize,
-        /// Bytes of memory that are left.
+        /// Remaining budget in bytes.
         budget: usize,
     },
-    /// A version that the message does not have.
+    /// The message does not have this version.
     #[error("version {version} of {message} does not exist")]
     UnsupportedVersion {
         /// The message's name.
         message: &'static str,
-        /// The version asked for.
+        /// The requested version.
         version: i16,
     },
-    /// A key or record type that does not exist.
+    /// The API key or record type is unknown.
     #[error("type {number} at byte {position} is unknown")]
     UnknownType {
-        /// Where the type stands.
+        /// Position of the type.
         position: usize,
         /// The type as read.
         number: i32,
     },
-    /// Bytes behind the end of the message.
+    /// There are trailing bytes after the message.
     #[error("message ends at byte {position}, {remaining} bytes follow")]
     TrailingBytes {
-        /// Where the message ended.
+        /// Position at which the message ended.
         position: usize,
-        /// Bytes behind it.
+        /// Number of trailing bytes.
         remaining: usize,
     },
 }

@@ -1,8 +1,8 @@
-//! The bounded reader.
+//! Reader for Kafka's primitive types, with limits for untrusted input.
 //!
-//! Untrusted bytes decode to at most [`ARRAY_ELEMENTS_MAX`] array elements in total, and to at most 32 times their size
-//! plus 1 MiB of memory: every allocation is charged to a budget before it is made, and every length is checked
-//! against the bytes that are left.
+//! Untrusted bytes decode to at most [`ARRAY_ELEMENTS_MAX`] array elements in total, and to at most 32 times
+//! their size plus 1 MiB of memory: every allocation is charged to a budget before it is made, and every
+//! length is checked against the bytes that are left.
 
 use std::borrow::Cow;
 use std::mem::size_of;
@@ -15,9 +15,9 @@ use crate::types::Uuid;
 /// Maximum number of array elements in an untrusted message, summed over all its arrays.
 /// Source: Kafka 4.4, which has this limit for each array.
 pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;
-/// Most tagged fields of one struct. Source: Kafka 4.4, which refuses more.
+/// Maximum number of tagged fields in one struct. Source: Kafka 4.4, which rejects more.
 pub const TAGGED_FIELDS_MAX: usize = 10_000;
-/// Longest text in bytes, in either form. Source: Kafka's generated readers (0x7fff).
+/// Maximum string length in bytes, in both encodings. Source: Kafka's generated readers (0x7fff).
 pub const STRING_BYTES_MAX: usize = 0x7fff;
 
 /// Short names expand the most in valid messages: an empty string takes 1 byte on the wire and 24 in memory.
@@ -26,7 +26,7 @@ const BUDGET_FLOOR: usize = 1 << 20;
 /// Maximum number of elements that a trusted reader allocates before reading them: a count may be corrupt.
 const PREALLOCATED_ELEMENTS_MAX: usize = 1024;
 
-/// Decodes a function's element: the shape of every generated struct's `decode`.
+/// Decoder for one array element: the signature of every generated struct's `decode`.
 type DecodeFn<T> = fn(&mut Reader<'_>, i16) -> Result<T, DecodeError>;
 
 /// The size of a message in the units that determine the cost of handling it. See [`Reader::measure`].
@@ -36,8 +36,8 @@ pub struct Footprint {
     pub elements: usize,
     /// Bytes of all strings.
     pub text_bytes: usize,
-    /// Bytes of strings, counting each once for every array element nested in its struct. A handler that keys its
-    /// partitions by topic name copies or compares this much.
+    /// Bytes of strings, counting each once for every array element nested in its struct. A handler that keys
+    /// its partitions by topic name copies or compares this much.
     pub repeated_text_bytes: usize,
 }
 
@@ -49,26 +49,26 @@ enum Mode {
     Measuring,
 }
 
-/// Reads values off the front of a byte slice, in the classic or the compact form.
+/// Reader that decodes values from a byte slice, in the classic or the compact encoding.
 #[derive(Clone, Debug)]
 pub struct Reader<'a> {
     bytes: &'a [u8],
     position: usize,
-    /// Bytes of memory that decoded values may still take.
+    /// Remaining memory budget for decoded values, in bytes.
     budget: usize,
     mode: Mode,
     /// Elements of all arrays so far. The sizes of strings are counted only while measuring.
     footprint: Footprint,
     /// Bytes of the strings that belong directly to the struct being measured.
     struct_text_bytes: usize,
-    /// Whether text, bytes and arrays are in the compact form, and structs end with tagged fields.
+    /// Whether strings, bytes and arrays use the compact encoding, and structs end with tagged fields.
     flexible: bool,
-    /// What `bytes` is a view of, so that bytes fields can share it instead of being copied.
+    /// The buffer that contains `bytes`, so that bytes fields can share it instead of being copied.
     backing: Option<&'a Bytes>,
 }
 
 impl<'a> Reader<'a> {
-    /// A reader of `bytes` that applies the limits for untrusted input. Bytes fields are copied.
+    /// Creates a reader that applies the limits for untrusted input. Bytes fields are copied.
     #[must_use]
     pub fn new(bytes: &'a [u8]) -> Self {
         let budget = bytes.len().saturating_mul(BUDGET_PER_BYTE).saturating_add(BUDGET_FLOOR);
@@ -84,14 +84,14 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// As [`Reader::new`], but bytes fields are slices that share `bytes`.
+    /// Like [`Reader::new`], but bytes fields share the buffer `bytes`.
     #[must_use]
     pub fn shared(bytes: &'a Bytes) -> Self {
         Self { backing: Some(bytes), ..Self::new(bytes) }
     }
 
-    /// The same reader without limits on elements and memory: for stored records and for responses. Anything that a
-    /// broker has written must be readable, however large it has grown.
+    /// Removes the limits on elements and memory, for stored records and for responses. Anything that a
+    /// broker has written must be readable, however large it is.
     #[must_use]
     pub fn trusted(self) -> Self {
         Self { budget: usize::MAX, mode: Mode::Trusted, ..self }
@@ -123,30 +123,31 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Whether lengths are compact and structs end with tagged fields.
+    /// Returns `true` if lengths are compact and structs end with tagged fields.
     #[must_use]
     pub fn is_flexible(&self) -> bool {
         self.flexible
     }
 
-    /// Chooses between the compact form with tagged fields (`true`) and the classic form. Generated messages do it.
+    /// Selects the compact encoding with tagged fields (`true`) or the classic encoding. Generated messages
+    /// call this.
     pub fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
 
-    /// Bytes read so far.
+    /// Returns the number of bytes read so far.
     #[must_use]
     pub fn position(&self) -> usize {
         self.position
     }
 
-    /// Bytes not yet read.
+    /// Returns the number of unread bytes.
     #[must_use]
     pub fn remaining(&self) -> usize {
         self.bytes.len() - self.position
     }
 
-    /// The bytes not yet read.
+    /// Returns the unread bytes.
     #[must_use]
     pub fn rest(&self) -> &'a [u8] {
         &self.bytes[self.position..]
@@ -160,7 +161,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The next `size` bytes, borrowed.
+    /// Reads the next `size` bytes without copying them.
     pub fn raw(&mut self, size: usize) -> Result<&'a [u8], DecodeError> {
         match self.bytes[self.position..].get(..size) {
             Some(bytes) => {
@@ -186,52 +187,52 @@ impl<'a> Reader<'a> {
         DecodeError::Truncated { position: self.position, needed, remaining: self.remaining() }
     }
 
-    /// One byte; anything but 0 is true.
+    /// Reads a boolean byte. Any value except 0 is `true`.
     pub fn bool(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? != 0)
     }
 
-    /// One signed byte.
+    /// Reads an `i8`.
     pub fn i8(&mut self) -> Result<i8, DecodeError> {
         self.fixed().map(i8::from_be_bytes)
     }
 
-    /// Two bytes, signed.
+    /// Reads a big-endian `i16`.
     pub fn i16(&mut self) -> Result<i16, DecodeError> {
         self.fixed().map(i16::from_be_bytes)
     }
 
-    /// Two bytes, unsigned.
+    /// Reads a big-endian `u16`.
     pub fn u16(&mut self) -> Result<u16, DecodeError> {
         self.fixed().map(u16::from_be_bytes)
     }
 
-    /// Four bytes, signed.
+    /// Reads a big-endian `i32`.
     pub fn i32(&mut self) -> Result<i32, DecodeError> {
         self.fixed().map(i32::from_be_bytes)
     }
 
-    /// Four bytes, unsigned.
+    /// Reads a big-endian `u32`.
     pub fn u32(&mut self) -> Result<u32, DecodeError> {
         self.fixed().map(u32::from_be_bytes)
     }
 
-    /// Eight bytes, signed.
+    /// Reads a big-endian `i64`.
     pub fn i64(&mut self) -> Result<i64, DecodeError> {
         self.fixed().map(i64::from_be_bytes)
     }
 
-    /// Eight bytes, IEEE 754.
+    /// Reads a big-endian IEEE 754 `f64`.
     pub fn f64(&mut self) -> Result<f64, DecodeError> {
         self.fixed().map(f64::from_be_bytes)
     }
 
-    /// Sixteen bytes.
+    /// Reads a 16-byte UUID.
     pub fn uuid(&mut self) -> Result<Uuid, DecodeError> {
         self.fixed().map(Uuid)
     }
 
-    /// Base-128 number of at most 5 bytes and 32 bits, least significant group first.
+    /// Reads an unsigned varint (LEB128) of at most 5 bytes and 32 bits.
     pub fn unsigned_varint(&mut self) -> Result<u32, DecodeError> {
         let position = self.position;
         let mut value = 0u32;
@@ -248,7 +249,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong { position })
     }
 
-    /// Base-128 number of at most 10 bytes and 64 bits, least significant group first.
+    /// Reads an unsigned varint (LEB128) of at most 10 bytes and 64 bits.
     pub fn unsigned_varlong(&mut self) -> Result<u64, DecodeError> {
         let position = self.position;
         let mut value = 0u64;
@@ -265,19 +266,19 @@ impl<'a> Reader<'a> {
         Err(DecodeError::VarintTooLong { position })
     }
 
-    /// Zigzag number of at most 5 bytes: 0, -1, 1, -2, ... are 0, 1, 2, 3, ...
+    /// Reads a zigzag varint of at most 5 bytes: 0, -1, 1, -2, ... are encoded as 0, 1, 2, 3, ...
     pub fn varint(&mut self) -> Result<i32, DecodeError> {
         let raw = self.unsigned_varint()?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    /// Zigzag number of at most 10 bytes.
+    /// Reads a zigzag varint of at most 10 bytes.
     pub fn varlong(&mut self) -> Result<i64, DecodeError> {
         let raw = self.unsigned_varlong()?;
         Ok((raw >> 1).cast_signed() ^ -(raw & 1).cast_signed())
     }
 
-    /// Compact length or count: `None` is null.
+    /// Reads a compact length or count. Returns `None` for null.
     fn compact_length(&mut self) -> Result<Option<usize>, DecodeError> {
         Ok(self.unsigned_varint()?.checked_sub(1).map(|length| length as usize))
     }
@@ -303,19 +304,20 @@ impl<'a> Reader<'a> {
         Ok(std::str::from_utf8(bytes).map_or_else(|_| Cow::Owned(replace_malformed(bytes)), Cow::Borrowed))
     }
 
-    /// Text or null, borrowed unless it is malformed UTF-8.
+    /// Reads a nullable string, borrowed unless it is malformed UTF-8.
     pub fn nullable_str(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let position = self.position;
         self.string_length()?.map(|length| self.text(position, length)).transpose()
     }
 
-    /// Text, borrowed unless it is malformed UTF-8.
+    /// Reads a string, borrowed unless it is malformed UTF-8.
     pub fn str(&mut self) -> Result<Cow<'a, str>, DecodeError> {
         let position = self.position;
         self.nullable_str()?.ok_or(DecodeError::UnexpectedNull { position })
     }
 
-    /// Text or null in the classic form, whatever the form of the rest, borrowed unless it is malformed UTF-8.
+    /// Reads a nullable string in the classic encoding, even in a flexible version. It is borrowed unless it
+    /// is malformed UTF-8.
     pub fn classic_nullable_str(&mut self) -> Result<Option<Cow<'a, str>>, DecodeError> {
         let position = self.position;
         self.classic_string_length()?.map(|length| self.text(position, length)).transpose()
@@ -330,28 +332,28 @@ impl<'a> Reader<'a> {
         Ok(text.into_owned())
     }
 
-    /// Text.
+    /// Reads an owned string.
     pub fn string(&mut self) -> Result<String, DecodeError> {
         let text = self.str()?;
         self.owned(text)
     }
 
-    /// Text or null.
+    /// Reads an owned nullable string.
     pub fn nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         self.nullable_str()?.map(|text| self.owned(text)).transpose()
     }
 
-    /// Text or null in the classic form, whatever the form of the rest.
+    /// Reads an owned nullable string in the classic encoding, even in a flexible version.
     pub fn classic_nullable_string(&mut self) -> Result<Option<String>, DecodeError> {
         self.classic_nullable_str()?.map(|text| self.owned(text)).transpose()
     }
 
-    /// Bytes or null, borrowed.
+    /// Reads a nullable bytes field without copying it.
     pub fn nullable_slice(&mut self) -> Result<Option<&'a [u8]>, DecodeError> {
         self.bytes_length()?.map(|length| self.raw(length)).transpose()
     }
 
-    /// Bytes or null.
+    /// Reads a nullable bytes field.
     pub fn nullable_bytes(&mut self) -> Result<Option<Bytes>, DecodeError> {
         let Some(slice) = self.nullable_slice()? else { return Ok(None) };
         if self.mode == Mode::Measuring {
@@ -364,23 +366,25 @@ impl<'a> Reader<'a> {
         Ok(Some(Bytes::copy_from_slice(slice)))
     }
 
-    /// Bytes.
+    /// Reads a bytes field.
     pub fn bytes(&mut self) -> Result<Bytes, DecodeError> {
         let position = self.position;
         self.nullable_bytes()?.ok_or(DecodeError::UnexpectedNull { position })
     }
 
-    /// Whether a nullable struct follows: a byte that is negative for null.
+    /// Reads the presence byte of a nullable struct, which is negative for null. Returns `true` if a struct
+    /// follows.
     pub fn is_present(&mut self) -> Result<bool, DecodeError> {
         Ok(self.i8()? >= 0)
     }
 
-    /// Whether a struct follows in a tagged field that may be null: an unsigned varint that is 0 for null.
+    /// Reads the presence varint of a nullable struct in a tagged field, which is 0 for null. Returns `true`
+    /// if a struct follows.
     pub fn is_tagged_present(&mut self) -> Result<bool, DecodeError> {
         Ok(self.unsigned_varint()? != 0)
     }
 
-    /// Count of an array's elements, of at least `element_size` bytes each, or `None` if it is null.
+    /// Reads the length of a nullable array whose elements take at least `element_size` bytes each.
     pub fn nullable_array_length(&mut self, element_size: usize) -> Result<Option<usize>, DecodeError> {
         let position = self.position;
         let Some(count) = self.bytes_length()? else { return Ok(None) };
@@ -394,7 +398,7 @@ impl<'a> Reader<'a> {
         Ok(Some(count))
     }
 
-    /// Count of an array's elements, of at least `element_size` bytes each.
+    /// Reads the length of an array whose elements take at least `element_size` bytes each.
     pub fn array_length(&mut self, element_size: usize) -> Result<usize, DecodeError> {
         let position = self.position;
         self.nullable_array_length(element_size)?.ok_or(DecodeError::UnexpectedNull { position })
@@ -424,7 +428,7 @@ impl<'a> Reader<'a> {
         Ok(elements)
     }
 
-    /// Array of structs or null.
+    /// Reads a nullable array of structs.
     pub fn nullable_array<T>(
         &mut self,
         version: i16,
@@ -434,13 +438,13 @@ impl<'a> Reader<'a> {
         self.nullable_array_length(1)?.map(|count| self.elements(count, version, decode)).transpose()
     }
 
-    /// Array of structs.
+    /// Reads an array of structs.
     pub fn array<T>(&mut self, version: i16, decode: DecodeFn<T>) -> Result<Vec<T>, DecodeError> {
         let count = self.array_length(1)?;
         self.elements(count, version, decode)
     }
 
-    /// Makes sure that the struct's tagged fields, if it has any, are skipped: nothing of them is kept.
+    /// Skips the tagged fields at the end of a struct, if there are any.
     pub fn skip_tagged_fields(&mut self) -> Result<(), DecodeError> {
         for _ in 0..self.tagged_field_count()? {
             let field = self.tagged_field()?;
@@ -449,7 +453,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Count of the tagged fields that follow: 0 in the classic form.
+    /// Reads the number of tagged fields that follow. Returns 0 in the classic encoding.
     pub fn tagged_field_count(&mut self) -> Result<usize, DecodeError> {
         if !self.flexible {
             return Ok(0);
@@ -462,7 +466,8 @@ impl<'a> Reader<'a> {
         Ok(count)
     }
 
-    /// Number and size of the next tagged field. Its value follows, and must then be ended or skipped.
+    /// Reads the tag and size of the next tagged field. The caller then reads or skips the value, and calls
+    /// [`Self::end_tagged_field`].
     pub fn tagged_field(&mut self) -> Result<TaggedField, DecodeError> {
         let tag = self.unsigned_varint()?;
         let size = self.unsigned_varint()? as usize;
@@ -472,12 +477,12 @@ impl<'a> Reader<'a> {
         Ok(TaggedField { tag, end: self.position + size })
     }
 
-    /// Skips the value of a tagged field that nobody knows.
+    /// Skips the value of an unknown tagged field.
     pub fn skip_tagged_field(&mut self, field: &TaggedField) {
         self.position = field.end;
     }
 
-    /// Errors with `TaggedFieldSize` unless the value that was read is as long as the field's size says.
+    /// Errors with `TaggedFieldSize` unless the value that was read has the field's declared size.
     pub fn end_tagged_field(&self, field: &TaggedField) -> Result<(), DecodeError> {
         if self.position == field.end {
             return Ok(());
@@ -485,7 +490,7 @@ impl<'a> Reader<'a> {
         Err(DecodeError::TaggedFieldSize { position: self.position, tag: field.tag })
     }
 
-    /// Takes the memory of one allocation of `size` bytes off the budget, as an allocator with size classes rounds it.
+    /// Charges one allocation of `size` bytes to the budget, rounded up to the allocator's size class.
     fn charge(&mut self, size: usize) -> Result<(), DecodeError> {
         let needed = allocation_size(size);
         match self.budget.checked_sub(needed) {
@@ -498,18 +503,18 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// A tagged field's number and where its value ends.
+/// The tag of a tagged field, and the position at which its value ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaggedField {
-    /// The field's number.
+    /// The field's tag.
     pub tag: u32,
     end: usize,
 }
 
 /// Decodes malformed UTF-8 as Java does, so that such a group id hashes to the same partition as in Kafka.
 ///
-/// U+FFFD takes three bytes, so the result may exceed [`STRING_BYTES_MAX`]. It is truncated here rather than by the
-/// writer: a key in memory must equal the key that is loaded from the log later.
+/// U+FFFD takes three bytes, so the result may exceed [`STRING_BYTES_MAX`]. It is truncated here rather than
+/// by the writer: a key in memory must equal the key that is loaded from the log later.
 #[cold]
 fn replace_malformed(mut bytes: &[u8]) -> String {
     let mut text = String::with_capacity((3 * bytes.len()).min(STRING_BYTES_MAX));
@@ -530,7 +535,7 @@ fn replace_malformed(mut bytes: &[u8]) -> String {
     text
 }
 
-/// What an allocator with size classes (jemalloc: four to each doubling) takes for `size` bytes.
+/// Rounds `size` up to an allocator size class (jemalloc has four per doubling).
 fn allocation_size(size: usize) -> usize {
     match size {
         0 => 0,

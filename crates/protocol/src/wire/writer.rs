@@ -1,129 +1,130 @@
-//! The writer.
+//! Writer for Kafka's primitive types.
 
 use super::STRING_BYTES_MAX;
 use crate::types::Uuid;
 
-/// Appends values to a `Vec<u8>`, in the classic or the compact form.
+/// Writer that appends values to a `Vec<u8>`, in the classic or the compact encoding.
 #[derive(Debug, Default)]
 pub struct Writer {
     bytes: Vec<u8>,
-    /// Whether text, bytes and arrays are in the compact form, and structs end with tagged fields.
+    /// Whether strings, bytes and arrays use the compact encoding, and structs end with tagged fields.
     flexible: bool,
 }
 
-/// Encodes an array's element: the shape of every generated struct's `encode`.
+/// Encoder for one array element: the signature of every generated struct's `encode`.
 type EncodeFn<T> = fn(&T, &mut Writer, i16);
 
 impl Writer {
-    /// An empty writer.
+    /// Creates an empty writer.
     #[must_use]
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// An empty writer with room for `size` bytes.
+    /// Creates an empty writer with capacity for `size` bytes.
     #[must_use]
     pub fn with_capacity(size: usize) -> Self {
         Self::from(Vec::with_capacity(size))
     }
 
-    /// Whether lengths are compact and structs end with tagged fields.
+    /// Returns `true` if lengths are compact and structs end with tagged fields.
     #[must_use]
     pub fn is_flexible(&self) -> bool {
         self.flexible
     }
 
-    /// Chooses between the compact form with tagged fields (`true`) and the classic form. Generated messages do it.
+    /// Selects the compact encoding with tagged fields (`true`) or the classic encoding. Generated messages
+    /// call this.
     pub fn set_flexible(&mut self, flexible: bool) {
         self.flexible = flexible;
     }
 
-    /// Count of the bytes written, with those that were there before.
+    /// Returns the length of the buffer in bytes, including any initial contents.
     #[must_use]
     pub fn len(&self) -> usize {
         self.bytes.len()
     }
 
-    /// Whether nothing is written.
+    /// Returns `true` if the buffer is empty.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty()
     }
 
-    /// The bytes written.
+    /// Returns the bytes written.
     #[must_use]
     pub fn as_slice(&self) -> &[u8] {
         &self.bytes
     }
 
-    /// The bytes written, to patch a length or checksum.
+    /// Returns the bytes written, for patching a length or checksum.
     #[must_use]
     pub fn as_mut_slice(&mut self) -> &mut [u8] {
         &mut self.bytes
     }
 
-    /// The bytes written, without a copy.
+    /// Returns the buffer without copying it.
     #[must_use]
     pub fn into_vec(self) -> Vec<u8> {
         self.bytes
     }
 
-    /// Bytes as they are, without a length.
+    /// Writes `bytes` without a length prefix.
     pub fn raw(&mut self, bytes: &[u8]) {
         self.bytes.extend_from_slice(bytes);
     }
 
-    /// One byte: 0 or 1.
+    /// Writes a boolean as the byte 0 or 1.
     pub fn bool(&mut self, value: bool) {
         self.bytes.push(u8::from(value));
     }
 
-    /// One signed byte.
+    /// Writes an `i8`.
     pub fn i8(&mut self, value: i8) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Two bytes, signed.
+    /// Writes a big-endian `i16`.
     pub fn i16(&mut self, value: i16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Two bytes, unsigned.
+    /// Writes a big-endian `u16`.
     pub fn u16(&mut self, value: u16) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Four bytes, signed.
+    /// Writes a big-endian `i32`.
     pub fn i32(&mut self, value: i32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Four bytes, unsigned.
+    /// Writes a big-endian `u32`.
     pub fn u32(&mut self, value: u32) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Eight bytes, signed.
+    /// Writes a big-endian `i64`.
     pub fn i64(&mut self, value: i64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Eight bytes, IEEE 754.
+    /// Writes a big-endian IEEE 754 `f64`.
     pub fn f64(&mut self, value: f64) {
         self.raw(&value.to_be_bytes());
     }
 
-    /// Sixteen bytes.
+    /// Writes a 16-byte UUID.
     pub fn uuid(&mut self, value: Uuid) {
         self.raw(&value.0);
     }
 
-    /// Base-128 number of at most 5 bytes, least significant group first.
+    /// Writes an unsigned varint (LEB128) of at most 5 bytes.
     pub fn unsigned_varint(&mut self, value: u32) {
         self.unsigned_varlong(value.into());
     }
 
-    /// Base-128 number of at most 10 bytes, least significant group first.
+    /// Writes an unsigned varint (LEB128) of at most 10 bytes.
     pub fn unsigned_varlong(&mut self, mut value: u64) {
         while value >= 0x80 {
             self.bytes.push((value & 0x7f) as u8 | 0x80);
@@ -132,12 +133,12 @@ impl Writer {
         self.bytes.push(value as u8);
     }
 
-    /// Zigzag number of at most 5 bytes: 0, -1, 1, -2, ... are 0, 1, 2, 3, ...
+    /// Writes a zigzag varint of at most 5 bytes: 0, -1, 1, -2, ... are encoded as 0, 1, 2, 3, ...
     pub fn varint(&mut self, value: i32) {
         self.unsigned_varint(((value << 1) ^ (value >> 31)).cast_unsigned());
     }
 
-    /// Zigzag number of at most 10 bytes.
+    /// Writes a zigzag varint of at most 10 bytes.
     pub fn varlong(&mut self, value: i64) {
         self.unsigned_varlong(((value << 1) ^ (value >> 63)).cast_unsigned());
     }
@@ -147,7 +148,7 @@ impl Writer {
         self.unsigned_varint(length);
     }
 
-    /// Length in bytes of a bytes field, or count of an array; `None` is null.
+    /// Writes the length prefix of a bytes field or an array. `None` is null.
     pub fn length(&mut self, length: Option<usize>) {
         if self.flexible {
             self.compact_length(length);
@@ -156,55 +157,56 @@ impl Writer {
         }
     }
 
-    /// Text. Cut at 32,767 bytes, the most that a reader takes.
+    /// Writes a string, truncated to 32,767 bytes, the maximum that a reader accepts.
     pub fn string(&mut self, text: &str) {
         self.nullable_string(Some(text));
     }
 
-    /// Text or null. Cut at 32,767 bytes, the most that a reader takes.
+    /// Writes a nullable string, truncated to 32,767 bytes, the maximum that a reader accepts.
     pub fn nullable_string(&mut self, text: Option<&str>) {
         if !self.flexible {
             return self.classic_nullable_string(text);
         }
-        let text = text.map(cut);
+        let text = text.map(truncate);
         self.compact_length(text.map(str::len));
         self.raw(text.unwrap_or_default().as_bytes());
     }
 
-    /// Text or null in the classic form, whatever the form of the rest. Cut at 32,767 bytes.
+    /// Writes a nullable string in the classic encoding, even in a flexible version. It is truncated to
+    /// 32,767 bytes.
     pub fn classic_nullable_string(&mut self, text: Option<&str>) {
-        let text = text.map(cut);
-        self.i16(text.map_or(-1, |text| i16::try_from(text.len()).expect("cut to 15 bits")));
+        let text = text.map(truncate);
+        self.i16(text.map_or(-1, |text| i16::try_from(text.len()).expect("truncated length fits 15 bits")));
         self.raw(text.unwrap_or_default().as_bytes());
     }
 
-    /// Bytes.
+    /// Writes a bytes field.
     pub fn bytes(&mut self, bytes: &[u8]) {
         self.nullable_bytes(Some(bytes));
     }
 
-    /// Bytes or null.
+    /// Writes a nullable bytes field.
     pub fn nullable_bytes(&mut self, bytes: Option<&[u8]>) {
         self.length(bytes.map(<[u8]>::len));
         self.raw(bytes.unwrap_or_default());
     }
 
-    /// Says whether a nullable struct follows.
+    /// Writes the presence byte of a nullable struct.
     pub fn present(&mut self, present: bool) {
         self.i8(if present { 1 } else { -1 });
     }
 
-    /// Says whether a struct follows in a tagged field that may be null.
+    /// Writes the presence varint of a nullable struct in a tagged field.
     pub fn tagged_present(&mut self, present: bool) {
         self.unsigned_varint(present.into());
     }
 
-    /// Array of structs.
+    /// Writes an array of structs.
     pub fn array<T>(&mut self, version: i16, elements: &[T], encode: EncodeFn<T>) {
         self.nullable_array(version, Some(elements), encode);
     }
 
-    /// Array of structs or null.
+    /// Writes a nullable array of structs.
     pub fn nullable_array<T>(&mut self, version: i16, elements: Option<&[T]>, encode: EncodeFn<T>) {
         self.length(elements.map(<[T]>::len));
         for element in elements.unwrap_or_default() {
@@ -212,14 +214,14 @@ impl Writer {
         }
     }
 
-    /// Ends a struct that has no tagged fields to write: nothing in the classic form.
+    /// Ends a struct without tagged fields. Writes nothing in the classic encoding.
     pub fn no_tagged_fields(&mut self) {
         if self.flexible {
             self.bytes.push(0);
         }
     }
 
-    /// Begins a tagged field, whose value is written next.
+    /// Starts a tagged field. The caller writes its value next.
     #[must_use]
     pub fn begin_tagged_field(&mut self, tag: u32) -> TaggedFieldStart {
         self.unsigned_varint(tag);
@@ -227,7 +229,7 @@ impl Writer {
         TaggedFieldStart(self.bytes.len())
     }
 
-    /// Ends a tagged field: puts its size in front of the value.
+    /// Ends a tagged field by filling in the size before its value.
     pub fn end_tagged_field(&mut self, start: TaggedFieldStart) {
         let TaggedFieldStart(start) = start;
         let size = u32::try_from(self.bytes.len() - start).expect("lengths fit 31 bits");
@@ -235,7 +237,7 @@ impl Writer {
             self.bytes[start - 1] = size as u8;
             return;
         }
-        // The size takes more than the one byte kept for it: the value moves.
+        // The size needs more than the one reserved byte, so the value has to move.
         let mut prefix = Self::new();
         prefix.unsigned_varint(size);
         self.bytes.splice(start - 1..start, prefix.bytes);
@@ -243,18 +245,18 @@ impl Writer {
 }
 
 impl From<Vec<u8>> for Writer {
-    /// A writer that appends to `bytes`.
+    /// Creates a writer that appends to `bytes`.
     fn from(bytes: Vec<u8>) -> Self {
         Self { bytes, flexible: false }
     }
 }
 
-/// Where the value of a tagged field begins, until the field is ended.
+/// Position of the value of a tagged field that is being written.
 #[derive(Clone, Copy, Debug)]
 pub struct TaggedFieldStart(usize);
 
-/// `text` cut to [`STRING_BYTES_MAX`] at a character's border.
-fn cut(text: &str) -> &str {
+/// Truncates `text` to at most [`STRING_BYTES_MAX`] bytes, at a character boundary.
+fn truncate(text: &str) -> &str {
     &text[..text.floor_char_boundary(STRING_BYTES_MAX)]
 }
 

@@ -1,77 +1,80 @@
-//! What a follower does with its own log: where it goes on fetching, what it cuts, how far its readers see.
+//! A follower's decisions about its log: the fetch offset, truncation and the high watermark.
 //!
-//! A log is cut by leader epochs alone, never by the high watermark, and again with every answer until the histories agree
-//! (KIP-101, KIP-279). The one log without epochs is that of a format older than they are.
+//! A log is truncated by leader epoch, never by the high watermark, and again after every response until the
+//! logs agree (KIP-101, KIP-279). The exception is a log in a format that predates leader epochs.
 //! Source: Kafka `AbstractFetcherThread`, `ReplicaFetcherThread`.
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use crate::divergence::EpochEnd;
 
-/// What a follower's log is to its fetcher.
+/// The offsets and the latest epoch of a follower's log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LogBounds {
     /// First offset that may be read.
     pub log_start: Offset,
     /// Offset of the next append.
     pub log_end: Offset,
-    /// Epoch of the last record; `None` if the log knows no epochs.
+    /// Epoch of the last record, or `None` if the log has no epochs.
     pub latest_epoch: Option<LeaderEpoch>,
-    /// The last high watermark that is known.
+    /// The last known high watermark.
     pub high_watermark: Offset,
 }
 
-/// Where the first fetch from a new leader begins.
+/// Returns the offset to truncate to before the first fetch from a new leader, or `None` to keep the whole
+/// log.
 ///
-/// A log without epochs cannot be compared: it is cut to its high watermark, which is below everything that was ever
-/// committed only as far as this replica knew.
+/// A log without epochs cannot be compared with the leader's, so it is truncated to its high watermark. That
+/// offset covers only the records that this replica knew to be committed.
 #[must_use]
 pub fn begin(log: &LogBounds) -> Option<Offset> {
     let is_comparable = log.latest_epoch.is_some() || log.log_start == log.log_end;
     (!is_comparable && log.high_watermark < log.log_end).then_some(log.high_watermark)
 }
 
-/// Where to cut a log that parts from its leader's, which says that the last epoch they may share ends at `leader`.
+/// Returns the offset to truncate a divergent log to. `leader` is the leader's end of the last epoch that
+/// both logs may share.
 ///
-/// `own` is this log's end of that epoch, or of the largest one below it; `None` if it knows none so low. After the cut the
-/// next fetch compares again. Source: Kafka `AbstractFetcherThread.getOffsetTruncationState`.
+/// `own` is this log's end of that epoch or of the largest epoch below it, or `None` if there is no such
+/// epoch. The next fetch after the truncation compares the logs again. Source: Kafka
+/// `AbstractFetcherThread.getOffsetTruncationState`.
 #[must_use]
 pub fn truncation(leader: EpochEnd, own: Option<EpochEnd>, log_end: Offset) -> Offset {
     let shared = match own {
         None => leader.end_offset,
-        // The leader's epoch is not in this log: what follows the one below it is not the leader's.
+        // This log lacks the leader's epoch, so everything after the preceding epoch diverges.
         Some(own) if own.epoch < leader.epoch => own.end_offset,
         Some(own) => own.end_offset.min(leader.end_offset),
     };
     shared.min(log_end).max(Offset::ZERO)
 }
 
-/// What to do when the leader does not have the offset that was asked for.
+/// The follower's reaction to `OFFSET_OUT_OF_RANGE`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OutOfRange {
-    /// The leader's log is shorter: cut to its end.
+    /// The leader's log is shorter: truncate to its end offset.
     Truncate(Offset),
-    /// The leader has deleted what comes next: drop everything and begin there.
-    StartAnew(Offset),
-    /// It has it by now: go on.
+    /// The leader has deleted the next records: truncate fully and restart at the leader's log start offset.
+    TruncateFully(Offset),
+    /// The offset is in range by now: continue fetching.
     Continue,
 }
 
-/// Compares the log with where the leader's begins and ends.
+/// Compares the follower's log end offset with the leader's log start and end offsets.
 /// Source: Kafka `AbstractFetcherThread.fetchOffsetAndTruncate`.
 #[must_use]
 pub fn out_of_range(log_end: Offset, (leader_start, leader_end): (Offset, Offset)) -> OutOfRange {
     if leader_end < log_end {
         OutOfRange::Truncate(leader_end)
     } else if leader_start > log_end {
-        OutOfRange::StartAnew(leader_start)
+        OutOfRange::TruncateFully(leader_start)
     } else {
         OutOfRange::Continue
     }
 }
 
-/// How far the follower's readers see: the leader's high watermark, as far as the follower has the records. Call it after
-/// the log was cut or appended to, never before (KAFKA-9491, KAFKA-14704).
+/// Returns the follower's high watermark: the leader's, clamped to the follower's log. Call it after
+/// truncating or appending, never before (KAFKA-9491, KAFKA-14704).
 #[must_use]
 pub fn high_watermark(leader: Offset, (log_start, log_end): (Offset, Offset)) -> Offset {
     leader.clamp(log_start, log_end)

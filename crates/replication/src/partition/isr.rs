@@ -1,29 +1,29 @@
-//! The in-sync replicas as the controller knows them, and the one change that the leader may have asked for.
+//! The ISR that the controller has committed, and the leader's pending change to it, if any.
 //!
-//! Until the controller has answered, either may be true: whatever is decided by the in-sync replicas is decided by the
-//! larger set. Source: KIP-497; Kafka `PartitionState`, `PendingExpandIsr`, `PendingShrinkIsr`.
+//! Until the controller responds, either set may be the real one, so decisions use their union (Kafka's
+//! maximal ISR). Source: KIP-497; Kafka `PartitionState`, `PendingExpandIsr`, `PendingShrinkIsr`.
 
 use ottla_protocol::types::{BrokerEpoch, BrokerId};
 
-/// How far a proposed change has come.
+/// The progress of a proposed ISR change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Phase {
-    /// To be handed to the host.
-    Wanted,
-    /// On its way to the controller, and back.
-    Asked,
-    /// The controller knows a newer state than the leader, which will be told.
+    /// Not yet handed to the host.
+    Unsent,
+    /// The AlterPartition request is in flight.
+    InFlight,
+    /// The controller has a newer state, which the leader will receive through the metadata log.
     Outdated,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Proposal {
-    /// With the broker epoch in which each has fetched what makes it one.
+    /// The proposed ISR, with the broker epoch of the fetch that qualified each member.
     members: Vec<(BrokerId, BrokerEpoch)>,
     phase: Phase,
 }
 
-/// The in-sync replicas of a partition, as its leader sees them.
+/// The leader's view of a partition's in-sync replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct InSyncReplicas {
     committed: Vec<BrokerId>,
@@ -35,62 +35,64 @@ impl InSyncReplicas {
         Self { committed, proposal: None }
     }
 
-    /// What the controller has decided.
+    /// Returns the ISR that the controller has committed.
     pub fn committed(&self) -> &[BrokerId] {
         &self.committed
     }
 
-    /// Whether the replica may be in sync for all that is known: a record counts only when it is there.
+    /// Returns `true` if `replica` is in the committed or the proposed ISR. A record is committed only once
+    /// all such replicas have it.
     pub fn may_contain(&self, replica: BrokerId) -> bool {
         let proposed = self.proposal.iter().flat_map(|proposal| &proposal.members);
         self.committed.iter().chain(proposed.map(|(member, _)| member)).any(|member| *member == replica)
     }
 
-    /// Whether a change is under way: there is no other before it has ended.
+    /// Returns `true` if a change is pending. Only one can be pending at a time.
     pub fn is_changing(&self) -> bool {
         self.proposal.is_some()
     }
 
-    /// Proposes other members. Panics while a change is under way.
+    /// Proposes a new ISR. Panics if a change is pending.
     pub fn propose(&mut self, members: Vec<(BrokerId, BrokerEpoch)>) {
-        assert!(self.proposal.is_none(), "one change at a time");
+        assert!(self.proposal.is_none(), "an ISR change is already pending");
         if !members.iter().map(|(member, _)| member).eq(&self.committed) {
-            self.proposal = Some(Proposal { members, phase: Phase::Wanted });
+            self.proposal = Some(Proposal { members, phase: Phase::Unsent });
         }
     }
 
-    /// The members to ask the controller for, once.
-    pub fn take_wanted(&mut self) -> Option<&[(BrokerId, BrokerEpoch)]> {
-        let proposal = self.proposal.as_mut().filter(|proposal| proposal.phase == Phase::Wanted)?;
-        proposal.phase = Phase::Asked;
+    /// Returns the unsent proposal, if any, and marks it as in flight.
+    pub fn take_unsent(&mut self) -> Option<&[(BrokerId, BrokerEpoch)]> {
+        let proposal = self.proposal.as_mut().filter(|proposal| proposal.phase == Phase::Unsent)?;
+        proposal.phase = Phase::InFlight;
         Some(&proposal.members)
     }
 
-    /// Whether there are members to ask the controller for.
-    pub fn has_wanted(&self) -> bool {
-        self.proposal.as_ref().is_some_and(|proposal| proposal.phase == Phase::Wanted)
+    /// Returns `true` if a proposal is waiting to be sent.
+    pub fn has_unsent(&self) -> bool {
+        self.proposal.as_ref().is_some_and(|proposal| proposal.phase == Phase::Unsent)
     }
 
-    /// Nobody knows whether the controller has taken the change: it must be asked again.
-    pub fn ask_again(&mut self) {
+    /// Marks the proposal to be sent again, because it is unknown whether the controller applied it.
+    pub fn retry(&mut self) {
         if let Some(proposal) = &mut self.proposal {
-            proposal.phase = Phase::Wanted;
+            proposal.phase = Phase::Unsent;
         }
     }
 
-    /// The controller has moved on: its next word settles the change. If that word came first, what is wanted since is another change.
-    pub fn outdated(&mut self) {
-        if let Some(proposal) = self.proposal.as_mut().filter(|proposal| proposal.phase == Phase::Asked) {
+    /// Marks the in-flight proposal as outdated, to be resolved by the next metadata update. If that update
+    /// arrived first, any unsent proposal is a newer one and is not affected.
+    pub fn mark_outdated(&mut self) {
+        if let Some(proposal) = self.proposal.as_mut().filter(|proposal| proposal.phase == Phase::InFlight) {
             proposal.phase = Phase::Outdated;
         }
     }
 
-    /// The controller has refused the change and will never take it.
+    /// Drops a proposal that the controller has rejected and will never apply.
     pub fn withdraw(&mut self) {
         self.proposal = None;
     }
 
-    /// The controller has decided.
+    /// Replaces the ISR with the one that the controller has committed, and drops any proposal.
     pub fn commit(&mut self, members: Vec<BrokerId>) {
         *self = Self::new(members);
     }
@@ -101,14 +103,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_refusal_that_comes_after_the_news_it_is_about_does_not_stop_the_next_change() {
+    fn late_rejection_does_not_block_next_change() {
         let mut isr = InSyncReplicas::new(vec![BrokerId(3)]);
         let members = |first: i32| vec![(BrokerId(first), BrokerEpoch(1)), (BrokerId(3), BrokerEpoch(1))];
         isr.propose(members(1));
-        assert!(isr.take_wanted().is_some());
+        assert!(isr.take_unsent().is_some());
         isr.commit(vec![BrokerId(3)]);
         isr.propose(members(2));
-        isr.outdated();
-        assert_eq!(isr.take_wanted(), Some(&members(2)[..]));
+        isr.mark_outdated();
+        assert_eq!(isr.take_unsent(), Some(&members(2)[..]));
     }
 }

@@ -1,6 +1,7 @@
-//! The leader's view of its followers: how far each has come, who is in sync, and up to where records are committed.
+//! The partition leader's state: follower progress, ISR changes and the high watermark.
 //!
-//! A record is committed when it is on every replica that may be in sync; below `min.insync.replicas` none is (KIP-966).
+//! A record is committed when every replica in the maximal ISR has it. While the ISR is smaller than
+//! `min.insync.replicas`, nothing is committed (KIP-966).
 //! Source: Kafka `Partition`, `Replica`.
 
 use std::time::Duration;
@@ -13,21 +14,22 @@ use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use super::isr::InSyncReplicas;
 use super::{Assignment, IsrChange};
 
-/// How long a follower whose connection has closed may be silent before the leader goes on without it.
-pub const RECONNECT_PATIENCE: Duration = Duration::from_millis(300);
+/// Time after a follower's connection closes within which it must fetch again, or the leader continues
+/// without it.
+pub const RECONNECT_TIMEOUT: Duration = Duration::from_millis(300);
 
-/// What a reign begins with.
+/// The initial state for a leader epoch.
 #[derive(Clone, Debug)]
 pub struct LeaderSetup {
     /// This broker.
     pub local: BrokerId,
-    /// What the controller has decided.
+    /// The partition's registration.
     pub assignment: Assignment,
     /// `min.insync.replicas`.
     pub isr_size_min: usize,
     /// `replica.lag.time.max.ms`.
     pub lag_max: Duration,
-    /// Where the log ends: the first offset of this reign.
+    /// The log end offset, which becomes the first offset of this leader epoch.
     pub log_end: Offset,
     /// The last high watermark that this replica knew.
     pub high_watermark: Offset,
@@ -35,36 +37,37 @@ pub struct LeaderSetup {
     pub synced_end: Option<Offset>,
 }
 
-/// What a follower's fetch tells of it.
+/// The follower state that a fetch request reports.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FollowerFetch {
     /// The follower.
     pub broker: BrokerId,
-    /// The registration in which it fetches; unknown from older brokers.
+    /// The follower's broker epoch. Older brokers send `UNKNOWN`.
     pub broker_epoch: BrokerEpoch,
-    /// Its log ends here, and is a prefix of the leader's: whoever hosts the leader has compared their epochs.
+    /// The follower's log end offset. The host has already checked that its log is a prefix of the leader's.
     pub offset: Offset,
-    /// Where its log begins.
+    /// The follower's log start offset.
     pub log_start: Offset,
 }
 
-/// One of the other replicas.
+/// The leader's record of one follower.
 #[derive(Clone, Debug)]
 struct Follower {
     id: BrokerId,
-    /// Its log end; unknown until it has fetched in this reign.
+    /// The follower's log end offset. `UNKNOWN` until its first fetch in this leader epoch.
     log_end: Offset,
     log_start: Offset,
-    /// When it fetched last, and where the leader's log ended then.
+    /// Time of the last fetch, and the leader's log end offset at that time.
     last_fetch: (Monotonic, Offset),
-    /// When it last had everything; `None` if that was before this reign and it is not in sync.
+    /// The last time the follower was caught up. `None` if it is out of sync and has not caught up in this
+    /// leader epoch.
     caught_up_at: Option<Monotonic>,
-    /// The registration in which it fetched last.
-    fetched_in: Option<BrokerEpoch>,
-    /// Its registration, if it may be in sync: neither fenced nor shutting down.
+    /// The broker epoch of the last fetch.
+    fetch_broker_epoch: Option<BrokerEpoch>,
+    /// The registered broker epoch, or `None` if the broker is unregistered, fenced or shutting down.
     active_epoch: Option<BrokerEpoch>,
-    /// Its connection has closed, and it has not fetched since.
-    gone_at: Option<Monotonic>,
+    /// Time at which the follower's connection closed, if it has not fetched since.
+    disconnected_at: Option<Monotonic>,
 }
 
 impl Follower {
@@ -75,32 +78,35 @@ impl Follower {
             log_start: Offset::UNKNOWN,
             last_fetch: (Monotonic(0), Offset::UNKNOWN),
             caught_up_at,
-            fetched_in: None,
+            fetch_broker_epoch: None,
             active_epoch: None,
-            gone_at: None,
+            disconnected_at: None,
         }
     }
 
-    /// Whether it has everything, or had a short while ago.
+    /// Returns `true` if the follower is at the log end, or was caught up within `lag_max`.
     fn is_caught_up(&self, log_end: Offset, lag_max: Duration, now: Monotonic) -> bool {
         self.log_end == log_end || self.caught_up_at.is_some_and(|at| now.since(at) <= lag_max)
     }
 
-    fn is_gone(&self, now: Monotonic) -> bool {
-        self.gone_at.is_some_and(|at| now.since(at) >= RECONNECT_PATIENCE)
+    fn is_disconnected(&self, now: Monotonic) -> bool {
+        self.disconnected_at.is_some_and(|at| now.since(at) >= RECONNECT_TIMEOUT)
     }
 
-    /// Whether the controller would take it into the in-sync replicas: it fetches in its present registration (KIP-903).
+    /// Returns `true` if the controller would admit the follower to the ISR: it fetches with its current
+    /// broker epoch (KIP-903).
     fn is_eligible(&self) -> bool {
         if has_bug(Bug::ForgetFence) {
-            return self.fetched_in.is_some();
+            return self.fetch_broker_epoch.is_some();
         }
-        let (Some(fetched_in), Some(active)) = (self.fetched_in, self.active_epoch) else { return false };
-        fetched_in == BrokerEpoch::UNKNOWN || fetched_in == active
+        let (Some(fetch_broker_epoch), Some(active)) = (self.fetch_broker_epoch, self.active_epoch) else {
+            return false;
+        };
+        fetch_broker_epoch == BrokerEpoch::UNKNOWN || fetch_broker_epoch == active
     }
 }
 
-/// One reign over a partition with several replicas.
+/// The leader of a replicated partition, for one leader epoch.
 #[derive(Clone, Debug)]
 pub struct Leader {
     local: BrokerId,
@@ -108,20 +114,21 @@ pub struct Leader {
     partition_epoch: i32,
     isr_size_min: usize,
     lag_max: Duration,
-    /// First offset of this reign.
+    /// First offset of this leader epoch.
     epoch_start: Offset,
     log_start: Offset,
     log_end: Offset,
     /// Upper bound of the high watermark, if records must be on this broker's disk to be committed.
     synced_end: Option<Offset>,
-    /// Offset below which every record is on every in-sync replica. Invariant: `high_watermark <= log_end`; never goes back.
+    /// Offset below which every record is on every in-sync replica. Never decreases. Invariant:
+    /// `high_watermark <= log_end`.
     high_watermark: Offset,
     followers: Vec<Follower>,
     isr: InSyncReplicas,
 }
 
 impl Leader {
-    /// Begins a reign.
+    /// Starts a leader epoch.
     #[must_use]
     pub fn new(setup: LeaderSetup, now: Monotonic) -> Self {
         let LeaderSetup { local, assignment, isr_size_min, lag_max, log_end, high_watermark, synced_end } =
@@ -144,46 +151,49 @@ impl Leader {
             followers,
             isr: InSyncReplicas::new(assignment.isr),
         };
-        leader.advance(now);
+        leader.maybe_advance_high_watermark(now);
         leader
     }
 
-    /// Offset below which every record is committed.
+    /// Returns the offset below which every record is committed.
     #[must_use]
     pub const fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    /// Whether this reign has committed something, or everything of the former ones: until then the end of what is committed
-    /// is not known, only that it is not below the high watermark.
+    /// Returns `true` if the high watermark has reached the start of this leader epoch. Until then it is only
+    /// a lower bound of what earlier leaders committed.
     #[must_use]
     pub fn knows_committed_end(&self) -> bool {
         self.high_watermark >= self.epoch_start
     }
 
-    /// Whether a write with acks=all may be taken. Source: Kafka `Partition.appendRecordsToLeader`.
+    /// Returns `true` if the ISR is large enough to accept a write with `acks=all`. Source: Kafka
+    /// `Partition.appendRecordsToLeader`.
     #[must_use]
     pub fn has_enough_replicas(&self) -> bool {
-        self.isr.committed().len() >= self.needed()
+        self.isr.committed().len() >= self.effective_min_isr()
     }
 
-    /// `min.insync.replicas`, or all replicas if there are not so many.
-    fn needed(&self) -> usize {
+    /// Returns `min.insync.replicas`, capped at the number of replicas.
+    fn effective_min_isr(&self) -> usize {
         self.isr_size_min.min(self.followers.len() + 1)
     }
 
-    /// The in-sync replicas as the controller knows them.
+    /// Returns the ISR that the controller has committed.
     #[must_use]
     pub fn isr(&self) -> &[BrokerId] {
         self.isr.committed()
     }
 
-    /// The replicas that the controller could have made the leader instead: all that may be in sync.
-    pub fn rivals(&self) -> impl Iterator<Item = BrokerId> + '_ {
+    /// Returns the followers that the controller could have elected instead of this leader: those in the
+    /// maximal ISR.
+    pub fn electable_replicas(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.followers.iter().map(|follower| follower.id).filter(|id| self.isr.may_contain(*id))
     }
 
-    /// The lowest log start of the replicas that are alive: what all of them have deleted.
+    /// Returns the lowest log start offset of the live replicas. All of them have deleted the records below
+    /// it.
     /// Source: Kafka `Partition.lowWatermarkIfLeader`.
     #[must_use]
     pub fn low_watermark(&self, log_start: Offset) -> Offset {
@@ -192,7 +202,7 @@ impl Leader {
         alive.map(|follower| follower.log_start).min().map_or(log_start, |lowest| lowest.min(log_start))
     }
 
-    /// In-sync replicas other than the leader that have everything from their log start up to `offset`, with their log ends.
+    /// Returns the in-sync followers whose log contains `offset`, with their log end offsets.
     /// Source: Kafka `ReplicaManager.findPreferredReadReplica` (KIP-392).
     pub fn readable_at(&self, offset: Offset) -> impl Iterator<Item = (BrokerId, Offset)> + '_ {
         let in_sync = self.followers.iter().filter(|follower| self.isr.committed().contains(&follower.id));
@@ -201,8 +211,8 @@ impl Leader {
         holds.map(|follower| (follower.id, follower.log_end))
     }
 
-    /// Sets the offset up to which the leader's log is synced, or `None` if the topic commits unsynced records.
-    /// Takes effect with the next call of [`Self::appended`].
+    /// Sets the offset up to which the leader's log is synced, or `None` if the topic commits unsynced
+    /// records. Takes effect with the next call of [`Self::on_append`].
     pub fn set_synced_end(&mut self, synced_end: Option<Offset>) {
         self.synced_end = synced_end;
     }
@@ -212,23 +222,24 @@ impl Leader {
         self.log_start = log_start;
     }
 
-    /// Records were appended.
-    pub fn appended(&mut self, log_end: Offset, now: Monotonic) {
-        assert!(log_end >= self.log_end, "a leader's log went back: {} -> {log_end}", self.log_end);
+    /// Handles an append that moved the log end offset to `log_end`.
+    pub fn on_append(&mut self, log_end: Offset, now: Monotonic) {
+        assert!(log_end >= self.log_end, "log end offset decreased: {} -> {log_end}", self.log_end);
         self.log_end = log_end;
-        self.advance(now);
+        self.maybe_advance_high_watermark(now);
     }
 
-    /// A follower fetches at `at`. The same fetch may be told again later.
+    /// Handles a follower fetch that arrived at `at`. The same fetch may be reported again later.
     ///
-    /// Errors: it is no replica, or a later life of it has fetched (`NOT_LEADER_OR_FOLLOWER`): nothing changes.
+    /// Errors: `NOT_LEADER_OR_FOLLOWER` if the broker is not a replica, or has already fetched with a higher
+    /// broker epoch. The state is then unchanged.
     /// Source: Kafka `Partition.updateFollowerFetchState`, `Replica.updateFetchStateOrThrow`.
-    pub fn fetched(&mut self, fetch: &FollowerFetch, at: Monotonic) -> Result<(), ErrorCode> {
+    pub fn on_follower_fetch(&mut self, fetch: &FollowerFetch, at: Monotonic) -> Result<(), ErrorCode> {
         let leader_end = self.log_end;
         let follower = self.followers.iter_mut().find(|follower| follower.id == fetch.broker);
         let follower = follower.ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?;
         if fetch.broker_epoch != BrokerEpoch::UNKNOWN
-            && follower.fetched_in.is_some_and(|epoch| epoch > fetch.broker_epoch)
+            && follower.fetch_broker_epoch.is_some_and(|epoch| epoch > fetch.broker_epoch)
         {
             return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
@@ -241,23 +252,27 @@ impl Leader {
         follower.last_fetch = (at, leader_end);
         follower.log_end = fetch.offset.min(leader_end);
         follower.log_start = fetch.log_start;
-        follower.fetched_in = Some(fetch.broker_epoch);
-        follower.gone_at = None;
-        self.maybe_expand(fetch.broker);
-        self.advance(at);
+        follower.fetch_broker_epoch = Some(fetch.broker_epoch);
+        follower.disconnected_at = None;
+        self.maybe_expand_isr(fetch.broker);
+        self.maybe_advance_high_watermark(at);
         Ok(())
     }
 
-    /// Takes a follower into the in-sync replicas that has everything committed, and this reign's first offset.
+    /// Proposes adding a follower to the ISR once it has reached the high watermark and the start of this
+    /// leader epoch.
     /// Source: Kafka `Partition.maybeExpandIsr`.
-    fn maybe_expand(&mut self, id: BrokerId) {
+    fn maybe_expand_isr(&mut self, id: BrokerId) {
         if self.isr.is_changing() || self.isr.committed().contains(&id) {
             return;
         }
-        let least = self.high_watermark.max(self.epoch_start);
-        // As the next leader, a follower that has missed a DeleteRecords would serve the deleted records again.
+        let required_offset = self.high_watermark.max(self.epoch_start);
+        // As the next leader, a follower that has missed a DeleteRecords would serve the deleted records
+        // again.
         let has_deleted = |it: &Follower| it.log_start >= self.log_start || it.log_start == Offset::UNKNOWN;
-        let joins = |it: &Follower| it.id == id && it.log_end >= least && has_deleted(it) && it.is_eligible();
+        let joins = |it: &Follower| {
+            it.id == id && it.log_end >= required_offset && has_deleted(it) && it.is_eligible()
+        };
         if self.followers.iter().any(joins) {
             let mut members = self.isr.committed().to_vec();
             members.push(id);
@@ -265,19 +280,20 @@ impl Leader {
         }
     }
 
-    /// Proposes other in-sync replicas, each in the life in which it has fetched: one that restarts has to prove anew what it has.
+    /// Proposes a new ISR. Each member carries the broker epoch of its last fetch, so a follower that has
+    /// restarted must catch up again.
     fn propose(&mut self, members: Vec<BrokerId>) {
         let epoch_of = |id: BrokerId| {
             let follower = self.followers.iter().find(|follower| follower.id == id);
-            follower.and_then(|follower| follower.fetched_in).unwrap_or(BrokerEpoch::UNKNOWN)
+            follower.and_then(|follower| follower.fetch_broker_epoch).unwrap_or(BrokerEpoch::UNKNOWN)
         };
         self.isr.propose(members.into_iter().map(|id| (id, epoch_of(id))).collect());
     }
 
-    /// Looks for followers that are in sync no longer. Call every half of `replica.lag.time.max.ms`, and when
-    /// [`RECONNECT_PATIENCE`] has passed since [`Self::disconnected`].
+    /// Proposes removing lagging and disconnected followers from the ISR. Call it every half
+    /// `replica.lag.time.max.ms`, and [`RECONNECT_TIMEOUT`] after [`Self::on_follower_disconnected`].
     /// Source: Kafka `Partition.maybeShrinkIsr`.
-    pub fn check_lag(&mut self, now: Monotonic) {
+    pub fn maybe_shrink_isr(&mut self, now: Monotonic) {
         if !self.isr.is_changing() {
             let lags = |id: &BrokerId| {
                 self.follower(*id).is_some_and(|it| !it.is_caught_up(self.log_end, self.lag_max, now))
@@ -285,38 +301,47 @@ impl Leader {
             let members = |out: &dyn Fn(&BrokerId) -> bool| -> Vec<BrokerId> {
                 self.isr.committed().iter().filter(|id| !out(id)).copied().collect()
             };
-            let in_time = members(&lags);
-            let is_gone = |id: &BrokerId| self.follower(*id).is_some_and(|it| it.is_gone(now));
-            let here = members(&|id| lags(id) || is_gone(id));
-            // Whoever has gone may be back soon: that is worth no refused write.
-            self.propose(if here.len() >= self.needed() { here } else { in_time });
+            let without_lagging = members(&lags);
+            let is_disconnected =
+                |id: &BrokerId| self.follower(*id).is_some_and(|it| it.is_disconnected(now));
+            let connected = members(&|id| lags(id) || is_disconnected(id));
+            // A disconnected follower may return soon, so keep it if removing it would make `acks=all` writes
+            // fail.
+            self.propose(if connected.len() >= self.effective_min_isr() {
+                connected
+            } else {
+                without_lagging
+            });
         }
-        self.advance(now);
+        self.maybe_advance_high_watermark(now);
     }
 
-    /// A follower's connection has closed. If it does not fetch soon, it is not waited for as long as one that is slow.
-    pub fn disconnected(&mut self, id: BrokerId, now: Monotonic) {
+    /// Handles the closing of a follower's connection. Unless it fetches again within [`RECONNECT_TIMEOUT`],
+    /// it can be removed from the ISR sooner than a slow follower.
+    pub fn on_follower_disconnected(&mut self, id: BrokerId, now: Monotonic) {
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
-            follower.gone_at = Some(now);
+            follower.disconnected_at = Some(now);
         }
     }
 
-    /// Notes how a broker is registered: `None` if it is not, or is fenced, or shuts down.
-    pub fn registered(&mut self, id: BrokerId, active_epoch: Option<BrokerEpoch>) {
+    /// Sets a follower's registered broker epoch: `None` if the broker is unregistered, fenced or shutting
+    /// down.
+    pub fn set_active_epoch(&mut self, id: BrokerId, active_epoch: Option<BrokerEpoch>) {
         if let Some(follower) = self.followers.iter_mut().find(|follower| follower.id == id) {
             follower.active_epoch = active_epoch;
         }
     }
 
-    /// `min.insync.replicas` or `replica.lag.time.max.ms` is another.
-    pub fn configured(&mut self, isr_size_min: usize, lag_max: Duration, now: Monotonic) {
+    /// Applies new values of `min.insync.replicas` and `replica.lag.time.max.ms`.
+    pub fn set_config(&mut self, isr_size_min: usize, lag_max: Duration, now: Monotonic) {
         (self.isr_size_min, self.lag_max) = (isr_size_min, lag_max);
-        self.advance(now);
+        self.maybe_advance_high_watermark(now);
     }
 
-    /// The controller has decided, be it on this leader's wish. What is older than what is known changes nothing.
-    pub fn assigned(&mut self, assignment: Assignment, now: Monotonic) {
-        assert_eq!(assignment.leader_epoch, self.leader_epoch, "another epoch is another reign");
+    /// Applies a partition change from the metadata log, which may result from this leader's own proposal. A
+    /// change with a stale partition epoch is ignored.
+    pub fn on_assignment(&mut self, assignment: Assignment, now: Monotonic) {
+        assert_eq!(assignment.leader_epoch, self.leader_epoch, "a new leader epoch needs a new Leader");
         if assignment.partition_epoch <= self.partition_epoch {
             return;
         }
@@ -331,70 +356,74 @@ impl Leader {
             follower.caught_up_at = follower.caught_up_at.or(Some(now));
         }
         self.isr.commit(assignment.isr);
-        self.advance(now);
+        self.maybe_advance_high_watermark(now);
     }
 
-    /// The controller has taken the change that was asked for, or found it done already.
+    /// Handles a successful AlterPartition response: the controller has applied the change, now or earlier.
     /// Source: Kafka `Partition.handleAlterPartitionUpdate`.
-    pub fn accepted(&mut self, partition_epoch: i32, isr: Vec<BrokerId>, now: Monotonic) {
-        // The cluster's state may have told of it, and of later changes, before.
+    pub fn on_alter_partition_success(&mut self, partition_epoch: i32, isr: Vec<BrokerId>, now: Monotonic) {
+        // The metadata log may already have delivered this change and later ones.
         if partition_epoch >= self.partition_epoch {
             self.partition_epoch = partition_epoch;
             self.isr.commit(isr);
-            self.advance(now);
+            self.maybe_advance_high_watermark(now);
         }
     }
 
-    /// The next change to ask the controller for, each once. Its answer comes by [`Self::accepted`] or [`Self::refused`].
-    pub fn poll_change(&mut self) -> Option<IsrChange> {
-        let isr = self.isr.take_wanted()?.to_vec();
+    /// Returns the next ISR change to send to the controller, once. Report the response with
+    /// [`Self::on_alter_partition_success`] or [`Self::on_alter_partition_error`].
+    pub fn poll_isr_change(&mut self) -> Option<IsrChange> {
+        let isr = self.isr.take_unsent()?.to_vec();
         Some(IsrChange { leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch, isr })
     }
 
-    /// Whether [`Self::poll_change`] has something.
+    /// Returns `true` if [`Self::poll_isr_change`] has a change to return.
     #[must_use]
-    pub fn wants_change(&self) -> bool {
-        self.isr.has_wanted()
+    pub fn has_unsent_isr_change(&self) -> bool {
+        self.isr.has_unsent()
     }
 
-    /// The controller has not taken the change, or nobody knows: until it is certain, both states count.
+    /// Handles a failed AlterPartition request. While its outcome is unknown, both the old and the proposed
+    /// ISR count.
     /// Source: Kafka `Partition.handleAlterPartitionError`.
-    pub fn refused(&mut self, error: ErrorCode, now: Monotonic) {
+    pub fn on_alter_partition_error(&mut self, error: ErrorCode, now: Monotonic) {
         match error {
-            // It was decided, and not taken.
+            // The controller definitely did not apply the change.
             ErrorCode::INELIGIBLE_REPLICA
             | ErrorCode::OPERATION_NOT_ATTEMPTED
             | ErrorCode::INVALID_REQUEST => {
                 self.isr.withdraw();
             }
-            // The controller knows more than this leader, which will hear of it.
+            // The controller has a newer state, which will arrive through the metadata log.
             ErrorCode::INVALID_UPDATE_VERSION
             | ErrorCode::FENCED_LEADER_EPOCH
             | ErrorCode::NEW_LEADER_ELECTED
             | ErrorCode::UNKNOWN_TOPIC_ID
-            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => self.isr.outdated(),
-            _ => self.isr.ask_again(),
+            | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION => self.isr.mark_outdated(),
+            _ => self.isr.retry(),
         }
-        self.advance(now);
+        self.maybe_advance_high_watermark(now);
     }
 
     fn follower(&self, id: BrokerId) -> Option<&Follower> {
         self.followers.iter().find(|follower| follower.id == id)
     }
 
-    /// Raises the high watermark to what every replica has that may be in sync, or is about to be.
+    /// Advances the high watermark to the lowest log end offset among the replicas that are in sync or about
+    /// to join.
     /// Source: Kafka `Partition.maybeIncrementLeaderHW`.
-    fn advance(&mut self, now: Monotonic) {
+    fn maybe_advance_high_watermark(&mut self, now: Monotonic) {
         if !self.has_enough_replicas() {
             return;
         }
         let mut committed = self.synced_end.map_or(self.log_end, |synced| synced.min(self.log_end));
         for follower in &self.followers {
-            // Waiting for a follower that has caught up lets it join; without that it would never reach a busy leader.
+            // Also wait for a caught-up follower outside the ISR. Otherwise it could never reach the high
+            // watermark of a busy leader.
             let counts = || {
                 self.isr.may_contain(follower.id)
                     || (follower.is_eligible()
-                        && !follower.is_gone(now)
+                        && !follower.is_disconnected(now)
                         && follower.is_caught_up(self.log_end, self.lag_max, now))
             };
             if follower.log_end < committed && counts() {

@@ -1,5 +1,5 @@
-//! The rules of a partition's replicas, one by one. Each is named for the loss that it designs out, where there was one.
+//! Tests of the partition replication rules. A test that guards against a known Kafka bug cites it.
 
-mod following;
-mod leading;
+mod follower;
+mod leader;
 mod scenario;

@@ -1,8 +1,8 @@
-//! Asking for votes: first whether there would be a majority (pre-vote), then for the votes.
+//! The Prospective and Candidate roles: a pre-vote, followed by the real election.
 //!
-//! A replica that lost its leader does not raise the epoch before a majority says that it would vote for it; so a
-//! replica that was cut off, or whose log is behind, comes back without deposing a leader that works. Source: KIP-996;
-//! Kafka `ProspectiveState`, `CandidateState`, `EpochElection`.
+//! A replica that has lost its leader does not raise the epoch until a majority has granted it a pre-vote. A
+//! replica that was partitioned, or whose log is behind, therefore rejoins without disrupting a healthy
+//! leader. Source: KIP-996; Kafka `ProspectiveState`, `CandidateState`, `EpochElection`.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +16,7 @@ use super::rpc::{LeaderHint, METADATA_PARTITION, METADATA_TOPIC, singleton};
 use super::voters::{ReplicaKey, VoterEndpoint, VoterSet};
 use super::{Bug, Quorum};
 
-/// The votes of one election among the voters that there were when it began.
+/// The votes of one election, among the voter set at its start.
 #[derive(Debug)]
 pub(super) struct Tally {
     votes: BTreeMap<BrokerId, (ReplicaKey, Option<bool>)>,
@@ -30,7 +30,7 @@ impl Tally {
         tally
     }
 
-    /// A vote of somebody who does not vote is none.
+    /// Records a vote. A vote from a non-voter is ignored.
     fn record(&mut self, voter: BrokerId, is_granted: bool) {
         if let Some((_, vote)) = self.votes.get_mut(&voter) {
             *vote = Some(is_granted);
@@ -45,7 +45,7 @@ impl Tally {
         self.granting_voters().count() >= self.majority()
     }
 
-    /// Whether a majority cannot be reached any more.
+    /// Returns `true` if a majority cannot be reached any more.
     pub(super) fn is_lost(&self) -> bool {
         let rejected = self.votes.values().filter(|(_, vote)| *vote == Some(false)).count();
         self.votes.len() - rejected < self.majority()
@@ -60,12 +60,12 @@ impl Tally {
     }
 }
 
-/// A replica that asks for votes, or for pre-votes.
+/// The state of a Prospective or Candidate replica.
 #[derive(Debug)]
 pub(super) struct Nominee {
     pub(super) tally: Tally,
     pub(super) election_deadline: Monotonic,
-    /// Where the leader of the epoch listens, to whom a prospective replica returns if nobody wants another.
+    /// Endpoints of the current leader, which a prospective replica follows again if it loses the pre-vote.
     pub(super) leader_endpoints: Vec<VoterEndpoint>,
 }
 
@@ -105,35 +105,36 @@ impl Quorum {
         true
     }
 
-    /// A candidate that is refused has a rival that got the vote. It does not sit out its whole election timeout, as
-    /// Kafka's does, but makes room for a random part of the backoff, so that the two do not meet again.
+    /// Shortens the election timeout after a rejected vote, which suggests a competing candidate. Kafka waits
+    /// for the whole timeout. This replica waits only for a random fraction of the backoff, so the two are
+    /// unlikely to collide again.
     fn shorten_election(&mut self, now: Now) {
-        let most = self.config.limits.election_backoff_max;
-        let wait = most / 16 + self.random_wait(most / 4);
+        let backoff_max = self.config.limits.election_backoff_max;
+        let wait = backoff_max / 16 + self.random_wait(backoff_max / 4);
         if let State::Candidate(nominee) = &mut self.state {
             nominee.election_deadline = nominee.election_deadline.min(now.mono + wait);
         }
     }
 
-    /// Goes on to the next step if a majority says so; gives up if one says no.
+    /// Moves to the next role if a majority has granted its vote, and abandons a pre-vote that is lost.
     pub(super) fn maybe_win(&mut self, now: Now) {
         let bold = self.has_bug(Bug::MinorityElects);
         match &self.state {
             State::Prospective(nominee) if nominee.tally.is_won() => self.become_candidate(now),
-            State::Prospective(nominee) if nominee.tally.is_lost() => self.give_up(now),
+            State::Prospective(nominee) if nominee.tally.is_lost() => self.abandon_pre_vote(now),
             State::Candidate(nominee) if nominee.tally.is_won() => self.become_leader(now),
             State::Candidate(nominee)
                 if bold && nominee.tally.granting_voters().count() >= nominee.tally.majority() - 1 =>
             {
                 self.become_leader(now);
             }
-            // A candidate that lost waits for the rest of its timeout: its backoff.
+            // A candidate that has lost waits for the rest of its timeout, which serves as its backoff.
             _ => {}
         }
     }
 
-    /// Back to the leader that is known, or to looking for one.
-    fn give_up(&mut self, now: Now) {
+    /// Abandons the pre-vote: follows the known leader again, or becomes unattached.
+    fn abandon_pre_vote(&mut self, now: Now) {
         let State::Prospective(nominee) = &self.state else { return };
         let endpoints = nominee.leader_endpoints.clone();
         let epoch = self.election.epoch;
@@ -152,11 +153,11 @@ impl Quorum {
             _ => return Monotonic::NEVER,
         };
         let deadline = nominee.election_deadline;
-        // A node that stops goes on with the election that it has begun: if it wins, it can resign.
+        // A node that is shutting down continues its election. If it wins, it resigns.
         if deadline <= now.mono && !self.is_shutting_down {
-            // The log may have said in the meantime that this replica votes no more.
-            if pre_vote || !self.may_stand() {
-                self.lose(now);
+            // The replica may have been removed from the voter set in the meantime.
+            if pre_vote || !self.may_start_election() {
+                self.abandon_election(now);
             } else {
                 self.become_prospective(now);
             }
@@ -168,20 +169,20 @@ impl Quorum {
         }
         let unrecorded: Vec<_> = nominee.tally.unrecorded_voters().collect();
         for voter in unrecorded {
-            wake_at = wake_at.min(self.ask_for_vote(voter, pre_vote, now));
+            wake_at = wake_at.min(self.send_vote_request(voter, pre_vote, now));
         }
         wake_at
     }
 
-    fn lose(&mut self, now: Now) {
+    fn abandon_election(&mut self, now: Now) {
         if matches!(self.state, State::Prospective(_)) {
-            self.give_up(now);
+            self.abandon_pre_vote(now);
         } else {
             self.become_unattached(self.election.epoch, None, now);
         }
     }
 
-    fn ask_for_vote(&mut self, voter: ReplicaKey, pre_vote: bool, now: Now) -> Monotonic {
+    fn send_vote_request(&mut self, voter: ReplicaKey, pre_vote: bool, now: Now) -> Monotonic {
         let Some(to) = self.voter_destination(voter.id) else { return Monotonic::NEVER };
         match self.connections.begin(to.id, now.mono) {
             Ok(correlation_id) => {

@@ -1,43 +1,48 @@
-//! What a replica of the metadata log is told at its start: who it is, whom it may ask, and how patient it is.
+//! Configuration of a metadata log replica: its identity, bootstrap servers and timeouts.
 
 use std::time::Duration;
 
 use super::voters::Voter;
 
-/// The settings of one replica of the metadata log. Source: Kafka `QuorumConfig`, KIP-595, KIP-853.
+/// The config of one replica of the metadata log. Source: Kafka `QuorumConfig`, KIP-595, KIP-853.
 #[derive(Clone, Debug)]
 pub struct QuorumConfig {
-    /// Id of the cluster. Requests that name another one are refused.
+    /// The cluster id. Requests with a different id are rejected.
     pub cluster_id: String,
-    /// This replica: node, directory (always known), controller listeners, and the kraft.versions that it supports.
+    /// This replica: node, directory (always known), controller listeners, and the kraft.versions that it
+    /// supports.
     pub local: Voter,
-    /// Whether it may ever vote (`process.roles` has `controller`). What such a replica fetches is synced before it
-    /// fetches on, because a leader may count it as a voter before it knows itself to be one.
+    /// Whether the replica can ever be a voter (`process.roles` contains `controller`). Such a replica syncs
+    /// its log before every fetch, because the leader may count it as a voter before it learns that itself.
     pub can_become_voter: bool,
-    /// The listener by which replicas reach each other: the first of `controller.listener.names`.
+    /// The listener that replicas use to reach each other: the first of `controller.listener.matches`.
     pub listener: String,
-    /// `controller.quorum.bootstrap.servers` as host and port. If empty, the static voters take their place.
+    /// `controller.quorum.bootstrap.servers` as host and port. If empty, the voters are used instead.
     pub bootstrap_servers: Vec<(String, u16)>,
-    /// `controller.quorum.auto.join.enable`: an observer that may vote adds itself to the voters.
+    /// `controller.quorum.auto.join.enable`: an observer that can become a voter adds itself to the voter
+    /// set.
     pub auto_join: bool,
-    /// Patience and sizes.
+    /// Timeouts and size limits.
     pub limits: QuorumLimits,
 }
 
-/// Times and sizes of the quorum. The default is Kafka's.
+/// Timeouts and size limits of the quorum. The defaults are Kafka's.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct QuorumLimits {
-    /// `controller.quorum.election.timeout.ms`: each election waits a random time between this and twice this.
+    /// `controller.quorum.election.timeout.ms`: each election waits a random time between this and twice
+    /// this.
     pub election_timeout: Duration,
     /// `controller.quorum.election.backoff.max.ms`.
     pub election_backoff_max: Duration,
-    /// `controller.quorum.fetch.timeout.ms`: how long a voter follows a leader that does not answer.
+    /// `controller.quorum.fetch.timeout.ms`: the time without a fetch response after which a voter starts an
+    /// election.
     pub fetch_timeout: Duration,
     /// `controller.quorum.request.timeout.ms`.
     pub request_timeout: Duration,
     /// `controller.quorum.retry.backoff.ms`.
     pub retry_backoff: Duration,
-    /// How long a leader may keep a Fetch that it has nothing to answer. Kafka `KafkaRaftClient.MAX_FETCH_WAIT_MS`.
+    /// Maximum time that the leader delays a Fetch for which it has no data. Source: Kafka
+    /// `KafkaRaftClient.MAX_FETCH_WAIT_MS`.
     pub fetch_wait_max: Duration,
     /// `controller.quorum.fetch.max.bytes`.
     pub fetch_bytes_max: i32,
@@ -61,13 +66,14 @@ impl Default for QuorumLimits {
 }
 
 impl QuorumLimits {
-    /// How long a leader leads without fetches of a majority. Source: Kafka `LeaderState.CHECK_QUORUM_TIMEOUT_FACTOR`.
+    /// Returns the time without fetches from a majority after which the leader resigns. Source: Kafka
+    /// `LeaderState.CHECK_QUORUM_TIMEOUT_FACTOR`.
     #[must_use]
     pub fn check_quorum_timeout(&self) -> Duration {
         self.fetch_timeout + self.fetch_timeout / 2
     }
 
-    /// How long a voter may be silent before the leader tells it (again) who leads.
+    /// Returns the time without a fetch from a voter after which the leader sends it BeginQuorumEpoch again.
     #[must_use]
     pub fn begin_quorum_epoch_period(&self) -> Duration {
         self.fetch_timeout / 2

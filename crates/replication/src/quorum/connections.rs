@@ -1,8 +1,8 @@
-//! To whom a request is under way, and when a peer may be asked again.
+//! Tracking of in-flight requests and retry backoff for each peer.
 //!
-//! One request at a time to one peer. A follower has one Fetch under way in all, so that no batch is fetched twice. After
-//! a failure the peer is left alone for the backoff. A change of role forgets everything that is under way: answers to
-//! what another role asked are not expected, and not heard. Source: Kafka `RequestManager`.
+//! A peer has at most one request in flight. A follower has at most one Fetch in flight in total, so no batch
+//! is fetched twice. After a failure, the peer gets no request until the backoff has passed. A role change
+//! forgets all in-flight requests, so their responses are ignored. Source: Kafka `RequestManager`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,10 +13,10 @@ use ottla_protocol::types::BrokerId;
 use super::random::Random;
 use super::rpc::CorrelationId;
 
-/// Where a request goes.
+/// The recipient of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Destination {
-    /// The node, or a negative number of its own for a bootstrap server, whose node is not known.
+    /// The node id, or a unique negative id for a bootstrap server, whose node id is unknown.
     pub id: BrokerId,
     /// Host name or address.
     pub host: String,
@@ -30,7 +30,7 @@ enum Connection {
     BackingOff { until: Monotonic },
 }
 
-/// What a peer's connection is fit for.
+/// The readiness of a peer for a new request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Status {
     Ready,
@@ -68,8 +68,8 @@ impl Connections {
         }
     }
 
-    /// Takes note of a request that leaves now, and numbers it. `Err` is the time until which the peer is busy or left
-    /// alone.
+    /// Registers a request that is sent now, and returns its correlation id. `Err` holds the time until which
+    /// the peer is busy or backing off.
     pub(super) fn begin(&mut self, id: BrokerId, now: Monotonic) -> Result<CorrelationId, Monotonic> {
         match self.status(id, now) {
             Status::Awaiting { until } | Status::BackingOff { until } => return Err(until),
@@ -82,7 +82,7 @@ impl Connections {
         Ok(correlation_id)
     }
 
-    /// When the request to this peer times out, if one is under way.
+    /// Returns the time at which the in-flight request to the peer times out, if there is one.
     pub(super) fn busy_until(&self, id: BrokerId) -> Option<Monotonic> {
         match self.connections.get(&id) {
             Some(Connection::Awaiting { until, .. }) => Some(*until),
@@ -90,13 +90,13 @@ impl Connections {
         }
     }
 
-    /// Who is expected to answer the request with this number.
+    /// Returns the peer from which a response with `correlation_id` is expected.
     pub(super) fn expects(&self, correlation_id: CorrelationId) -> Option<BrokerId> {
-        let is_it = |connection: &Connection| matches!(connection, Connection::Awaiting { correlation_id: expected, .. } if *expected == correlation_id);
-        self.connections.iter().find(|(_, connection)| is_it(connection)).map(|(id, _)| *id)
+        let matches_id = |connection: &Connection| matches!(connection, Connection::Awaiting { correlation_id: expected, .. } if *expected == correlation_id);
+        self.connections.iter().find(|(_, connection)| matches_id(connection)).map(|(id, _)| *id)
     }
 
-    /// Takes note of how the answer was taken. An answer that is not expected changes nothing.
+    /// Completes a request, and starts the backoff if it failed. An unexpected response changes nothing.
     pub(super) fn finish(&mut self, correlation_id: CorrelationId, is_success: bool, now: Monotonic) {
         let Some(id) = self.expects(correlation_id) else { return };
         if is_success {
@@ -107,22 +107,22 @@ impl Connections {
         }
     }
 
-    /// Forgets the request to one peer.
+    /// Forgets the in-flight request or backoff of one peer.
     pub(super) fn reset(&mut self, id: BrokerId) {
         self.connections.remove(&id);
     }
 
-    /// Forgets every request.
+    /// Forgets all in-flight requests and backoffs.
     pub(super) fn reset_all(&mut self) {
         self.connections.clear();
     }
 
-    /// Other servers that are asked who leads.
+    /// Replaces the bootstrap servers.
     pub(super) fn set_bootstrap(&mut self, bootstrap: Vec<Destination>) {
         self.bootstrap = bootstrap;
     }
 
-    /// Until when any request is under way; `None` if none is.
+    /// Returns the timeout of an in-flight request, or `None` if there is none.
     pub(super) fn any_in_flight(&mut self, now: Monotonic) -> Option<Monotonic> {
         self.connections.retain(|_, connection| match connection {
             Connection::Awaiting { until, .. } | Connection::BackingOff { until } => *until > now,
@@ -133,7 +133,8 @@ impl Connections {
         })
     }
 
-    /// A random bootstrap server that can be asked now. `Err` is the time until which none can.
+    /// Returns a random bootstrap server that is ready for a request. `Err` holds the earliest time at which
+    /// one can be.
     pub(super) fn ready_bootstrap_server(
         &mut self,
         random: &mut Random,
@@ -173,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn one_request_at_a_time_and_a_pause_after_a_failure() {
+    fn peer_has_one_request_in_flight_and_backs_off_after_failure() {
         let mut connections = connections();
         let peer = BrokerId(1);
         let first = connections.begin(peer, Monotonic(0)).unwrap();
@@ -187,20 +188,20 @@ mod tests {
         assert_eq!((connections.expects(first), connections.expects(second)), (None, Some(peer)));
         assert_eq!(connections.status(peer, Monotonic(4 * SECOND)), Status::TimedOut);
         connections.reset_all();
-        assert_eq!(connections.expects(second), None, "another role does not hear it");
+        assert_eq!(connections.expects(second), None, "a role change forgets the request");
     }
 
     #[test]
-    fn bootstrap_servers_wait_while_anything_is_under_way() {
+    fn bootstrap_server_is_not_chosen_while_request_is_in_flight() {
         let mut connections = connections();
         let mut random = Random::new(1);
         connections.begin(BrokerId(1), Monotonic(0)).unwrap();
         let busy = connections.ready_bootstrap_server(&mut random, Monotonic(1));
         assert_eq!(busy, Err(Monotonic(2 * SECOND)));
         let server = connections.ready_bootstrap_server(&mut random, Monotonic(2 * SECOND)).unwrap();
-        let asked = connections.begin(server.id, Monotonic(2 * SECOND)).unwrap();
-        connections.finish(asked, false, Monotonic(2 * SECOND));
+        let correlation_id = connections.begin(server.id, Monotonic(2 * SECOND)).unwrap();
+        connections.finish(correlation_id, false, Monotonic(2 * SECOND));
         let other = connections.ready_bootstrap_server(&mut random, Monotonic(2 * SECOND)).unwrap();
-        assert_ne!(server, other, "the one that failed is left alone");
+        assert_ne!(server, other, "the failed server is backing off");
     }
 }

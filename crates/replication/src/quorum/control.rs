@@ -1,4 +1,4 @@
-//! The control records that the quorum writes for itself: who leads, who votes, and by which rules.
+//! The quorum's control records: leader changes, the voter set and `kraft.version`.
 //!
 //! Source: KIP-595, KIP-853; Kafka `ControlRecordUtils`, `LeaderState.appendStartOfEpochControlRecords`.
 
@@ -17,18 +17,18 @@ use super::voters::{KRaftVersion, VoterSet};
 /// A control record of the metadata log.
 #[derive(Clone, Debug, PartialEq)]
 pub enum ControlRecord {
-    /// A leader's epoch begins.
+    /// The start of a leader's epoch.
     LeaderChange(LeaderChangeMessage),
     /// The level of the feature `kraft.version`.
     KRaftVersion(KRaftVersionRecord),
-    /// The voters.
+    /// The voter set.
     Voters(VotersRecord),
-    /// One that says nothing here, or a type of the future, which readers skip.
+    /// A type that the quorum does not use or does not know. Readers skip it.
     Other,
 }
 
 impl ControlRecord {
-    /// The record that opens a leader's epoch. It is written in version 0, as Kafka 4.3 does.
+    /// Creates the first record of a leader's epoch. It is written in version 0, as Kafka 4.3 does.
     #[must_use]
     pub fn leader_change(
         leader: BrokerId,
@@ -44,15 +44,15 @@ impl ControlRecord {
         })
     }
 
-    /// The two records that say by which rules who votes.
+    /// Creates the `KRaftVersion` and `Voters` records for a voter set.
     #[must_use]
     pub fn membership(version: KRaftVersion, voters: &VoterSet) -> [Self; 2] {
         [Self::KRaftVersion(version.to_record()), Self::Voters(voters.to_record())]
     }
 
-    /// Reads a record of a control batch. A record of a newer version is read as the newest known.
+    /// Decodes a record of a control batch. A newer version is decoded as the newest known version.
     ///
-    /// Errors: a text that says what is wrong with the bytes.
+    /// Errors: a description of the malformed key or value.
     pub fn from_bytes(key: Option<&[u8]>, value: &[u8]) -> Result<Self, String> {
         let kind = ControlRecordType::from_key(key).map_err(|error| error.to_string())?;
         let decoded = match kind {
@@ -74,7 +74,7 @@ impl ControlRecord {
     }
 }
 
-/// One batch of control records.
+/// Encodes `records` as one control batch.
 #[must_use]
 pub fn control_batch(
     base_offset: Offset,
@@ -87,7 +87,8 @@ pub fn control_batch(
     quorum_batch(base_offset, epoch, now, &borrowed)
 }
 
-/// The records of a control batch, each with its offset, or a text that says what is wrong. Other batches hold none.
+/// Decodes the records of a control batch, with their offsets. Returns no records for a data batch, and a
+/// description of the defect for a malformed one.
 pub(super) fn records_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, ControlRecord)>, String> {
     let header = batch.header();
     if !header.attributes.is_control() {
@@ -103,7 +104,7 @@ pub(super) fn records_of(batch: &BatchView<'_>) -> Result<Vec<(Offset, ControlRe
     Ok(found)
 }
 
-/// No control batch is larger when it is uncompressed.
+/// Maximum uncompressed size of a control batch, in bytes.
 const CONTROL_BATCH_SIZE_MAX: usize = 8 << 20;
 
 fn decode<M: Message>(value: &[u8]) -> Result<M, DecodeError> {
@@ -116,7 +117,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn control_records_survive_their_batch() {
+    fn control_records_round_trip() {
         let ids = || [1, 2, 3].map(BrokerId).into_iter();
         let mut records = vec![ControlRecord::leader_change(BrokerId(1), ids(), ids().take(2))];
         records.extend(ControlRecord::membership(KRaftVersion::Reconfigurable, &VoterSet::default()));
@@ -127,8 +128,8 @@ mod tests {
     }
 
     #[test]
-    fn a_leader_change_is_kafkas_to_the_byte() {
-        // The first batch of a log that Apache Kafka 4.3.1 wrote, less the membership.
+    fn leader_change_bytes_match_kafka() {
+        // From the first batch of a log that Apache Kafka 4.3.1 wrote, without the membership records.
         let one = || [BrokerId(1)].into_iter();
         let (kind, value) = ControlRecord::leader_change(BrokerId(1), one(), one()).to_bytes();
         assert_eq!((kind.key(), value.len()), ([0, 0, 0, 2], 19));

@@ -1,4 +1,4 @@
-//! DescribeQuorum: what the leader knows of every replica. Source: KIP-595, KIP-836, KIP-853; Kafka
+//! DescribeQuorum: the leader's view of every replica. Source: KIP-595, KIP-836, KIP-853; Kafka
 //! `handleDescribeQuorumRequest`, `RaftUtil.singletonDescribeQuorumResponse`.
 
 use ottla_protocol::error::ErrorCode;
@@ -15,7 +15,7 @@ use super::rpc::{METADATA_PARTITION, METADATA_TOPIC, singleton};
 use super::voters::Voter;
 
 impl Quorum {
-    /// The response to DescribeQuorum. Times are of the wall clock; -1 means never.
+    /// Builds the DescribeQuorum response. Timestamps are wall-clock milliseconds, and -1 means never.
     #[must_use]
     pub fn describe(&self, request: &DescribeQuorumRequest, now: Now) -> DescribeQuorumResponse {
         if singleton!(request.topics, topic_name, partition_index).is_none() {
@@ -44,7 +44,7 @@ impl Quorum {
         DescribeQuorumResponse { nodes, ..described }
     }
 
-    /// The leader's own log is of now.
+    /// Describes one replica. The leader reports itself as caught up at `now`.
     fn replica_state(&self, progress: &Progress, now: Now) -> ReplicaState {
         let is_local = progress.key.id == self.config.local.key.id;
         let end_offset = if is_local { Some(self.log.end_offset()) } else { progress.end_offset };

@@ -1,4 +1,4 @@
-//! What goes into the machine and what comes out: facts, and things to do.
+//! The inputs and effects of the quorum's state machine.
 
 use bytes::Bytes;
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -10,33 +10,33 @@ use super::log_state::{OffsetAndEpoch, SyncPoint};
 use super::role::Role;
 use super::rpc::{Attachment, CorrelationId, Request, RequestContext, RequestFailure, RequestId, Response};
 
-/// A fact for the quorum.
+/// An input to the quorum.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
-    /// The log was read to its end ([`Quorum::load_control`]): the replica takes part.
+    /// Starts the replica, after the host has loaded all control records with [`Quorum::load_control`].
     Start,
     /// Time has passed.
     Tick,
     /// A request arrived.
     Request {
-        /// Where from.
+        /// The id and listener of the request.
         context: RequestContext,
-        /// What it asks.
+        /// The request.
         request: Request,
     },
-    /// A request that this replica sent was answered, or never will be.
+    /// A request that this replica sent has completed or failed.
     Response {
-        /// Which one.
+        /// The id from [`Effect::Send`].
         correlation_id: CorrelationId,
-        /// The answer.
+        /// The response, or the reason for the failure.
         result: Result<Response, RequestFailure>,
     },
-    /// The state of the [`Effect::Persist`] with this number, and every earlier one, is on the disk.
+    /// The [`Effect::Persist`] with this sequence number, and every earlier one, is durable.
     Persisted {
-        /// The number.
+        /// The sequence number.
         sequence: u64,
     },
-    /// A leader's records are in the log: those of its host, and those of [`Effect::AppendControl`].
+    /// The leader has appended records: the host's own, or those of [`Effect::AppendControl`].
     Appended {
         /// The epoch in which they were appended.
         epoch: LeaderEpoch,
@@ -49,128 +49,127 @@ pub enum Input {
     },
     /// A sync that began at this point succeeded.
     Synced(SyncPoint),
-    /// A snapshot of the committed log is on the disk.
+    /// A snapshot of the committed log is durable.
     SnapshotTaken {
-        /// Where it ends.
+        /// The snapshot id: its end offset and epoch.
         name: OffsetAndEpoch,
-        /// Its size in bytes.
+        /// Size of the snapshot in bytes.
         size: u64,
     },
-    /// What lies below this offset of the log is gone, and every snapshot that ends below it.
+    /// The log start offset has advanced. Records below it, and snapshots that end below it, are deleted.
     LogStartAdvanced(Offset),
-    /// The last piece of [`Effect::WriteSnapshot`] is on the disk.
+    /// The last chunk of [`Effect::WriteSnapshot`] is durable.
     SnapshotFetched {
-        /// Which snapshot.
+        /// The snapshot id.
         name: OffsetAndEpoch,
-        /// Its control records, or `None` if it cannot be read: it is fetched again then.
+        /// The snapshot's control records, or `None` if it cannot be read, in which case it is fetched again.
         control: Option<Vec<ControlRecord>>,
     },
-    /// The node wants to lead this epoch no more. Any other epoch is past.
+    /// Makes the leader of this epoch resign. Ignored if the epoch is not the current one.
     Resign(LeaderEpoch),
-    /// The node stops: it leads no more, and asks for no vote.
+    /// The node is shutting down: it resigns and starts no more elections.
     Shutdown,
 }
 
-/// Something that the host must do for the quorum, in the order given, before it tells the next fact.
+/// An action that the host must perform, in order, before it delivers the next input.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Put the state into `quorum-state`, and answer with [`Input::Persisted`] when it is synced. A later one replaces
-    /// it: of several at once only the last is needed.
+    /// Write the state to `quorum-state`, and deliver [`Input::Persisted`] once it is synced. A later state
+    /// supersedes an earlier one, so only the last of several needs to be written.
     Persist {
-        /// The state.
+        /// The election state.
         state: ElectionState,
-        /// Its number.
+        /// The sequence number to report in [`Input::Persisted`].
         sequence: u64,
     },
-    /// Send a request, and answer with [`Input::Response`].
+    /// Send a request, and deliver its result as [`Input::Response`].
     Send {
-        /// To whom.
+        /// The recipient.
         to: Destination,
-        /// Its number.
+        /// The id to report in [`Input::Response`].
         correlation_id: CorrelationId,
-        /// What to send, in the highest version that the peer knows.
+        /// The request, to be encoded in the highest version that the peer supports.
         request: Request,
     },
-    /// Answer a request.
+    /// Send the response to a request.
     Respond {
-        /// Which one.
+        /// The id of the request.
         id: RequestId,
-        /// The answer.
+        /// The response.
         response: Response,
-        /// What to put into it, by [`Response::attach`].
+        /// The bytes to add to the response with [`Response::attach`].
         attachment: Option<Attachment>,
     },
-    /// Append one batch of control records behind everything that was appended, and answer with [`Input::Appended`].
-    /// The first one of an epoch must be its first batch. What cannot be appended any more, because this replica leads
-    /// that epoch no longer, is dropped.
+    /// Append one control batch after all earlier appends, and deliver [`Input::Appended`]. The first control
+    /// batch of an epoch must be the epoch's first batch. Drop the batch if this replica no longer leads the
+    /// epoch.
     AppendControl {
         /// The epoch.
         epoch: LeaderEpoch,
         /// The records.
         records: Vec<ControlRecord>,
     },
-    /// Append these batches of the leader as they are, and sync them.
+    /// Append these batches from the leader unchanged, and sync them.
     AppendFetched {
         /// Offset of the first record.
         base_offset: Offset,
-        /// Whole batches.
+        /// Complete batches.
         bytes: Bytes,
     },
-    /// Cut the log: this offset and all behind it go.
+    /// Truncate the log, removing this offset and all later ones.
     Truncate(Offset),
-    /// Everything below is committed.
+    /// All records below this offset are committed.
     AdvanceHighWatermark(Offset),
-    /// Write a piece of a snapshot, and with the last one sync it, give it its name, and answer with
+    /// Write a chunk of a snapshot. After the last chunk, sync the file, rename it, and deliver
     /// [`Input::SnapshotFetched`].
     WriteSnapshot {
-        /// Which snapshot.
+        /// The snapshot id.
         name: OffsetAndEpoch,
-        /// Where the piece goes, in bytes. At 0 the file begins anew.
+        /// Byte position of the chunk. Position 0 starts a new file.
         position: u64,
-        /// The piece.
+        /// The chunk.
         bytes: Bytes,
-        /// Whether it is the last.
+        /// Whether this is the last chunk.
         is_last: bool,
     },
-    /// Empty the log, and start it at the end of this snapshot, which is on the disk; older snapshots go. The state that
-    /// the log makes is the snapshot's from now on.
+    /// Truncate the log fully, restart it at the end of this durable snapshot, and delete older snapshots.
+    /// The snapshot replaces the state built from the log.
     StartLogAt(OffsetAndEpoch),
-    /// The replica has a new role. Whatever else the host had in mind to append as leader is void.
+    /// The replica has a new role. The host must discard any appends that it had queued as leader.
     ChangeRole {
         /// The epoch.
         epoch: LeaderEpoch,
         /// The role.
         role: Role,
     },
-    /// Stop this node: what it was told contradicts what it knows to be committed.
+    /// Stop this node, because an input contradicts what it knows to be committed.
     Halt(Fault),
 }
 
-/// A contradiction with what is committed: somebody lost or changed data. No step from there is safe.
+/// A fatal inconsistency with the committed log: some replica has lost or changed data, so no further step is
+/// safe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Fault {
-    /// The leader's log parts from ours where everything is committed.
+    /// The leader's log diverges from the local log below the high watermark.
     #[error(
-        "the leader of epoch {epoch} has the log cut to {offset}, below the high watermark {high_watermark}"
+        "truncation to {offset} for the leader of epoch {epoch} is below the high watermark {high_watermark}"
     )]
-    CutBelowHighWatermark {
+    TruncationBelowHighWatermark {
         /// The leader's epoch.
         epoch: LeaderEpoch,
-        /// Where it wants our log cut.
+        /// The offset to which the local log would have to be truncated.
         offset: Offset,
-        /// What is committed.
+        /// The local high watermark.
         high_watermark: Offset,
     },
-    /// As leader we have less than what is committed.
-    #[error(
-        "as leader of epoch {epoch} this node has committed up to {offset} only, below the high watermark {high_watermark}"
-    )]
+    /// As leader, this replica computed a high watermark below one that it already knew.
+    #[error("high watermark would decrease from {high_watermark} to {offset} on the leader of epoch {epoch}")]
     LeaderBehindHighWatermark {
-        /// Our epoch.
+        /// The leader's epoch.
         epoch: LeaderEpoch,
-        /// What a majority has.
+        /// The offset that a majority has reached.
         offset: Offset,
-        /// What was committed before.
+        /// The previously known high watermark.
         high_watermark: Offset,
     },
 }

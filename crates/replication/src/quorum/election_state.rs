@@ -1,28 +1,28 @@
-//! The durable part of the quorum's state, and its file `quorum-state`.
+//! The durable election state, and its file `quorum-state`.
 
 use ottla_protocol::types::{BrokerId, DirectoryId, LeaderEpoch, Uuid};
 use serde_json::{Map, Value};
 
 use super::voters::{KRaftVersion, ReplicaKey};
 
-/// What a voter must remember over a crash: the epoch, who leads it, and whom it voted for in it.
+/// The state that must survive a crash: the epoch, its leader, and this replica's vote in it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ElectionState {
     /// The highest epoch seen.
     pub epoch: LeaderEpoch,
-    /// Its leader, if known.
+    /// The leader of that epoch, if known.
     pub leader: Option<BrokerId>,
-    /// The candidate that got our vote in the epoch. No longer kept once the leader is known.
+    /// The candidate that this replica voted for in the epoch. A candidate clears it when it becomes leader.
     pub voted: Option<ReplicaKey>,
 }
 
-/// Why the content of a `quorum-state` file cannot be used.
+/// Error for an unusable `quorum-state` file.
 #[derive(Debug, thiserror::Error)]
 pub enum ElectionStateError {
-    /// It is not one JSON object with the fields of its version.
+    /// The content is not one JSON object with the fields of its version.
     #[error("not a quorum state: {0}")]
     Malformed(String),
-    /// It was written by a newer program.
+    /// The file was written by a newer release.
     #[error("data_version {0} is not known (0 and 1 are)")]
     UnknownVersion(i64),
 }
@@ -31,8 +31,8 @@ impl ElectionState {
     /// The state before the first election.
     pub const FIRST: Self = Self { epoch: LeaderEpoch(0), leader: None, voted: None };
 
-    /// The file's content: `data_version` 0 with the voters' ids, or 1 with the voted directory, as the kraft.version
-    /// demands. Source: Kafka `FileQuorumStateStore`, `QuorumStateDataJsonConverter`.
+    /// Encodes the file's content. Depending on `version`, this is `data_version` 0 with the voter ids, or 1
+    /// with the voted directory id. Source: Kafka `FileQuorumStateStore`, `QuorumStateDataJsonConverter`.
     #[must_use]
     pub fn to_json(&self, version: KRaftVersion, voters: impl Iterator<Item = BrokerId>) -> String {
         let leader = self.leader.unwrap_or(BrokerId::NONE);
@@ -57,8 +57,8 @@ impl ElectionState {
         }
     }
 
-    /// Reads the file's content, with the ids of the voters that version 0 holds beside the state. Only the first line
-    /// counts, as in Kafka.
+    /// Parses the file's content. Also returns the voter ids, which only version 0 stores. As in Kafka, only
+    /// the first line is read.
     pub fn from_json(text: &str) -> Result<(Self, Vec<BrokerId>), ElectionStateError> {
         let line = text.lines().next().unwrap_or_default();
         let object: Map<String, Value> =
@@ -72,7 +72,7 @@ impl ElectionState {
         let voted_id = id(number(&object, "votedId")?);
         let directory_id = if version == 1 { voted_directory(&object)? } else { None };
         let voted = voted_id.map(|id| ReplicaKey { id, directory_id });
-        // A negative epoch is Kafka's "none yet": the first one of an election is 1 either way.
+        // Kafka writes a negative epoch before the first election. The first elected epoch is 1 either way.
         Ok((Self { epoch: LeaderEpoch(epoch.max(0)), leader, voted }, current_voters(&object)?))
     }
 }
@@ -81,7 +81,8 @@ fn current_voters(object: &Map<String, Value>) -> Result<Vec<BrokerId>, Election
     let voters = object.get("currentVoters").and_then(Value::as_array);
     let voter = |voter: &Value| {
         let object = voter.as_object();
-        let object = object.ok_or_else(|| ElectionStateError::Malformed("a voter is no object".into()))?;
+        let object =
+            object.ok_or_else(|| ElectionStateError::Malformed("a voter is not an object".into()))?;
         number(object, "voterId").map(BrokerId)
     };
     voters.into_iter().flatten().map(voter).collect()
@@ -122,7 +123,7 @@ mod tests {
     }
 
     #[test]
-    fn the_file_is_kafkas_to_the_byte() {
+    fn file_bytes_match_kafka() {
         // Both written by Apache Kafka 4.3.1.
         assert_eq!(
             LED.to_json(KRaftVersion::Reconfigurable, std::iter::empty()),
@@ -135,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn the_state_survives_its_file() {
+    fn state_round_trips() {
         for state in [ElectionState::FIRST, LED, voted()] {
             let text = state.to_json(KRaftVersion::Reconfigurable, std::iter::empty());
             assert_eq!(ElectionState::from_json(&text).unwrap(), (state, vec![]));
@@ -149,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn other_content_is_refused() {
+    fn malformed_content_is_rejected() {
         for text in [
             "",
             "\n",

@@ -1,10 +1,13 @@
-//! Serving fetches: a replica that asks from its log's end gets what follows, or learns where its log and ours part.
+//! The leader's handling of Fetch: it returns the records after the replica's log end, or the point of
+//! divergence.
 //!
-//! The rule: a fetch says "I have everything before this offset, and the last record of it is of this epoch, and it is on
-//! my disk". If that is a prefix of our log, it counts for the high watermark. If it is not, the replica must cut its log
-//! (diverging epoch) or take a snapshot in its place. What is not committed yet is served too: that is how it becomes so.
+//! A fetch asserts that the replica has synced everything before the fetch offset, and reports the epoch of
+//! its last record. If that log is a prefix of the leader's, the offset counts toward the high watermark.
+//! Otherwise the replica must truncate (diverging epoch) or fetch a snapshot. Uncommitted records are served
+//! too, since replication is what commits them.
 //!
-//! A fetch that finds nothing new waits; it is answered when the log grows, when the high watermark moves, or in time.
+//! A fetch without new data is delayed until the log grows, the high watermark advances, or its wait time
+//! expires.
 //! Source: KIP-595, KIP-630, KIP-1166; Kafka `handleFetchRequest`, `tryCompleteFetchRequest`.
 
 use std::time::Duration;
@@ -25,57 +28,57 @@ use super::rpc::{Attachment, METADATA_PARTITION, METADATA_TOPIC, RequestContext,
 use super::voters::ReplicaKey;
 use super::{Bug, Quorum};
 
-/// No more fetches wait at a time. One replica has one.
-const PARKED_MAX: usize = 10_000;
+/// Maximum number of delayed fetches. Each replica normally has one.
+const DELAYED_FETCHES_MAX: usize = 10_000;
 
-/// What a fetch asks for.
+/// The parameters of a fetch request.
 #[derive(Clone, Debug)]
-struct Asked {
+struct FetchParams {
     replica: ReplicaKey,
     epoch: LeaderEpoch,
-    place: OffsetAndEpoch,
-    /// What the replica knows to be committed; from version 18 on, else the highest there is.
+    position: OffsetAndEpoch,
+    /// The replica's high watermark. Before version 18 it has the maximum value.
     high_watermark: Offset,
     max_bytes: i32,
     max_wait: Duration,
 }
 
-/// A fetch that waits for something to answer.
+/// A fetch that waits for new data.
 #[derive(Debug)]
-pub(super) struct ParkedFetch {
+pub(super) struct DelayedFetch {
     context: RequestContext,
-    asked: Asked,
+    params: FetchParams,
     deadline: Monotonic,
-    /// The leader's high watermark when it began to wait.
+    /// The leader's high watermark when the fetch was delayed.
     high_watermark: Option<Offset>,
 }
 
 impl Quorum {
     pub(super) fn on_fetch(&mut self, request: &FetchRequest, context: RequestContext, now: Now) {
         if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
-            return self.refuse_fetch(&context, ErrorCode::INCONSISTENT_CLUSTER_ID);
+            return self.reject_fetch(&context, ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
         let Some(partition) = metadata_partition(request) else {
-            return self.refuse_fetch(&context, ErrorCode::INVALID_REQUEST);
+            return self.reject_fetch(&context, ErrorCode::INVALID_REQUEST);
         };
         let Ok(max_wait) = u64::try_from(request.max_wait_ms) else {
-            return self.answer_fetch_error(&context, ErrorCode::INVALID_REQUEST);
+            return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         };
         let is_illegal = partition.fetch_offset < 0
             || partition.last_fetched_epoch < 0
             || partition.last_fetched_epoch > partition.current_leader_epoch;
         if is_illegal {
-            return self.answer_fetch_error(&context, ErrorCode::INVALID_REQUEST);
+            return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         }
-        // Up to version 14 the id stands in the old field.
+        // Up to version 14 the replica id is a top-level field.
         let replica_id = match request.replica_id {
             -1 => request.replica_state.replica_id,
             id => id,
         };
-        let asked = Asked {
+        let params = FetchParams {
             replica: ReplicaKey::from_wire(replica_id, partition.replica_directory_id),
             epoch: LeaderEpoch(partition.current_leader_epoch),
-            place: OffsetAndEpoch {
+            position: OffsetAndEpoch {
                 epoch: LeaderEpoch(partition.last_fetched_epoch),
                 offset: Offset(partition.fetch_offset),
             },
@@ -83,82 +86,84 @@ impl Quorum {
             max_bytes: request.max_bytes.max(0),
             max_wait: Duration::from_millis(max_wait),
         };
-        self.fetch(context, asked, now);
+        self.fetch(context, params, now);
     }
 
-    fn fetch(&mut self, context: RequestContext, asked: Asked, now: Now) {
-        if let Err(error) = self.check_leads(asked.epoch) {
-            return self.answer_fetch_error(&context, error);
+    fn fetch(&mut self, context: RequestContext, params: FetchParams, now: Now) {
+        if let Err(error) = self.check_is_leader(params.epoch) {
+            return self.respond_with_partition_error(&context, error);
         }
         let local = self.config.local.key.id;
-        if asked.replica.id == local {
-            return self.answer_fetch_error(&context, ErrorCode::INVALID_REQUEST);
+        if params.replica.id == local {
+            return self.respond_with_partition_error(&context, ErrorCode::INVALID_REQUEST);
         }
-        let validity = self.validity(asked.place);
-        if validity == Validity::Valid && asked.replica.id.0 >= 0 {
-            self.on_replica_progress(asked.replica, asked.place.offset, now);
+        let validity = self.validate_fetch_position(params.position);
+        if validity == Validity::Valid && params.replica.id.0 >= 0 {
+            self.on_replica_progress(params.replica, params.position.offset, now);
         }
-        // Progress may have ended the leadership: a leader that is no voter resigns when that is committed.
+        // The progress may have ended the leadership: a leader resigns once its own removal is committed.
         let State::Leader(leader) = &self.state else {
-            return self.answer_fetch_error(&context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+            return self.respond_with_partition_error(&context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         };
-        let has_news = validity != Validity::Valid
-            || asked.place.offset < self.log.end_offset()
-            || leader.high_watermark() > Some(asked.high_watermark);
-        // Before our leadership is on the disk nobody may know of it; then nothing of the epoch leaves either.
-        let may_answer = self.outbox.is_durable();
-        let may_wait = asked.max_wait > Duration::ZERO && leader.parked.len() < PARKED_MAX;
-        if may_answer && (has_news || !may_wait) {
-            self.answer_fetch(&context, &asked, validity);
+        let has_new_data = validity != Validity::Valid
+            || params.position.offset < self.log.end_offset()
+            || leader.high_watermark() > Some(params.high_watermark);
+        // No records of the epoch may be sent before the leadership is durable.
+        let may_respond = self.outbox.is_durable();
+        let may_wait = params.max_wait > Duration::ZERO && leader.delayed_fetches.len() < DELAYED_FETCHES_MAX;
+        if may_respond && (has_new_data || !may_wait) {
+            self.complete_fetch(&context, &params, validity);
         } else {
-            self.park(context, asked, now);
+            self.delay_fetch(context, params, now);
         }
     }
 
-    /// Whether the place is in our log. A replica without any log is best served by a snapshot, if there is one.
-    fn validity(&self, place: OffsetAndEpoch) -> Validity {
-        if self.has_bug(Bug::SkipDivergenceCheck) && place.offset >= self.log.start_offset() {
+    /// Validates a fetch position against the log. An empty replica gets the latest snapshot, if there is
+    /// one.
+    fn validate_fetch_position(&self, position: OffsetAndEpoch) -> Validity {
+        if self.has_bug(Bug::SkipDivergenceCheck) && position.offset >= self.log.start_offset() {
             return Validity::Valid;
         }
         match self.log.latest_snapshot() {
-            Some(latest) if place.offset == Offset::ZERO && latest != OffsetAndEpoch::ZERO => {
+            Some(latest) if position.offset == Offset::ZERO && latest != OffsetAndEpoch::ZERO => {
                 Validity::Snapshot(latest)
             }
-            _ => self.log.validate(place),
+            _ => self.log.validate(position),
         }
     }
 
-    fn park(&mut self, context: RequestContext, asked: Asked, now: Now) {
+    fn delay_fetch(&mut self, context: RequestContext, params: FetchParams, now: Now) {
         let State::Leader(leader) = &mut self.state else { return };
-        let deadline = now.mono + asked.max_wait.min(PARKED_WAIT_MAX);
+        let deadline = now.mono + params.max_wait.min(FETCH_DELAY_MAX);
         let high_watermark = leader.high_watermark();
-        leader.parked.push(ParkedFetch { context, asked, deadline, high_watermark });
+        leader.delayed_fetches.push(DelayedFetch { context, params, deadline, high_watermark });
     }
 
-    /// Answers what there is an answer for by now. When the next one runs out of time.
-    pub(super) fn poll_parked(&mut self, now: Now) -> Monotonic {
+    /// Completes the delayed fetches that are ready or expired. Returns the earliest remaining deadline.
+    pub(super) fn poll_delayed_fetches(&mut self, now: Now) -> Monotonic {
         if !self.outbox.is_durable() {
             return Monotonic::NEVER;
         }
         let end_offset = self.log.end_offset();
         let State::Leader(leader) = &mut self.state else { return Monotonic::NEVER };
         let high_watermark = leader.high_watermark();
-        let is_due = |parked: &mut ParkedFetch| {
-            parked.deadline <= now.mono
-                || parked.asked.place.offset < end_offset
-                || parked.high_watermark != high_watermark
-                || high_watermark > Some(parked.asked.high_watermark)
+        let is_due = |delayed: &mut DelayedFetch| {
+            delayed.deadline <= now.mono
+                || delayed.params.position.offset < end_offset
+                || delayed.high_watermark != high_watermark
+                || high_watermark > Some(delayed.params.high_watermark)
         };
-        let due: Vec<_> = leader.parked.extract_if(.., is_due).collect();
-        let next = leader.parked.iter().map(|parked| parked.deadline).min().unwrap_or(Monotonic::NEVER);
-        for parked in due {
-            let validity = self.validity(parked.asked.place);
-            self.answer_fetch(&parked.context, &parked.asked, validity);
+        let due: Vec<_> = leader.delayed_fetches.extract_if(.., is_due).collect();
+        let next =
+            leader.delayed_fetches.iter().map(|delayed| delayed.deadline).min().unwrap_or(Monotonic::NEVER);
+        for delayed in due {
+            let validity = self.validate_fetch_position(delayed.params.position);
+            self.complete_fetch(&delayed.context, &delayed.params, validity);
         }
         next
     }
 
-    fn answer_fetch(&mut self, context: &RequestContext, asked: &Asked, validity: Validity) {
+    fn complete_fetch(&mut self, context: &RequestContext, params: &FetchParams, validity: Validity) {
         let State::Leader(leader) = &self.state else { return };
         let mut partition = self.partition_data(ErrorCode::NONE);
         partition.high_watermark = high_watermark_on_wire(leader);
@@ -171,9 +176,9 @@ impl Quorum {
             Validity::Snapshot(name) => {
                 partition.snapshot_id = SnapshotId { end_offset: name.offset.0, epoch: name.epoch.0 };
             }
-            Validity::Valid if asked.place.offset < self.log.end_offset() => {
-                let (from, up_to) = (asked.place.offset, self.log.end_offset());
-                attachment = Some(Attachment::Records { from, up_to, max_bytes: asked.max_bytes });
+            Validity::Valid if params.position.offset < self.log.end_offset() => {
+                let (from, up_to) = (params.position.offset, self.log.end_offset());
+                attachment = Some(Attachment::Records { from, up_to, max_bytes: params.max_bytes });
             }
             Validity::Valid => {}
         }
@@ -181,23 +186,23 @@ impl Quorum {
         self.respond(context.id, response.into(), attachment);
     }
 
-    fn answer_fetch_error(&mut self, context: &RequestContext, error: ErrorCode) {
+    fn respond_with_partition_error(&mut self, context: &RequestContext, error: ErrorCode) {
         let response = self.fetch_response(self.partition_data(error), context);
         self.respond(context.id, response.into(), None);
     }
 
-    fn refuse_fetch(&mut self, context: &RequestContext, error: ErrorCode) {
+    fn reject_fetch(&mut self, context: &RequestContext, error: ErrorCode) {
         let response = FetchResponse { error_code: error.into(), ..Default::default() };
         self.respond(context.id, response.into(), None);
     }
 
-    /// Tells everybody who waits for this former leader that it is one. Source: Kafka `onBecomeFollower`,
-    /// `LeaderState.close`.
-    pub(super) fn dismiss_waiting(&mut self, left: Leader) {
-        for parked in left.parked {
-            self.answer_fetch_error(&parked.context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    /// Fails the delayed fetches and the pending voter change of a former leader. Source: Kafka
+    /// `onBecomeFollower`, `LeaderState.close`.
+    pub(super) fn fail_pending_requests(&mut self, former: Leader) {
+        for delayed in former.delayed_fetches {
+            self.respond_with_partition_error(&delayed.context, ErrorCode::NOT_LEADER_OR_FOLLOWER);
         }
-        if let Some(change) = left.voter_change {
+        if let Some(change) = former.voter_change {
             self.finish_voter_change(&change, ErrorCode::NOT_LEADER_OR_FOLLOWER, None);
         }
     }
@@ -239,20 +244,21 @@ impl Quorum {
     }
 }
 
-/// However long a replica would wait, it is answered by then.
-const PARKED_WAIT_MAX: Duration = Duration::from_secs(60);
+/// Maximum delay of a fetch, regardless of the wait time that it requests.
+const FETCH_DELAY_MAX: Duration = Duration::from_secs(60);
 
 fn high_watermark_on_wire(leader: &Leader) -> i64 {
     leader.high_watermark().map_or(-1, |offset| offset.0)
 }
 
-/// The partition that the request is about, if that is the metadata log alone. Up to version 12 topics have names.
+/// Returns the requested partition if the request is for the metadata partition only. Up to version 12 the
+/// topic is identified by name.
 fn metadata_partition(request: &FetchRequest) -> Option<&FetchPartition> {
     let [topic] = request.topics.as_slice() else { return None };
-    let is_it =
+    let is_metadata =
         topic.topic_id == TopicId::METADATA.0 || topic.topic_id.is_zero() && topic.topic == METADATA_TOPIC;
     match topic.partitions.as_slice() {
-        [partition] if is_it && partition.partition == METADATA_PARTITION => Some(partition),
+        [partition] if is_metadata && partition.partition == METADATA_PARTITION => Some(partition),
         _ => None,
     }
 }

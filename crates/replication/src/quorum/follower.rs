@@ -1,13 +1,13 @@
-//! Following: fetch what the leader has, cut what it does not have, and look for another when it is silent.
+//! The Follower role: fetching from the leader, truncating divergent records, and detecting leader failure.
 //!
-//! The rule: a replica that a leader may count fetches on only when everything before is on its disk. It believes the
-//! leader of its epoch about the log, but for one thing: what it knows to be committed is never cut. If it is told to, data
-//! was lost somewhere, and it stops. Source: KIP-595; Kafka `FollowerState`, `handleFetchResponse`,
+//! A replica that the leader may count as a voter syncs its log before every fetch. It trusts the leader's
+//! log, with one exception: it never truncates records that it knows to be committed. Such a truncation means
+//! that data was lost, and the replica halts. Source: KIP-595; Kafka `FollowerState`, `handleFetchResponse`,
 //! `maybeSendFetchToBestNode`.
 //!
-//! A leader whose node refuses two connections in a row is not there any more. A voter does not wait for the rest of the
-//! fetch timeout then, but asks for pre-votes soon; they decide whether it is right. So a killed leader is replaced faster
-//! than one that is only silent.
+//! After two consecutive connection failures, a voter assumes that the leader is down. It starts a pre-vote
+//! early instead of waiting for the fetch timeout, and the pre-vote decides whether it was right. A killed
+//! leader is therefore replaced faster than an unresponsive one.
 
 use std::time::Duration;
 
@@ -18,7 +18,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, TopicId};
 
 use super::connections::{Destination, Status};
-use super::fetched;
+use super::fetched_batches;
 use super::log_state::OffsetAndEpoch;
 use super::role::State;
 use super::rpc::{LeaderHint, METADATA_PARTITION, METADATA_TOPIC, Request};
@@ -27,24 +27,25 @@ use super::voters::VoterEndpoint;
 use super::{Bug, Effect, Fault, Quorum};
 use crate::divergence::EpochEnd;
 
-/// A leader that could not be reached so often in a row is taken for gone.
+/// Number of consecutive connection failures after which the leader is presumed down.
 const FAILURES_MAX: u32 = 2;
 
-/// A replica that follows a leader.
+/// The state of a follower.
 #[derive(Debug)]
 pub(super) struct Follower {
     pub(super) leader_endpoints: Vec<VoterEndpoint>,
-    /// When a voter looks for another leader, unless this one answers before.
+    /// The time at which a voter starts a pre-vote, unless the leader responds first.
     pub(super) fetch_deadline: Monotonic,
-    /// When to look again whether the leader should write something about us.
+    /// The time of the next check for a membership request (see `observer`).
     pub(super) update_voter_at: Monotonic,
-    /// Whether the leader has answered a fetch in this epoch.
+    /// Whether the leader has responded to a fetch in this epoch.
     pub(super) has_fetched: bool,
-    /// Whether the leader of this epoch knows our endpoints and versions. For kraft.version 0.
+    /// Whether this epoch's leader has received this voter's endpoints and versions. Used under
+    /// `kraft.version` 0.
     pub(super) has_updated_leader: bool,
     /// The snapshot that is being fetched. No records are fetched meanwhile.
     pub(super) fetching: Option<FetchingSnapshot>,
-    /// How often in a row the leader could not be reached.
+    /// Number of consecutive connection failures to the leader.
     failures: u32,
 }
 
@@ -65,7 +66,7 @@ impl Follower {
         }
     }
 
-    pub(super) fn heard_from_leader(&mut self, now: Now, fetch_timeout: Duration) {
+    pub(super) fn on_leader_contact(&mut self, now: Now, fetch_timeout: Duration) {
         self.fetch_deadline = now.mono + fetch_timeout;
         self.has_fetched = true;
         self.failures = 0;
@@ -78,14 +79,14 @@ impl Quorum {
         if self.is_shutting_down {
             return Monotonic::NEVER;
         }
-        // While the host brings a snapshot to the disk, there is nothing to ask the leader for.
+        // While the host stores a fetched snapshot, no fetches are sent, so the fetch timeout does not apply.
         let is_storing = follower.fetching.as_ref().is_some_and(|fetching| fetching.is_complete);
-        let may_stand = self.may_stand() && !is_storing;
-        if may_stand && follower.fetch_deadline <= now.mono {
+        let may_start_election = self.may_start_election() && !is_storing;
+        if may_start_election && follower.fetch_deadline <= now.mono {
             self.become_prospective(now);
             return now.mono;
         }
-        let fetch_deadline = if may_stand { follower.fetch_deadline } else { Monotonic::NEVER };
+        let fetch_deadline = if may_start_election { follower.fetch_deadline } else { Monotonic::NEVER };
         let Some(to) = self.leader_destination() else { return fetch_deadline };
         let update = self.poll_membership_request(&to, now);
         let fetch = self.send_fetch_to_best(&to, now);
@@ -117,7 +118,8 @@ impl Quorum {
         follower.update_voter_at
     }
 
-    /// Fetches from the leader; or, while that is not to be reached, asks the others who leads.
+    /// Fetches from the leader or, while the leader is unreachable, from a bootstrap server to discover the
+    /// current leader.
     fn send_fetch_to_best(&mut self, to: &Destination, now: Now) -> Monotonic {
         match self.connections.status(to.id, now.mono) {
             Status::TimedOut => {
@@ -151,20 +153,20 @@ impl Quorum {
         }
     }
 
-    /// Whether a fetch would claim more than is on the disk.
+    /// Returns `true` if the log must be synced first, because a fetch would acknowledge unsynced records.
     fn must_sync_first(&self) -> bool {
         (self.config.can_become_voter || self.is_voter())
             && !self.log.is_synced()
             && !self.has_bug(Bug::FetchBeforeSync)
     }
 
-    /// Asks any server that is known from the configuration: whoever it is, it says who leads.
+    /// Sends a fetch to any bootstrap server. Its response identifies the leader.
     pub(super) fn send_fetch_to_bootstrap(&mut self, now: Now) -> Monotonic {
         if self.must_sync_first() {
             return Monotonic::NEVER;
         }
         if self.config.bootstrap_servers.is_empty() {
-            // Others may have come to vote, and this replica may vote no more.
+            // The voter set may have changed, and may no longer contain this replica.
             let voters = super::bootstrap_servers(&self.config, self.membership.voters());
             self.connections.set_bootstrap(voters);
         }
@@ -197,7 +199,7 @@ impl Quorum {
         let limits = &self.config.limits;
         FetchRequest {
             cluster_id: Some(self.config.cluster_id.clone()),
-            // One of the two travels, by version.
+            // The encoder writes one of these two fields, depending on the version.
             replica_id: local.id.0,
             replica_state: ReplicaState { replica_id: local.id.0, ..Default::default() },
             max_wait_ms: i32::try_from(limits.fetch_wait_max.as_millis()).unwrap_or(i32::MAX),
@@ -236,7 +238,7 @@ impl Quorum {
                 epoch: LeaderEpoch(diverging.epoch),
                 end_offset: Offset(diverging.end_offset.max(0)),
             };
-            self.cut(end);
+            self.truncate_to_leader(end);
         } else if snapshot.epoch >= 0 && snapshot.end_offset >= 0 {
             let name =
                 OffsetAndEpoch { epoch: LeaderEpoch(snapshot.epoch), offset: Offset(snapshot.end_offset) };
@@ -251,29 +253,29 @@ impl Quorum {
         }
         let fetch_timeout = self.config.limits.fetch_timeout;
         if let State::Follower(follower) = &mut self.state {
-            self.last_heard = self.election.leader.map(|leader| (leader, now.mono));
-            follower.heard_from_leader(now, fetch_timeout);
+            self.last_leader_contact = self.election.leader.map(|leader| (leader, now.mono));
+            follower.on_leader_contact(now, fetch_timeout);
         }
         true
     }
 
-    /// Cuts the log back to where it and the leader's part.
-    fn cut(&mut self, leader_end: EpochEnd) {
+    /// Truncates the log to the point at which it diverges from the leader's.
+    fn truncate_to_leader(&mut self, leader_end: EpochEnd) {
         let mut offset = self.log.truncation_offset(leader_end);
-        if self.has_bug(Bug::CutTooLittle) {
+        if self.has_bug(Bug::TruncateTooLittle) {
             offset = offset.next().min(self.log.end_offset());
         }
-        // What lies below the start is in a snapshot, of committed records only.
+        // Offsets below the log start are in a snapshot, which holds only committed records.
         let committed = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
         if offset < committed {
-            return self.outbox.push(Effect::Halt(Fault::CutBelowHighWatermark {
+            return self.outbox.push(Effect::Halt(Fault::TruncationBelowHighWatermark {
                 epoch: self.election.epoch,
                 offset,
                 high_watermark: committed,
             }));
         }
         self.log.truncate(offset);
-        if !self.has_bug(Bug::VotersOutliveCut) {
+        if !self.has_bug(Bug::VotersSurviveTruncation) {
             self.membership.truncate_to(offset);
         }
         self.outbox.push(Effect::Truncate(offset));
@@ -281,7 +283,7 @@ impl Quorum {
 
     fn append_fetched(&mut self, bytes: &Bytes) {
         let end = self.log.end();
-        let (batches, size) = fetched::acceptable(bytes, end, self.election.epoch);
+        let (batches, size) = fetched_batches::validate_batches(bytes, end, self.election.epoch);
         for batch in &batches {
             self.log.append(batch.base_offset, batch.last_offset, batch.epoch);
             for (offset, record) in &batch.control {
@@ -294,17 +296,17 @@ impl Quorum {
         }
     }
 
-    /// The leader's node cannot be reached.
+    /// Handles a failed connection to `source`, if that is the leader.
     pub(super) fn on_leader_unreachable(&mut self, source: BrokerId, now: Now) {
         if self.election.leader != Some(source) {
             return;
         }
-        // Voters that lose the leader at the same time must not all ask for votes at the same time.
-        let soon = self.random_wait(self.config.limits.election_timeout / 8);
+        // Add jitter, so that voters that lose the leader together do not start their pre-votes together.
+        let jitter = self.random_wait(self.config.limits.election_timeout / 8);
         let State::Follower(follower) = &mut self.state else { return };
         follower.failures = follower.failures.saturating_add(1);
         if follower.failures == FAILURES_MAX {
-            follower.fetch_deadline = follower.fetch_deadline.min(now.mono + soon);
+            follower.fetch_deadline = follower.fetch_deadline.min(now.mono + jitter);
         }
     }
 }

@@ -1,12 +1,13 @@
-//! Leading: how far each replica is, what is committed by that, and whether a majority still follows.
+//! The Leader role: replica progress, the high watermark and check-quorum.
 //!
-//! The rule of commitment: a record is committed once a majority of the voters, this one included, has it on disk, and so
-//! has a record of this leader's own epoch. Without the second half a record of an earlier epoch could be counted as
-//! committed and be replaced by a later leader that never saw it (Ongaro, figure 3.7). Before this replica's leadership is
-//! itself on the disk it commits nothing: a voter that is alone has nobody else who would remember it.
+//! The commit rule: a record is committed once a majority of the voters (which may include the leader) has
+//! synced both it and a record of the leader's own epoch. Without the second condition, a record of an
+//! earlier epoch could count as committed and still be overwritten by a later leader that never had it
+//! (Ongaro, figure 3.7). The leader commits nothing before its own leadership is durable, because for a sole
+//! voter no other replica would remember the epoch.
 //!
-//! Check-quorum: a leader from whom no majority has fetched for one and a half fetch timeouts resigns; others may have
-//! elected a successor that it cannot see. Source: KIP-595; Kafka `LeaderState`.
+//! Check-quorum: a leader resigns if no majority has fetched from it for 1.5 times the fetch timeout, because
+//! the other voters may have elected a successor that it cannot reach. Source: KIP-595; Kafka `LeaderState`.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -20,27 +21,30 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
 use super::config::QuorumLimits;
 use super::control::ControlRecord;
-use super::fetch::ParkedFetch;
+use super::fetch::DelayedFetch;
 use super::role::State;
 use super::rpc::{METADATA_PARTITION, METADATA_TOPIC};
 use super::voter_change::VoterChange;
 use super::voters::{ReplicaKey, VoterEndpoint, VoterSet};
 use super::{Bug, Effect, Fault, Quorum};
 
-/// How long the leader remembers an observer that does not fetch. Kafka `LeaderState.OBSERVER_SESSION_TIMEOUT_MS`.
-const OBSERVER_SESSION: Duration = Duration::from_secs(300);
-/// No more observers are kept in mind. They are brokers and future controllers, of which there are thousands at most.
+/// Time without a fetch after which the leader forgets an observer. Source: Kafka
+/// `LeaderState.OBSERVER_SESSION_TIMEOUT_MS`.
+const OBSERVER_SESSION_TIMEOUT: Duration = Duration::from_secs(300);
+/// Maximum number of tracked observers. Observers are brokers and future controllers, so there are thousands
+/// at most.
 const OBSERVERS_MAX: usize = 10_000;
 
-/// What the leader knows of a replica.
+/// The replication progress of one replica, as tracked by the leader.
 #[derive(Clone, Debug)]
 pub(super) struct Progress {
     pub(super) key: ReplicaKey,
-    /// Everything below is on its disk, in a log that is a prefix of ours; `None` before its first fetch.
+    /// The replica's synced log end offset, validated as a prefix of the leader's log. `None` before its
+    /// first fetch.
     pub(super) end_offset: Option<Offset>,
     pub(super) last_fetch: Option<Now>,
     pub(super) last_caught_up: Option<Timestamp>,
-    /// Our log's end when it last fetched.
+    /// The leader's log end offset at the replica's last fetch.
     end_offset_at_last_fetch: Offset,
 }
 
@@ -56,44 +60,44 @@ impl Progress {
     }
 
     fn is_alive(&self, now: Now) -> bool {
-        self.last_fetch.is_some_and(|at| now.mono.since(at.mono) < OBSERVER_SESSION)
+        self.last_fetch.is_some_and(|at| now.mono.since(at.mono) < OBSERVER_SESSION_TIMEOUT)
     }
 
     /// Source: Kafka `ReplicaState.updateFollowerState`.
-    fn fetched(&mut self, from: Offset, our_end: Offset, now: Now) {
-        if from >= our_end {
+    fn on_fetch(&mut self, from: Offset, leader_end: Offset, now: Now) {
+        if from >= leader_end {
             self.last_caught_up = self.last_caught_up.max(Some(now.wall));
         } else if self.end_offset_at_last_fetch > Offset::ZERO && from >= self.end_offset_at_last_fetch {
             self.last_caught_up = self.last_caught_up.max(self.last_fetch.map(|at| at.wall));
         }
-        self.end_offset_at_last_fetch = our_end;
+        self.end_offset_at_last_fetch = leader_end;
         self.last_fetch = Some(now);
         self.end_offset = Some(from);
     }
 }
 
-/// A leader.
+/// The state of a leader.
 #[derive(Debug)]
 pub(super) struct Leader {
     local: ReplicaKey,
     pub(super) epoch_start_offset: Offset,
-    /// Number of the election state that says that we lead.
-    pub(super) rests_on: u64,
+    /// Sequence number of the election state that records this leadership.
+    pub(super) election_sequence: u64,
     voters: BTreeMap<BrokerId, Progress>,
     observers: BTreeMap<ReplicaKey, Progress>,
-    /// What a majority has: the high watermark that we tell. Of the former leaders' one nothing is told before.
+    /// The high watermark that this leader reports. `None` until it has committed a record of its own epoch.
     high_watermark: Option<Offset>,
-    /// Voters that have fetched since the deadline below was set.
+    /// Voters that have fetched since `check_quorum_deadline` was last set.
     fetched: BTreeSet<BrokerId>,
     check_quorum_deadline: Monotonic,
     begin_quorum_epoch_at: Monotonic,
-    pub(super) parked: Vec<ParkedFetch>,
-    /// A change of voters that is under way.
+    pub(super) delayed_fetches: Vec<DelayedFetch>,
+    /// The voter change in progress, if any.
     pub(super) voter_change: Option<VoterChange>,
-    /// Whether a Voters record was handed out that is not in the log yet.
+    /// Whether a Voters record has been handed to the host but is not in the log yet.
     pub(super) is_voters_record_pending: bool,
-    /// Under kraft.version 0: the voters with the directories, endpoints and versions that they told us. What an
-    /// upgrade to version 1 writes.
+    /// Under `kraft.version` 0: the voters, with the directories, endpoints and versions that they have
+    /// reported. An upgrade to version 1 writes this set to the log.
     pub(super) in_memory_voters: Option<VoterSet>,
 }
 
@@ -110,14 +114,14 @@ impl Leader {
         Self {
             local,
             epoch_start_offset,
-            rests_on: 0,
+            election_sequence: 0,
             voters: voters.collect(),
             observers: BTreeMap::new(),
             high_watermark: None,
             fetched: BTreeSet::new(),
             check_quorum_deadline: now.mono + limits.check_quorum_timeout(),
             begin_quorum_epoch_at: now.mono,
-            parked: Vec::new(),
+            delayed_fetches: Vec::new(),
             voter_change: None,
             is_voters_record_pending: false,
             in_memory_voters,
@@ -132,7 +136,7 @@ impl Leader {
         self.voters.values()
     }
 
-    /// The observers that have fetched lately.
+    /// Returns the observers whose session has not expired.
     pub(super) fn observers(&self, now: Now) -> impl Iterator<Item = &Progress> {
         self.observers.values().filter(move |observer| observer.is_alive(now))
     }
@@ -141,15 +145,17 @@ impl Leader {
         self.observers.get(&key)
     }
 
-    /// The other voters, those with the most of the log first. Source: Kafka `nonLeaderVotersByDescendingFetchOffset`.
+    /// Returns the other voters by descending log end offset. Source: Kafka
+    /// `nonLeaderVotersByDescendingFetchOffset`.
     pub(super) fn voters_by_end_offset(&self) -> Vec<ReplicaKey> {
-        let mut others: Vec<_> = self.voters.values().filter(|voter| !voter.key.names(self.local)).collect();
+        let mut others: Vec<_> =
+            self.voters.values().filter(|voter| !voter.key.matches(self.local)).collect();
         others.sort_by_key(|voter| (Reverse(voter.end_offset), voter.key));
         others.into_iter().map(|voter| voter.key).collect()
     }
 
     fn progress_mut(&mut self, key: ReplicaKey, any_directory: bool) -> Option<&mut Progress> {
-        let is_voter = |voter: &Progress| voter.key.names(key) || any_directory;
+        let is_voter = |voter: &Progress| voter.key.matches(key) || any_directory;
         if self.voters.get(&key.id).is_some_and(is_voter) {
             return self.voters.get_mut(&key.id);
         }
@@ -159,16 +165,16 @@ impl Leader {
         Some(self.observers.entry(key).or_insert_with(|| Progress::new(key)))
     }
 
-    fn forget_silent_observers(&mut self, now: Now) {
+    fn expire_observers(&mut self, now: Now) {
         self.observers.retain(|_, observer| observer.is_alive(now));
     }
 
-    /// Takes over a new set of voters. Who was an observer keeps what is known of it. Source: Kafka
+    /// Applies a new voter set. A promoted observer keeps its progress. Source: Kafka
     /// `updateVoterAndObserverStates`.
     fn set_voters(&mut self, voters: &VoterSet) {
         let mut former = std::mem::take(&mut self.voters);
         for voter in voters.voters() {
-            let was_voter = former.get(&voter.key.id).is_some_and(|former| former.key.names(voter.key));
+            let was_voter = former.get(&voter.key.id).is_some_and(|former| former.key.matches(voter.key));
             let known = match was_voter {
                 true => former.remove(&voter.key.id),
                 false => self.observers.remove(&voter.key),
@@ -177,20 +183,20 @@ impl Leader {
             progress.key = voter.key;
             self.voters.insert(voter.key.id, progress);
         }
-        for (_, left) in former {
-            self.fetched.remove(&left.key.id);
-            self.observers.entry(left.key).or_insert(left);
+        for (_, removed) in former {
+            self.fetched.remove(&removed.key.id);
+            self.observers.entry(removed.key).or_insert(removed);
         }
     }
 
     fn leads_as_voter(&self) -> bool {
-        self.voters.get(&self.local.id).is_some_and(|voter| voter.key.names(self.local))
+        self.voters.get(&self.local.id).is_some_and(|voter| voter.key.matches(self.local))
     }
 
-    /// A voter that fetches follows; with a majority of them the patience begins anew. Source: Kafka
-    /// `updateCheckQuorumForFollowingVoter`.
-    pub(super) fn followed_by(&mut self, key: ReplicaKey, limits: &QuorumLimits, now: Now) {
-        if self.voters.get(&key.id).is_some_and(|voter| voter.key.names(key)) {
+    /// Records that a voter follows this leader, and resets the check-quorum timer once a majority does.
+    /// Source: Kafka `updateCheckQuorumForFollowingVoter`.
+    pub(super) fn update_check_quorum(&mut self, key: ReplicaKey, limits: &QuorumLimits, now: Now) {
+        if self.voters.get(&key.id).is_some_and(|voter| voter.key.matches(key)) {
             self.fetched.insert(key.id);
         }
         let majority = self.voters.len() / 2 + 1;
@@ -201,7 +207,7 @@ impl Leader {
         }
     }
 
-    /// What a majority of voters has on disk: the middle one of their ends, counted from the most.
+    /// Returns the highest offset that a majority of the voters has synced.
     fn majority_offset(&self, tampered: impl Fn(&mut Vec<Option<Offset>>, &mut usize)) -> Option<Offset> {
         let mut ends: Vec<_> = self.voters.values().map(|voter| voter.end_offset).collect();
         let mut index = ends.len() / 2;
@@ -212,7 +218,7 @@ impl Leader {
 }
 
 impl Quorum {
-    /// Records that this leader's host has written.
+    /// Handles records that the host has appended for this leader.
     pub(super) fn on_appended(
         &mut self,
         epoch: LeaderEpoch,
@@ -220,7 +226,7 @@ impl Quorum {
         control: &[ControlRecord],
         now: Now,
     ) {
-        assert_eq!(epoch, self.election.epoch, "a leader appends in its own epoch only");
+        assert_eq!(epoch, self.election.epoch, "append in an epoch other than the current one");
         self.log.append(base_offset, last_offset, epoch);
         for (record, at) in control.iter().zip(0..) {
             self.membership.add(base_offset.plus(at), record);
@@ -232,30 +238,31 @@ impl Quorum {
                 leader.set_voters(self.membership.voters());
                 self.on_voters_appended(last_offset);
             }
-            self.on_leader_progress(now);
+            self.maybe_advance_high_watermark(now);
         }
     }
 
-    /// A replica has fetched from this place of our log, so everything before is on its disk.
+    /// Handles a valid fetch at offset `from`, which means that the replica has synced everything before it.
     pub(super) fn on_replica_progress(&mut self, replica: ReplicaKey, from: Offset, now: Now) {
-        let our_end = self.log.end_offset();
+        let leader_end = self.log.end_offset();
         let any_directory = self.has_bug(Bug::AnyDirectoryCounts);
         let State::Leader(leader) = &mut self.state else { return };
-        leader.forget_silent_observers(now);
+        leader.expire_observers(now);
         if let Some(progress) = leader.progress_mut(replica, any_directory) {
-            progress.fetched(from, our_end, now);
+            progress.on_fetch(from, leader_end, now);
         }
-        leader.followed_by(replica, &self.config.limits, now);
-        self.on_leader_progress(now);
+        leader.update_check_quorum(replica, &self.config.limits, now);
+        self.maybe_advance_high_watermark(now);
     }
 
-    /// Something that the high watermark depends on has changed. Source: Kafka `LeaderState.maybeUpdateHighWatermark`.
-    pub(super) fn on_leader_progress(&mut self, now: Now) {
+    /// Applies the commit rule after one of its inputs has changed. Source: Kafka
+    /// `LeaderState.maybeUpdateHighWatermark`.
+    pub(super) fn maybe_advance_high_watermark(&mut self, now: Now) {
         let synced = match self.has_bug(Bug::LeaderCountsUnsynced) {
             true => self.log.end_offset(),
             false => self.log.synced_offset(),
         };
-        let is_durable = |leader: &Leader| leader.rests_on <= self.outbox.persisted_sequence();
+        let is_durable = |leader: &Leader| leader.election_sequence <= self.outbox.persisted_sequence();
         let State::Leader(leader) = &self.state else { return };
         if !is_durable(leader) {
             return;
@@ -300,7 +307,8 @@ impl Quorum {
 
     pub(super) fn poll_leader(&mut self, now: Now) -> Monotonic {
         let State::Leader(leader) = &self.state else { return Monotonic::NEVER };
-        // Whoever leads without voting leads only until the end of its leadership is committed.
+        // Only a sole voter is exempt. A leader that has been removed from the voter set still depends on the
+        // voters.
         let is_alone = leader.voters.len() == 1 && leader.leads_as_voter();
         let check_quorum = match is_alone || self.has_bug(Bug::NoCheckQuorum) {
             true => Monotonic::NEVER,
@@ -312,11 +320,12 @@ impl Quorum {
         }
         let voter_change = self.poll_voter_change(now);
         let begin = self.poll_begin_quorum_epoch(now);
-        let parked = self.poll_parked(now);
-        check_quorum.min(voter_change).min(begin).min(parked)
+        let delayed_fetches = self.poll_delayed_fetches(now);
+        check_quorum.min(voter_change).min(begin).min(delayed_fetches)
     }
 
-    /// Tells voters that do not fetch who leads. Source: Kafka `maybeSendBeginQuorumEpochRequests`.
+    /// Sends BeginQuorumEpoch to the voters that have not fetched recently. Source: Kafka
+    /// `maybeSendBeginQuorumEpochRequests`.
     fn poll_begin_quorum_epoch(&mut self, now: Now) -> Monotonic {
         let period = self.config.limits.begin_quorum_epoch_period();
         let State::Leader(leader) = &self.state else { return Monotonic::NEVER };

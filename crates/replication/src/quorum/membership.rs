@@ -1,7 +1,7 @@
-//! Who votes, by offset of the log: a set of voters counts from the moment its record is in the log, committed or not,
-//! and no more once that record is cut off again.
+//! The history of voter sets by log offset. A voter set takes effect as soon as its record is in the log,
+//! committed or not, and is reverted if that record is truncated.
 //!
-//! That an uncommitted set counts is what makes one change at a time safe: see `voter_change`. Source: KIP-853; Kafka
+//! Using uncommitted sets is what makes single-voter changes safe: see `voter_change`. Source: KIP-853; Kafka
 //! `VoterSetHistory`, `KRaftControlRecordStateMachine`.
 
 use std::collections::BTreeMap;
@@ -12,46 +12,46 @@ use ottla_protocol::types::Offset;
 use super::control::ControlRecord;
 use super::voters::{KRaftVersion, ReplicaKey, VoterSet};
 
-/// Offset under which the voters of the snapshot at offset 0 stand: the one that formatting makes. The first leader
-/// writes them into the log.
+/// Pseudo-offset of the voter set in the bootstrap snapshot, which formatting creates. The first leader
+/// writes that set to the log.
 pub const BOOTSTRAP_VOTERS_OFFSET: Offset = Offset(-1);
 
-/// The sets of voters and the kraft.versions that the log and its newest snapshot hold.
+/// The voter sets and `kraft.version` levels in the log and its latest snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Membership {
-    /// Those of `controller.quorum.voters`, which count until a record says otherwise.
+    /// The voters from `controller.quorum.voters`, which apply until the log has a Voters record.
     static_voters: VoterSet,
     voters: BTreeMap<Offset, VoterSet>,
     versions: BTreeMap<Offset, KRaftVersion>,
 }
 
 impl Membership {
-    /// What is known before the log is read.
+    /// Creates the state before any control record is loaded.
     #[must_use]
     pub fn new(static_voters: VoterSet) -> Self {
         Self { static_voters, voters: BTreeMap::new(), versions: BTreeMap::new() }
     }
 
-    /// The voters that count.
+    /// Returns the current voter set.
     #[must_use]
     pub fn voters(&self) -> &VoterSet {
         self.voters.last_key_value().map_or(&self.static_voters, |(_, voters)| voters)
     }
 
-    /// Offset of the record that holds the voters that count; `None` if they are from the configuration.
+    /// Returns the offset of the current voter set's record, or `None` for the static voters.
     #[must_use]
     pub fn voters_offset(&self) -> Option<Offset> {
         self.voters.last_key_value().map(|(offset, _)| *offset)
     }
 
-    /// The kraft.version that counts.
+    /// Returns the current `kraft.version`.
     #[must_use]
     pub fn kraft_version(&self) -> KRaftVersion {
         self.versions.last_key_value().map(|(_, version)| *version).unwrap_or_default()
     }
 
-    /// The kraft.version, and the voters that a record tells of, as they were behind the record at `offset`: what a
-    /// snapshot that ends there must hold.
+    /// Returns the `kraft.version` and the logged voter set in effect after the record at `offset`. A
+    /// snapshot that ends with that record must contain them.
     #[must_use]
     pub fn at(&self, offset: Offset) -> (KRaftVersion, Option<&VoterSet>) {
         let version = self.versions.range(..=offset).next_back().map(|(_, version)| *version);
@@ -59,11 +59,12 @@ impl Membership {
         (version.unwrap_or_default(), voters)
     }
 
-    /// Whether the replica votes in any of the sets that may be the one that counts for the quorum: those behind
-    /// `high_watermark`, and the last one before.
+    /// Returns `true` if `replica` is in any voter set that may be in effect: the last committed one, or any
+    /// uncommitted one.
     ///
-    /// A replica whose removal is in its log, but perhaps not in the others', must be able to lead for as long as that
-    /// takes: its log may be the only one that is long enough. Source: Ongaro, section 4.2.2.
+    /// A replica whose removal is in its own log, but perhaps not in the others', must stay electable until
+    /// the removal is committed, because its log may be the only one that is long enough. Source: Ongaro,
+    /// section 4.2.2.
     #[must_use]
     pub fn may_be_voter(&self, replica: ReplicaKey, high_watermark: Option<Offset>) -> bool {
         let committed = high_watermark.map_or(BOOTSTRAP_VOTERS_OFFSET, |offset| offset.plus(-1));
@@ -73,14 +74,14 @@ impl Membership {
         uncommitted.map(|(_, voters)| voters).chain([last]).any(|voters| voters.is_voter(replica))
     }
 
-    /// Takes note of a control record in the log or in a snapshot.
+    /// Applies a control record from the log or a snapshot.
     pub fn add(&mut self, offset: Offset, record: &ControlRecord) {
         match record {
             ControlRecord::Voters(record) => {
                 self.voters.insert(offset, VoterSet::from_record(record));
             }
             ControlRecord::KRaftVersion(record) => {
-                // A level of the future is one that this program cannot vote under; it keeps to the highest it knows.
+                // An unknown level is treated as the highest known one.
                 let version = KRaftVersion::from_level(record.kraft_version);
                 self.versions.insert(offset, version.unwrap_or(KRaftVersion::Reconfigurable));
             }
@@ -88,19 +89,20 @@ impl Membership {
         }
     }
 
-    /// Forgets what stood at `end_offset` and behind it.
+    /// Removes the entries at and after `end_offset`.
     pub(super) fn truncate_to(&mut self, end_offset: Offset) {
         self.voters.split_off(&end_offset);
         self.versions.split_off(&end_offset);
     }
 
-    /// Forgets what was superseded before the log's new start. What the snapshot that ends there holds is kept.
+    /// Removes the entries that were superseded before the new log start offset. Keeps those that a snapshot
+    /// ending there contains.
     pub(super) fn advance_start(&mut self, start_offset: Offset) {
         keep_last_at(&mut self.voters, start_offset.plus(-1));
         keep_last_at(&mut self.versions, start_offset.plus(-1));
     }
 
-    /// Starts again from a snapshot's records, which count from its last offset on.
+    /// Replaces the history with the records of a snapshot, which take effect at its last offset.
     pub(super) fn start_at_snapshot(&mut self, end_offset: Offset, records: &[ControlRecord]) {
         self.voters.clear();
         self.versions.clear();
@@ -137,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn an_uncommitted_set_counts_until_it_is_cut_off() {
+    fn uncommitted_voter_set_applies_until_truncated() {
         let mut membership = Membership::new(voters(&[9]));
         assert_eq!((membership.voters(), membership.voters_offset()), (&voters(&[9]), None));
         membership.add(BOOTSTRAP_VOTERS_OFFSET, &record(&[1, 2]));
@@ -151,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn a_replica_may_vote_until_its_removal_is_committed() {
+    fn replica_may_be_voter_until_removal_is_committed() {
         let mut membership = Membership::new(voters(&[9]));
         membership.add(Offset(10), &record(&[1, 2]));
         membership.add(Offset(20), &record(&[2]));
@@ -164,7 +166,7 @@ mod tests {
     }
 
     #[test]
-    fn a_snapshot_holds_the_set_of_its_end() {
+    fn snapshot_holds_voter_set_at_its_end_offset() {
         let mut membership = Membership::new(VoterSet::default());
         membership.add(Offset(3), &ControlRecord::KRaftVersion(KRaftVersion::Reconfigurable.to_record()));
         membership.add(Offset(4), &record(&[1]));

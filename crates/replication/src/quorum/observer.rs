@@ -1,12 +1,14 @@
-//! What a replica asks the leader to write about itself: that it is a voter, no more this one, or reached elsewhere.
+//! Membership requests that a follower sends about itself: UpdateRaftVoter, AddRaftVoter and RemoveRaftVoter.
 //!
-//! * A voter whose endpoints or versions differ from the log's has them updated; under kraft.version 0, where the log
-//!   holds none, every voter tells them to every new leader once.
-//! * An observer that may vote and is to join by itself first has the entry of its former directory removed, then itself
-//!   added. It must have caught up; until then the leader refuses, and it asks again.
+//! * A voter whose endpoints or versions differ from the log's requests an update. Under `kraft.version` 0
+//!   the log holds none, so every voter reports them once to each new leader.
+//! * An auto-joining observer first requests the removal of the entry for its previous directory, if any, and
+//!   then its own addition. The leader rejects the addition until the observer has caught up, and the
+//!   observer retries.
 //!
-//! A voter repeats its request once per fetch timeout, a joining observer twenty times as often: until it has joined,
-//! the quorum survives fewer failures. Source: KIP-853, KIP-1186; Kafka `pollFollowerAsVoter`, `pollFollowerAsObserver`.
+//! A voter repeats its request once per fetch timeout, a joining observer twenty times as often: until it has
+//! joined, the quorum survives fewer failures. Source: KIP-853, KIP-1186; Kafka `pollFollowerAsVoter`,
+//! `pollFollowerAsObserver`.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
@@ -30,7 +32,7 @@ impl Quorum {
             && !self.membership.voters().is_voter(self.config.local.key)
     }
 
-    /// What this follower wants of the leader beside the log, if anything.
+    /// Returns the membership request that this follower needs to send, if any.
     pub(super) fn membership_request(&self) -> Option<Request> {
         let State::Follower(follower) = &self.state else { return None };
         let local = &self.config.local;
@@ -85,7 +87,7 @@ impl Quorum {
             voter_id: key.id.0,
             voter_directory_id: key.directory_to_wire(),
             listeners: endpoints.iter().map(listener).collect(),
-            // The answer must not wait for a commit that may need our own fetches.
+            // The response must not wait for a commit that may depend on this replica's own fetches.
             ack_when_committed: false,
         }
     }
@@ -109,16 +111,16 @@ impl Quorum {
             return handled;
         }
         let error = ErrorCode::from(response.error_code);
-        let is_told = error == ErrorCode::NONE || error == ErrorCode::UNSUPPORTED_VERSION;
+        let is_done = error == ErrorCode::NONE || error == ErrorCode::UNSUPPORTED_VERSION;
         let fetch_timeout = self.config.limits.fetch_timeout;
-        if let (State::Follower(follower), true) = (&mut self.state, is_told) {
+        if let (State::Follower(follower), true) = (&mut self.state, is_done) {
             follower.has_updated_leader = true;
-            follower.heard_from_leader(now, fetch_timeout);
+            follower.on_leader_contact(now, fetch_timeout);
         }
-        is_told
+        is_done
     }
 
-    /// The leader does not know UpdateRaftVoter: it need not be told again.
+    /// Handles a leader that does not support UpdateRaftVoter, by not sending it again.
     pub(super) fn on_voter_update_unsupported(&mut self) -> bool {
         if let State::Follower(follower) = &mut self.state {
             follower.has_updated_leader = true;
@@ -126,7 +128,8 @@ impl Quorum {
         true
     }
 
-    /// The leader has added or removed a voter for us, or will not now. Either way we ask again in a while, if need be.
+    /// Handles an AddRaftVoter or RemoveRaftVoter response. Whatever the result, the next request is sent
+    /// after a delay, if it is still needed.
     pub(super) fn on_voter_change_response(&mut self, error: i16, now: Now) -> bool {
         let is_handled = [
             ErrorCode::NONE,

@@ -1,9 +1,9 @@
-//! What the machine wants done, in order; and what may not leave before it is true on the disk.
+//! The queue of effects, which holds messages back until the election state that they depend on is durable.
 //!
-//! The rule: a message leaves only after every election state that was known when it was made is on the disk. So a vote
-//! is given, an epoch is claimed and a leader is named only by a replica that will remember it after a crash. Kafka has
-//! the same rule by writing the state synchronously (`QuorumState.durableTransitionTo`); here the disk works beside the
-//! machine, and messages wait.
+//! A message is released only after every election state that preceded it has been persisted. A replica
+//! therefore grants a vote, claims an epoch or names a leader only if it will remember that after a crash.
+//! Kafka gets the same guarantee by writing the state synchronously (`QuorumState.durableTransitionTo`); here
+//! the write is asynchronous and the messages wait.
 
 use std::collections::VecDeque;
 
@@ -13,21 +13,22 @@ use super::election_state::ElectionState;
 #[derive(Debug, Default)]
 pub(super) struct Outbox {
     effects: VecDeque<Effect>,
-    /// Messages, each with the number of the election state that it rests on. Ascending.
+    /// Held messages, each with the sequence number of the election state that it depends on, in ascending
+    /// order.
     held: VecDeque<(u64, Effect)>,
-    /// Number of the last state that was handed out to be persisted.
+    /// Sequence number of the last state handed to the host for persisting.
     requested: u64,
-    /// Number of the last state that is on the disk.
+    /// Sequence number of the last durable state.
     persisted: u64,
 }
 
 impl Outbox {
-    /// Something to do at once.
+    /// Queues an effect immediately.
     pub(super) fn push(&mut self, effect: Effect) {
         self.effects.push_back(effect);
     }
 
-    /// A message: it waits for the states before it.
+    /// Queues a message once all earlier election states are durable.
     pub(super) fn send(&mut self, message: Effect) {
         if self.is_durable() {
             self.effects.push_back(message);
@@ -36,14 +37,14 @@ impl Outbox {
         }
     }
 
-    /// Hands out a state to be persisted. Its number.
+    /// Queues an [`Effect::Persist`] and returns its sequence number.
     pub(super) fn persist(&mut self, state: ElectionState) -> u64 {
         self.requested += 1;
         self.effects.push_back(Effect::Persist { state, sequence: self.requested });
         self.requested
     }
 
-    /// The state with this number, and every earlier one, is on the disk.
+    /// Marks all states up to `sequence` as durable, and releases the messages that waited for them.
     pub(super) fn persisted(&mut self, sequence: u64) {
         self.persisted = self.persisted.max(sequence.min(self.requested));
         while self.held.front().is_some_and(|(needs, _)| *needs <= self.persisted) {
@@ -51,17 +52,17 @@ impl Outbox {
         }
     }
 
-    /// Whether every state is on the disk.
+    /// Returns `true` if every election state is durable.
     pub(super) fn is_durable(&self) -> bool {
         self.persisted == self.requested
     }
 
-    /// Number of the last state that is on the disk.
+    /// Returns the sequence number of the last durable state.
     pub(super) fn persisted_sequence(&self) -> u64 {
         self.persisted
     }
 
-    /// Number of the last state that was handed out.
+    /// Returns the sequence number of the last state handed to the host.
     pub(super) fn requested_sequence(&self) -> u64 {
         self.requested
     }
@@ -82,7 +83,7 @@ mod tests {
     }
 
     #[test]
-    fn a_message_waits_for_the_states_that_it_rests_on() {
+    fn message_is_held_until_earlier_states_are_durable() {
         let mut outbox = Outbox::default();
         let drained = |outbox: &mut Outbox| std::iter::from_fn(|| outbox.pop()).collect::<Vec<_>>();
         outbox.send(message(0));

@@ -1,61 +1,62 @@
 //! Deliberate bugs, which the simulation must find: each breaks one rule of the protocol.
 //!
-//! They are compiled in by the feature `planted-bugs` only; without it `Quorum::has_bug` is false at compile time.
+//! They are compiled in by the feature `planted-bugs` only; without it `Quorum::has_bug` is false at compile
+//! time.
 
 use ottla_protocol::planted;
 
 use super::Quorum;
 
-/// A rule that a replica breaks.
+/// A planted bug in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Bug {
-    /// It answers before its vote and epoch are on the disk.
-    AnswerBeforePersisting,
-    /// It votes as if it had given no vote in the epoch yet.
+    /// A replica responds before its vote and epoch are durable.
+    RespondBeforePersisting,
+    /// A replica ignores the vote that it has already granted in the epoch.
     VoteTwice,
-    /// It votes for a candidate whose log is behind its own.
+    /// A replica votes for a candidate whose log is behind its own.
     VoteForShorterLog,
-    /// As leader it commits an earlier epoch's record before one of its own.
+    /// The leader commits a record of an earlier epoch before one of its own.
     CommitOlderEpoch,
-    /// As leader it takes every fetching log for a prefix of its own.
+    /// The leader treats every fetcher's log as a prefix of its own.
     SkipDivergenceCheck,
-    /// It fetches on before what it fetched is on the disk.
+    /// A follower fetches again before it has synced the previous records.
     FetchBeforeSync,
-    /// As leader it counts what it has written, not what it has synced.
+    /// The leader counts its own unsynced records toward the high watermark.
     LeaderCountsUnsynced,
-    /// As leader it commits with one voter less than a majority.
+    /// The leader commits with one voter fewer than a majority.
     MinorityCommits,
-    /// As leader it commits one record more than a majority has.
+    /// The leader commits one record more than a majority has.
     HighWatermarkOneTooFar,
-    /// As leader it counts observers as voters.
+    /// The leader counts observers as voters.
     ObserversCount,
-    /// It takes fetches and answers of other epochs for those of its own, and as leader hears of no higher one.
+    /// A replica accepts fetches and responses of other epochs, and the leader ignores higher epochs.
     IgnoreFencing,
-    /// It hears answers that it does not expect any more.
-    HearLateAnswers,
-    /// After a restart it leads on in the epoch that it led before.
-    LeadOnAfterRestart,
-    /// It cuts one record too few.
-    CutTooLittle,
-    /// As leader it changes voters while an earlier change is not committed.
+    /// A replica handles responses that it no longer expects.
+    AcceptLateResponses,
+    /// After a restart, a former leader continues to lead its old epoch.
+    ResumeLeadershipAfterRestart,
+    /// A follower truncates one record too few.
+    TruncateTooLittle,
+    /// The leader starts a voter change while an earlier one is uncommitted.
     ConcurrentVoterChanges,
-    /// A change of voters outlives the record that it came with.
-    VotersOutliveCut,
-    /// Another directory of a node counts, and votes, as the voter.
+    /// A voter change stays in effect after its record is truncated.
+    VotersSurviveTruncation,
+    /// A replica with the node id of a voter but a different directory counts, and votes, as that voter.
     AnyDirectoryCounts,
-    /// As leader it never resigns, however long no majority fetches.
+    /// The leader never resigns when a majority stops fetching.
     NoCheckQuorum,
-    /// It wins elections with one vote less than a majority.
+    /// A candidate wins with one vote fewer than a majority.
     MinorityElects,
-    /// It keeps its log when a snapshot takes its place.
+    /// A follower keeps its old log when it installs a snapshot.
     SnapshotLeavesGap,
 }
 
 impl Bug {
-    /// All of them.
+    /// All planted bugs of the quorum.
     pub const ALL: [Self; 20] = [
-        Self::AnswerBeforePersisting,
+        Self::RespondBeforePersisting,
         Self::VoteTwice,
         Self::VoteForShorterLog,
         Self::CommitOlderEpoch,
@@ -66,11 +67,11 @@ impl Bug {
         Self::HighWatermarkOneTooFar,
         Self::ObserversCount,
         Self::IgnoreFencing,
-        Self::HearLateAnswers,
-        Self::LeadOnAfterRestart,
-        Self::CutTooLittle,
+        Self::AcceptLateResponses,
+        Self::ResumeLeadershipAfterRestart,
+        Self::TruncateTooLittle,
         Self::ConcurrentVoterChanges,
-        Self::VotersOutliveCut,
+        Self::VotersSurviveTruncation,
         Self::AnyDirectoryCounts,
         Self::NoCheckQuorum,
         Self::MinorityElects,
@@ -79,7 +80,7 @@ impl Bug {
 }
 
 impl Quorum {
-    /// Makes this replica break a rule.
+    /// Plants `bug` in this replica.
     #[cfg(feature = "planted-bugs")]
     pub fn plant(&mut self, bug: Bug) {
         self.planted = Some(bug);
@@ -87,18 +88,18 @@ impl Quorum {
 
     #[cfg(feature = "planted-bugs")]
     pub(super) fn has_bug(&self, bug: Bug) -> bool {
-        self.planted == Some(bug) || is_everywhere(bug)
+        self.planted == Some(bug) || is_planted_on_thread(bug)
     }
 
     #[cfg(not(feature = "planted-bugs"))]
     #[allow(clippy::unused_self)]
     pub(super) fn has_bug(&self, bug: Bug) -> bool {
-        is_everywhere(bug)
+        is_planted_on_thread(bug)
     }
 }
 
-/// Whether the simulation of whole clusters has given all replicas this bug.
-fn is_everywhere(bug: Bug) -> bool {
+/// Returns `true` if the cluster simulation has planted `bug` in all replicas on this thread.
+fn is_planted_on_thread(bug: Bug) -> bool {
     match bug {
         Bug::VoteTwice => planted::has_bug(planted::Bug::VoteTwice),
         Bug::FetchBeforeSync | Bug::LeaderCountsUnsynced => {

@@ -1,8 +1,9 @@
-//! Who leads now, who led: BeginQuorumEpoch and EndQuorumEpoch, and a leader's way out.
+//! BeginQuorumEpoch, EndQuorumEpoch and the Resigned role.
 //!
-//! A leader that stops tells the voters, and in which order they should try to follow it: the one with the most of the
-//! log asks for votes at once, each next one waits longer. Source: KIP-595; Kafka `ResignedState`,
-//! `handleBeginQuorumEpochRequest`, `handleEndQuorumEpochRequest`, `endEpochElectionBackoff`.
+//! A leader that resigns sends the voters a list of preferred successors. The first one, which has the
+//! longest log, starts an election at once, and each later one waits longer. Source: KIP-595; Kafka
+//! `ResignedState`, `handleBeginQuorumEpochRequest`, `handleEndQuorumEpochRequest`,
+//! `endEpochElectionBackoff`.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -24,12 +25,12 @@ use super::rpc::{
 };
 use super::voters::{ReplicaKey, VoterEndpoint};
 
-/// A leader that leads no more, until its epoch is over.
+/// The state of a leader that has resigned, until its epoch ends.
 #[derive(Debug)]
 pub(super) struct Resigned {
-    /// Voters that have not answered that they know.
+    /// Voters that have not acknowledged EndQuorumEpoch.
     unacknowledged: BTreeSet<BrokerId>,
-    /// Who should lead next, the best first.
+    /// The preferred successors, best first.
     successors: Vec<ReplicaKey>,
     pub(super) election_deadline: Monotonic,
 }
@@ -43,8 +44,8 @@ impl Resigned {
         Self { unacknowledged, successors, election_deadline }
     }
 
-    /// Whether every voter knows that the epoch is over.
-    pub(super) fn is_known_to_all(&self) -> bool {
+    /// Returns `true` if every voter has acknowledged EndQuorumEpoch.
+    pub(super) fn is_acknowledged_by_all(&self) -> bool {
         self.unacknowledged.is_empty()
     }
 }
@@ -60,16 +61,21 @@ impl Quorum {
             let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID.into();
             return BeginQuorumEpochResponse { error_code, ..Default::default() };
         }
-        let Some(told) = singleton!(request.topics, topic_name, partition_index) else {
+        let Some(request_partition) = singleton!(request.topics, topic_name, partition_index) else {
             let error_code = ErrorCode::INVALID_REQUEST.into();
             return BeginQuorumEpochResponse { error_code, ..Default::default() };
         };
         let endpoints = request.leader_endpoints.iter().map(|at| (&at.name, &at.host, at.port));
-        let error = match self.on_leader_claim(told.leader_id, told.leader_epoch, endpoints, now) {
+        let error = match self.on_leader_claim(
+            request_partition.leader_id,
+            request_partition.leader_epoch,
+            endpoints,
+            now,
+        ) {
             Err(error) => error,
             Ok(_) => {
-                let voter = ReplicaKey::from_wire(request.voter_id, told.voter_directory_id);
-                if self.is_meant(request.voter_id, voter) {
+                let voter = ReplicaKey::from_wire(request.voter_id, request_partition.voter_directory_id);
+                if self.is_local_voter_key(request.voter_id, voter) {
                     ErrorCode::NONE
                 } else {
                     ErrorCode::INVALID_VOTER_KEY
@@ -93,7 +99,8 @@ impl Quorum {
         }
     }
 
-    /// A voter knows now that we lead: it will fetch, or be told again.
+    /// Handles a voter's BeginQuorumEpoch response. If the voter does not fetch afterward, the request is
+    /// repeated.
     pub(super) fn on_begin_quorum_epoch_response(
         &mut self,
         response: &BeginQuorumEpochResponse,
@@ -122,16 +129,17 @@ impl Quorum {
             let error_code = ErrorCode::INCONSISTENT_CLUSTER_ID.into();
             return EndQuorumEpochResponse { error_code, ..Default::default() };
         }
-        let Some(told) = singleton!(request.topics, topic_name, partition_index) else {
+        let Some(request_partition) = singleton!(request.topics, topic_name, partition_index) else {
             let error_code = ErrorCode::INVALID_REQUEST.into();
             return EndQuorumEpochResponse { error_code, ..Default::default() };
         };
         let endpoints = request.leader_endpoints.iter().map(|at| (&at.name, &at.host, at.port));
-        let claim = self.on_leader_claim(told.leader_id, told.leader_epoch, endpoints, now);
+        let claim =
+            self.on_leader_claim(request_partition.leader_id, request_partition.leader_epoch, endpoints, now);
         if let (Ok(leader), State::Follower(_)) = (claim, &self.state)
             && self.election.leader == Some(leader)
         {
-            let wait = self.wait_for_succession(&preferred_candidates(told));
+            let wait = self.succession_backoff(&preferred_candidates(request_partition));
             if let State::Follower(follower) = &mut self.state {
                 follower.fetch_deadline = now.mono + wait;
             }
@@ -175,7 +183,8 @@ impl Quorum {
         partition.error_code == 0
     }
 
-    /// Somebody says that he leads, or led, an epoch. Who; or why that is not believed.
+    /// Handles a request in which `leader_id` claims to lead, or to have led, `epoch`. Returns the leader, or
+    /// the error code with which the claim is rejected.
     fn on_leader_claim<'a>(
         &mut self,
         leader_id: i32,
@@ -194,34 +203,34 @@ impl Quorum {
         if endpoints.is_empty() {
             endpoints = self.known_endpoints(leader);
         }
-        if self.learn_of_leader(Some(leader), epoch, endpoints, now) {
+        if self.maybe_transition(Some(leader), epoch, endpoints, now) {
             Ok(leader)
         } else {
             Err(ErrorCode::INVALID_REQUEST)
         }
     }
 
-    /// How long this replica leaves the succession to others. A leader that has just restarted names nobody: whoever is
-    /// first then wins.
-    fn wait_for_succession(&mut self, successors: &[ReplicaKey]) -> Duration {
-        let most = self.config.limits.election_backoff_max;
+    /// Returns the delay before this replica starts an election after EndQuorumEpoch. A leader that has just
+    /// restarted lists no successors, and the delay is then random.
+    fn succession_backoff(&mut self, successors: &[ReplicaKey]) -> Duration {
+        let backoff_max = self.config.limits.election_backoff_max;
         if successors.is_empty() {
-            return self.random_wait(most / 8);
+            return self.random_wait(backoff_max / 8);
         }
-        let position = successors.iter().position(|successor| successor.names(self.config.local.key));
+        let position = successors.iter().position(|successor| successor.matches(self.config.local.key));
         match position {
             Some(0) => Duration::ZERO,
-            None => most,
+            None => backoff_max,
             Some(position) => {
                 let halvings = u32::try_from(successors.len() - 1).unwrap_or(u32::MAX).min(31);
                 let doublings = u32::try_from(position - 1).unwrap_or(u32::MAX).min(31);
-                (most / (1 << halvings)).saturating_mul(1 << doublings).min(most)
+                (backoff_max / (1 << halvings)).saturating_mul(1 << doublings).min(backoff_max)
             }
         }
     }
 
-    /// The node wants to lead no more. Source: Kafka `KafkaRaftClient.resign`.
-    pub(super) fn on_resign_asked(&mut self, epoch: LeaderEpoch, now: Now) {
+    /// Handles [`Input::Resign`](super::Input::Resign). Source: Kafka `KafkaRaftClient.resign`.
+    pub(super) fn on_resign(&mut self, epoch: LeaderEpoch, now: Now) {
         if epoch == self.election.epoch && self.is_leader() {
             self.resign(now);
         }
@@ -237,7 +246,7 @@ impl Quorum {
         let State::Resigned(resigned) = &self.state else { return Monotonic::NEVER };
         let deadline = resigned.election_deadline;
         if deadline <= now.mono && !self.is_shutting_down {
-            // The epoch must end, or a replica that asks would be told to follow one that does not lead.
+            // Move to the next epoch. Otherwise responses would keep naming this replica as the leader.
             let epoch = self.election.epoch.0.checked_add(1).expect("a log cannot have seen 2^31 elections");
             self.become_unattached(LeaderEpoch(epoch), None, now);
             return now.mono;
@@ -295,13 +304,13 @@ impl Quorum {
     }
 }
 
-/// Version 0 names nodes only.
-fn preferred_candidates(told: &end_request::PartitionData) -> Vec<ReplicaKey> {
-    if told.preferred_candidates.is_empty() {
+/// Returns the preferred successors. Version 0 has node ids only.
+fn preferred_candidates(request_partition: &end_request::PartitionData) -> Vec<ReplicaKey> {
+    if request_partition.preferred_candidates.is_empty() {
         let by_node = |id: &i32| ReplicaKey { id: BrokerId(*id), directory_id: None };
-        return told.preferred_successors.iter().map(by_node).collect();
+        return request_partition.preferred_successors.iter().map(by_node).collect();
     }
     let by_replica =
         |info: &ReplicaInfo| ReplicaKey::from_wire(info.candidate_id, info.candidate_directory_id);
-    told.preferred_candidates.iter().map(by_replica).collect()
+    request_partition.preferred_candidates.iter().map(by_replica).collect()
 }

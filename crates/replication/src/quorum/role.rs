@@ -1,7 +1,7 @@
-//! What a replica is in its epoch, and how it comes to be that.
+//! The roles of a replica, and the transitions between them.
 //!
-//! Every change of role goes through here, so that one place says what is kept (the vote within the epoch, the high
-//! watermark), what is forgotten (requests under way) and what must be on the disk. Source: Kafka `QuorumState`.
+//! All transitions go through this module, which defines what is kept (the vote within an epoch, the high
+//! watermark), what is dropped (in-flight requests) and what is persisted. Source: Kafka `QuorumState`.
 
 use std::time::Duration;
 
@@ -17,30 +17,30 @@ use super::resign::Resigned;
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint};
 use super::{Bug, Effect, Quorum};
 
-/// What a replica is to the quorum.
+/// A replica's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Role {
-    /// Knows no leader, or not where it listens.
+    /// The leader or its endpoint is unknown.
     Unattached,
     /// Fetches from the leader.
     Follower {
         /// The leader.
         leader: BrokerId,
     },
-    /// Asks whether it would get votes in the next epoch.
+    /// Requests pre-votes, without raising the epoch.
     Prospective,
-    /// Asks for votes in its epoch.
+    /// Requests votes in its epoch.
     Candidate,
-    /// Appends in its epoch.
+    /// Leads the epoch and appends records.
     Leader {
-        /// Offset of the first record of the epoch: nothing is committed by this leader before one of the epoch is.
+        /// Offset of the epoch's first record. The leader commits nothing until that record is committed.
         epoch_start_offset: Offset,
     },
-    /// Led the epoch, and does so no more.
+    /// Led the current epoch and has stepped down.
     Resigned,
 }
 
-/// The role with what belongs to it. Epoch, leader and vote are the [`ElectionState`]'s.
+/// The role with its role-specific state. The epoch, leader and vote are in [`ElectionState`].
 #[derive(Debug)]
 pub(super) enum State {
     Unattached(Unattached),
@@ -53,7 +53,7 @@ pub(super) enum State {
 
 #[derive(Debug)]
 pub(super) struct Unattached {
-    /// When a voter asks for votes; never for an observer.
+    /// The time at which a voter starts a pre-vote. `NEVER` for an observer.
     election_deadline: Monotonic,
 }
 
@@ -84,9 +84,9 @@ impl State {
 }
 
 impl Quorum {
-    /// The role in which a replica begins again. Source: Kafka `QuorumState.initialize`, but for one thing: a candidate
-    /// does not go on in its epoch. It may have won it, and have written records of the epoch that nobody else has seen;
-    /// to lead the same epoch again would give two records one (offset, epoch).
+    /// Selects the initial role after a restart. Source: Kafka `QuorumState.initialize`, except that a
+    /// candidate does not resume its election. It may have won the epoch and appended records that no other
+    /// replica has seen. Leading that epoch again would give two different records the same offset and epoch.
     pub(super) fn start(&mut self, now: Now) {
         if self.is_started {
             return;
@@ -95,15 +95,16 @@ impl Quorum {
         let last_epoch = self.log.end().epoch;
         let local = self.config.local.key;
         if self.election.epoch < last_epoch {
-            // Nothing was voted in an epoch that only the log knows.
+            // The log has a later epoch than `quorum-state`, so this replica has not voted in that epoch.
             self.set_election(ElectionState { epoch: last_epoch, ..ElectionState::FIRST });
         }
         let timeout = self.election_deadline(now);
         match self.election.leader {
-            // Records of this epoch that were not on the disk are gone, and must not be written anew in it.
-            Some(leader) if leader == local.id && !self.has_bug(Bug::LeadOnAfterRestart) => {
+            // Unsynced records of this epoch may be lost, and their offsets must not be reused in the same
+            // epoch.
+            Some(leader) if leader == local.id && !self.has_bug(Bug::ResumeLeadershipAfterRestart) => {
                 let others = self.membership.voters().ids().filter(|id| *id != local.id).collect();
-                let deadline = self.some_election_timeout(now);
+                let deadline = self.random_election_deadline(now);
                 self.state = State::Resigned(Resigned::new(others, Vec::new(), deadline));
             }
             Some(leader) if leader == local.id => self.lead_on(now),
@@ -119,17 +120,18 @@ impl Quorum {
             None => self.state = State::unattached(timeout),
         }
         self.announce_role();
-        // A replica that is alone needs no timeout to know that nobody else leads.
+        // A sole voter need not wait for a timeout, because there can be no other leader.
         if self.membership.voters().is_only_voter(local) && !self.is_leader() {
             self.become_prospective(now);
         }
     }
 
-    /// A higher epoch has begun, or a pre-vote in this one is lost and its leader not known.
+    /// Becomes unattached, after a higher epoch has started or after losing a pre-vote without a known
+    /// leader.
     pub(super) fn become_unattached(&mut self, epoch: LeaderEpoch, leader: Option<BrokerId>, now: Now) {
         let deadline = match &self.state {
-            _ if !self.may_stand() => Monotonic::NEVER,
-            // An election that others began does not put off our own.
+            _ if !self.may_start_election() => Monotonic::NEVER,
+            // Another replica's election does not postpone this replica's own.
             State::Candidate(nominee) => nominee.election_deadline,
             State::Prospective(nominee) if !nominee.tally.is_lost() => nominee.election_deadline,
             State::Unattached(unattached) => unattached.election_deadline,
@@ -137,10 +139,11 @@ impl Quorum {
             _ => self.election_deadline(now),
         };
         let voted = if epoch == self.election.epoch { self.election.voted } else { None };
-        self.change(ElectionState { epoch, leader, voted }, State::unattached(deadline));
+        self.transition(ElectionState { epoch, leader, voted }, State::unattached(deadline));
     }
 
-    /// Somebody leads the epoch. Without a known endpoint of the leader the replica stays unattached, and asks around.
+    /// Becomes a follower of `leader`. If no endpoint of the leader is known, becomes unattached instead and
+    /// queries the bootstrap servers.
     pub(super) fn become_follower(
         &mut self,
         epoch: LeaderEpoch,
@@ -148,7 +151,7 @@ impl Quorum {
         endpoints: Vec<VoterEndpoint>,
         now: Now,
     ) {
-        assert_ne!(leader, self.config.local.key.id, "nobody follows himself");
+        assert_ne!(leader, self.config.local.key.id, "a replica cannot follow itself");
         if self.destination(leader, &endpoints).is_none() {
             return self.become_unattached(epoch, Some(leader), now);
         }
@@ -156,37 +159,37 @@ impl Quorum {
         let deadline = now.mono + self.config.limits.fetch_timeout;
         let follower = Follower::new(endpoints, deadline, deadline);
         let election = ElectionState { epoch, leader: Some(leader), voted };
-        self.change(election, State::Follower(Box::new(follower)));
+        self.transition(election, State::Follower(Box::new(follower)));
     }
 
-    /// Asks for pre-votes. Nothing of this need be remembered.
+    /// Starts a pre-vote, which does not change the durable state.
     pub(super) fn become_prospective(&mut self, now: Now) {
-        assert!(self.may_stand(), "only a voter asks for votes");
+        assert!(self.may_start_election(), "only a voter can start a pre-vote");
         let endpoints = self.state.leader_endpoints(&self.config.local).to_vec();
         let endpoints =
             if self.election.leader == Some(self.config.local.key.id) { Vec::new() } else { endpoints };
         let deadline = self.election_deadline(now);
         let nominee = Nominee::new(self.membership.voters(), self.config.local.key.id, deadline, endpoints);
-        self.change(self.election.clone(), State::Prospective(nominee));
+        self.transition(self.election.clone(), State::Prospective(nominee));
         self.maybe_win(now);
     }
 
-    /// Votes for itself in the next epoch, and asks the others.
+    /// Starts an election: raises the epoch and votes for itself.
     pub(super) fn become_candidate(&mut self, now: Now) {
         assert!(
             matches!(self.state, State::Prospective(_)),
-            "whoever asks for votes has asked for pre-votes"
+            "only a prospective replica can become a candidate"
         );
         let epoch = self.election.epoch.0.checked_add(1).expect("a log cannot have seen 2^31 elections");
         let local = self.config.local.key;
         let election = ElectionState { epoch: LeaderEpoch(epoch), leader: None, voted: Some(local) };
         let deadline = self.election_deadline(now);
         let nominee = Nominee::new(self.membership.voters(), local.id, deadline, Vec::new());
-        self.change(election, State::Candidate(nominee));
+        self.transition(election, State::Candidate(nominee));
         self.maybe_win(now);
     }
 
-    /// Leads the epoch, and opens it with a record of its own.
+    /// Becomes the leader and appends the epoch's first control batch.
     pub(super) fn become_leader(&mut self, now: Now) {
         let State::Candidate(nominee) = &self.state else { panic!("only a candidate is elected") };
         let granting: Vec<_> = nominee.tally.granting_voters().collect();
@@ -209,26 +212,27 @@ impl Quorum {
         let epoch_start_offset = self.log.end_offset();
         let leader = Leader::new(local.key, voters, in_memory, epoch_start_offset, &self.config.limits, now);
         let epoch = election.epoch;
-        self.change(election, State::Leader(Box::new(leader)));
+        self.transition(election, State::Leader(Box::new(leader)));
         self.outbox.push(Effect::AppendControl { epoch, records });
         let sequence = self.outbox.requested_sequence();
         if let State::Leader(leader) = &mut self.state {
-            leader.rests_on = sequence;
+            leader.election_sequence = sequence;
         }
-        self.on_leader_progress(now);
+        self.maybe_advance_high_watermark(now);
     }
 
-    /// Stops leading, and tells the voters who should be next.
+    /// Resigns. The Resigned role sends `successors` to the voters.
     pub(super) fn become_resigned(&mut self, successors: Vec<ReplicaKey>, now: Now) {
         assert!(self.is_leader(), "only a leader resigns");
         let local = self.config.local.key.id;
         let others = self.membership.voters().ids().filter(|id| *id != local).collect();
-        // A replica that votes no more has an end of its leadership too.
-        let deadline = self.some_election_timeout(now);
-        self.change(self.election.clone(), State::Resigned(Resigned::new(others, successors, deadline)));
+        // The Resigned role needs a deadline even if this replica is no longer a voter.
+        let deadline = self.random_election_deadline(now);
+        self.transition(self.election.clone(), State::Resigned(Resigned::new(others, successors, deadline)));
     }
 
-    /// Source: Kafka `LeaderState.appendStartOfEpochControlRecords`.
+    /// Returns the control records that start a leader's epoch. Source: Kafka
+    /// `LeaderState.appendStartOfEpochControlRecords`.
     fn start_of_epoch(&self, local: &Voter, granting: &[BrokerId]) -> Vec<ControlRecord> {
         let voters = self.membership.voters();
         let mut records =
@@ -245,14 +249,14 @@ impl Quorum {
         records
     }
 
-    fn change(&mut self, election: ElectionState, state: State) {
+    fn transition(&mut self, election: ElectionState, state: State) {
         self.connections.reset_all();
         self.set_election(election);
-        let left = std::mem::replace(&mut self.state, state);
+        let former = std::mem::replace(&mut self.state, state);
         self.announce_role();
-        if let State::Leader(left) = left {
-            self.last_heard = None;
-            self.dismiss_waiting(*left);
+        if let State::Leader(former) = former {
+            self.last_leader_contact = None;
+            self.fail_pending_requests(*former);
         }
     }
 
@@ -261,17 +265,17 @@ impl Quorum {
         self.outbox.push(Effect::ChangeRole { epoch, role });
     }
 
-    /// A time from now in `[election timeout, twice that)`; never for an observer.
+    /// Returns a random deadline between one and two election timeouts from now, or `NEVER` for an observer.
     pub(super) fn election_deadline(&mut self, now: Now) -> Monotonic {
-        if self.may_stand() { self.some_election_timeout(now) } else { Monotonic::NEVER }
+        if self.may_start_election() { self.random_election_deadline(now) } else { Monotonic::NEVER }
     }
 
-    fn some_election_timeout(&mut self, now: Now) -> Monotonic {
+    fn random_election_deadline(&mut self, now: Now) -> Monotonic {
         now.mono + self.random.between_once_and_twice(self.config.limits.election_timeout)
     }
 
-    /// Puts our own election off by a whole timeout: whoever got our vote has as good a chance as we.
-    pub(super) fn put_off_election(&mut self, now: Now) {
+    /// Restarts the election timeout after granting a vote, to give that candidate time to win.
+    pub(super) fn reset_election_timeout(&mut self, now: Now) {
         let deadline = self.election_deadline(now);
         match &mut self.state {
             State::Unattached(unattached) => unattached.election_deadline = deadline,
@@ -280,29 +284,30 @@ impl Quorum {
         }
     }
 
-    /// Asks around for the leader; a voter that does not find one in time asks for votes.
+    /// Queries the bootstrap servers for the leader. A voter that finds none before its timeout starts a
+    /// pre-vote.
     pub(super) fn poll_unattached(&mut self, now: Now) -> Monotonic {
-        let may_stand = self.may_stand();
+        let may_start_election = self.may_start_election();
         let State::Unattached(Unattached { election_deadline: mut deadline }) = self.state else {
             return Monotonic::NEVER;
         };
-        // The log says who may stand, and it may say so in the meantime.
-        if may_stand != (deadline < Monotonic::NEVER) {
+        // The voter set may have changed since the deadline was set.
+        if may_start_election != (deadline < Monotonic::NEVER) {
             deadline = self.election_deadline(now);
             self.state = State::unattached(deadline);
         }
-        if may_stand && self.is_shutting_down {
+        if may_start_election && self.is_shutting_down {
             return Monotonic::NEVER;
         }
-        if may_stand && deadline <= now.mono {
+        if may_start_election && deadline <= now.mono {
             self.become_prospective(now);
             return now.mono;
         }
         self.send_fetch_to_bootstrap(now).min(deadline)
     }
 
-    /// A random time below `most`, for waits that must not fall together.
-    pub(super) fn random_wait(&mut self, most: Duration) -> Duration {
-        Duration::from_nanos(self.random.below(u64::try_from(most.as_nanos()).unwrap_or(u64::MAX)))
+    /// Returns a random duration below `max`, for jitter.
+    pub(super) fn random_wait(&mut self, max: Duration) -> Duration {
+        Duration::from_nanos(self.random.below(u64::try_from(max.as_nanos()).unwrap_or(u64::MAX)))
     }
 }

@@ -1,8 +1,8 @@
-//! What replicas say to each other: the requests and responses of the quorum's protocol, and what all of them share.
+//! The requests and responses of the quorum protocol, and helpers that they share.
 //!
-//! A message is the generated one of `ottla_protocol`, in which fields that a version does not carry have their defaults;
-//! so the machine needs no version of its own: it writes every field and leaves the rest to the encoder. Every message is
-//! about one partition, `__cluster_metadata-0`.
+//! The messages are the generated types of `ottla_protocol`, in which fields that a version lacks have their
+//! defaults. The state machine therefore ignores versions: it sets every field and leaves the rest to the
+//! encoder. Every message is about the single partition `__cluster_metadata-0`.
 
 use bytes::Bytes;
 use ottla_protocol::api::ApiKey;
@@ -34,25 +34,25 @@ use ottla_protocol::wire::{DecodeError, Reader, Writer};
 use super::log_state::OffsetAndEpoch;
 use super::voters::{VoterEndpoint, endpoint};
 
-/// Name of the topic that the metadata log is.
+/// Name of the metadata topic.
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
-/// Its only partition.
+/// Index of the metadata topic's only partition.
 pub const METADATA_PARTITION: i32 = 0;
 
-/// The host's name for a request that waits for its response.
+/// Host-assigned id of an inbound request that awaits its response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct RequestId(pub u64);
 
-/// The machine's number of a request that it sent.
+/// Id that the state machine assigns to an outbound request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct CorrelationId(pub u64);
 
-/// Where a request came from, as far as its response depends on it.
+/// The properties of an inbound request that its response depends on.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestContext {
-    /// The host's name for it.
+    /// The host-assigned id.
     pub id: RequestId,
-    /// The listener that it came in by: the response names endpoints of the same listener.
+    /// The listener that received the request. The response contains endpoints of the same listener.
     pub listener: String,
 }
 
@@ -68,7 +68,7 @@ macro_rules! messages {
         }
 
         impl $name {
-            /// The API that it belongs to.
+            /// Returns the API of the message.
             #[must_use]
             pub const fn api_key(&self) -> ApiKey {
                 match self {
@@ -76,14 +76,14 @@ macro_rules! messages {
                 }
             }
 
-            /// Writes the message in a version of its API.
+            /// Encodes the message in `version`.
             pub fn encode(&self, writer: &mut Writer, version: i16) {
                 match self {
                     $(Self::$kind(message) => message.encode(writer, version),)*
                 }
             }
 
-            /// Reads a message of an API; `None` if that is not one of the protocol.
+            /// Decodes a message of `api`. Returns `None` if the API is not part of the quorum protocol.
             pub fn decode(
                 api: ApiKey,
                 reader: &mut Reader<'_>,
@@ -105,7 +105,7 @@ macro_rules! messages {
 }
 
 messages! {
-    /// A request between replicas, or of an administrator to the leader.
+    /// A request between replicas, or from an admin client to the leader.
     Request {
         Vote(VoteRequest),
         BeginQuorumEpoch(BeginQuorumEpochRequest),
@@ -136,40 +136,40 @@ messages! {
     }
 }
 
-/// Why a request got no response.
+/// The reason why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestFailure {
-    /// The peer cannot be reached, or its connection broke.
+    /// The peer is unreachable, or the connection was lost.
     Disconnected,
-    /// The peer knows no version of the request that could say what it must.
+    /// The peer supports no version that can express the request.
     UnsupportedVersion,
 }
 
-/// Bytes that the host puts into a response: the machine knows which, not what they say.
+/// Reference to log or snapshot bytes that the host reads and adds to a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Attachment {
-    /// Whole batches of the log; at least one, even if that is larger than `max_bytes`.
+    /// Complete batches from the log: at least one, even if it is larger than `max_bytes`.
     Records {
         /// Offset of the first record.
         from: Offset,
-        /// Where the log ends.
+        /// The log end offset.
         up_to: Offset,
-        /// About how many bytes.
+        /// Soft limit on the size, in bytes.
         max_bytes: i32,
     },
-    /// A piece of a snapshot's file, which may end within a batch.
+    /// A chunk of a snapshot file, which may end inside a batch.
     Snapshot {
-        /// Which snapshot.
+        /// The snapshot id.
         name: OffsetAndEpoch,
-        /// Where the piece begins, in bytes.
+        /// Byte position of the chunk.
         position: u64,
-        /// Its size at most, in bytes.
+        /// Maximum size of the chunk in bytes.
         max_bytes: i32,
     },
 }
 
 impl Request {
-    /// The sender's cluster id, if the request contains one.
+    /// Returns the sender's cluster id, if the request contains one.
     #[must_use]
     pub fn cluster_id(&self) -> Option<&str> {
         match self {
@@ -187,7 +187,7 @@ impl Request {
 }
 
 impl Response {
-    /// The top-level error code.
+    /// Returns the top-level error code.
     #[must_use]
     pub fn error_code(&self) -> ErrorCode {
         ErrorCode::from(match self {
@@ -204,7 +204,8 @@ impl Response {
         })
     }
 
-    /// Puts the bytes of an [`Attachment`] where they belong. Responses without room for any are left as they are.
+    /// Adds the bytes of an [`Attachment`] to a Fetch or FetchSnapshot response. Other responses are
+    /// unchanged.
     pub fn attach(&mut self, bytes: &Bytes) {
         match self {
             Self::Fetch(response) => {
@@ -224,13 +225,13 @@ impl Response {
     }
 }
 
-/// What every response of the protocol says of the leader.
+/// The error code and leader information that the quorum's responses carry.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct LeaderHint {
     pub(super) error: ErrorCode,
     pub(super) epoch: LeaderEpoch,
     pub(super) leader: Option<BrokerId>,
-    /// Empty if the response did not say.
+    /// The leader's endpoints, or empty if the response has none.
     pub(super) endpoints: Vec<VoterEndpoint>,
 }
 
@@ -244,7 +245,8 @@ impl LeaderHint {
         }
     }
 
-    /// Adds the leader's endpoint, if the nodes that the response names include it. The response came by `listener`.
+    /// Adds the leader's endpoint if it is among the response's `nodes`. `listener` is the listener that the
+    /// request used.
     pub(super) fn with_endpoints(
         mut self,
         nodes: impl Iterator<Item = (i32, String, u16)>,
@@ -259,12 +261,12 @@ impl LeaderHint {
     }
 }
 
-/// The node that an id on the wire names; negative ones are none.
+/// Converts a node id from the wire. Returns `None` if it is negative.
 pub(super) fn node(id: i32) -> Option<BrokerId> {
     (id >= 0).then_some(BrokerId(id))
 }
 
-/// Leader and endpoint as a response on `listener` gives them.
+/// Returns the leader's id and its endpoint for `listener`, for use in a response.
 pub(super) fn leader_endpoint<'a>(
     leader: Option<BrokerId>,
     endpoints: &'a [VoterEndpoint],
@@ -273,7 +275,7 @@ pub(super) fn leader_endpoint<'a>(
     Some((leader?.0, endpoint(endpoints, listener)?))
 }
 
-/// The one partition that a message about the metadata log is about; `None` if it is about anything else.
+/// Returns the metadata partition of a message, or `None` unless that is the message's only partition.
 macro_rules! singleton {
     ($topics:expr, $name:ident, $partition:ident) => {
         match $topics.as_slice() {

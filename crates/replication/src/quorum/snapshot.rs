@@ -1,8 +1,9 @@
-//! Snapshots that travel: a replica whose place is not in the leader's log any more takes one in its place.
+//! Snapshot transfer (FetchSnapshot), for a replica whose fetch position is no longer in the leader's log.
 //!
-//! The follower asks for one piece after the other, from the size that it has; when the whole file is on its disk, its log
-//! starts anew where the snapshot ends, and everything in the snapshot is committed. The snapshot at offset 0, which
-//! formatting makes, never travels. Source: KIP-630; Kafka `handleFetchSnapshotRequest`, `handleFetchSnapshotResponse`.
+//! The follower requests one chunk at a time, starting at the size that it has. Once the whole file is
+//! durable, its log restarts at the snapshot's end offset, and everything in the snapshot counts as
+//! committed. The bootstrap snapshot at offset 0, which formatting creates, is never transferred. Source:
+//! KIP-630; Kafka `handleFetchSnapshotRequest`, `handleFetchSnapshotResponse`.
 
 use bytes::Bytes;
 use ottla_protocol::error::ErrorCode;
@@ -22,13 +23,13 @@ use super::rpc::{
 use super::voters::ReplicaKey;
 use super::{Bug, Effect, Quorum};
 
-/// A snapshot on its way to this follower.
+/// The progress of a snapshot that this follower is fetching.
 #[derive(Debug)]
 pub(super) struct FetchingSnapshot {
     name: OffsetAndEpoch,
-    /// How much of it was handed to the host, in bytes.
+    /// Number of bytes handed to the host so far.
     position: u64,
-    /// Whether that is all: the host is bringing it to the disk.
+    /// Whether all chunks have been received, and the host is syncing the file.
     pub(super) is_complete: bool,
 }
 
@@ -40,18 +41,18 @@ impl Quorum {
         now: Now,
     ) {
         if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
-            return self.refuse_fetch_snapshot(context, ErrorCode::INCONSISTENT_CLUSTER_ID);
+            return self.reject_fetch_snapshot(context, ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
-        let ([topic], Some(asked)) = (request.topics.as_slice(), only_partition(request)) else {
-            return self.refuse_fetch_snapshot(context, ErrorCode::INVALID_REQUEST);
+        let ([topic], Some(requested)) = (request.topics.as_slice(), only_partition(request)) else {
+            return self.reject_fetch_snapshot(context, ErrorCode::INVALID_REQUEST);
         };
-        let is_metadata = topic.name == METADATA_TOPIC && asked.partition == METADATA_PARTITION;
+        let is_metadata = topic.name == METADATA_TOPIC && requested.partition == METADATA_PARTITION;
         let found = match is_metadata {
-            true => self.find_snapshot(asked),
+            true => self.find_snapshot(requested),
             false => Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         };
         let mut partition = PartitionSnapshot {
-            index: asked.partition,
+            index: requested.partition,
             error_code: found.err().unwrap_or(ErrorCode::NONE).into(),
             ..Default::default()
         };
@@ -63,37 +64,37 @@ impl Quorum {
         if let Ok((name, position, size)) = found {
             partition.snapshot_id = SnapshotId { end_offset: name.offset.0, epoch: name.epoch.0 };
             partition.size = i64::try_from(size).unwrap_or(i64::MAX);
-            partition.position = asked.position;
+            partition.position = requested.position;
             let max_bytes = request.max_bytes.max(0);
             attachment = Some(Attachment::Snapshot { name, position, max_bytes });
-            let replica = ReplicaKey::from_wire(request.replica_id, asked.replica_directory_id);
+            let replica = ReplicaKey::from_wire(request.replica_id, requested.replica_directory_id);
             if let State::Leader(leader) = &mut self.state {
-                leader.followed_by(replica, &self.config.limits, now);
+                leader.update_check_quorum(replica, &self.config.limits, now);
             }
         }
         let response = self.fetch_snapshot_response(topic.name.clone(), partition, context);
         self.respond(context.id, response.into(), attachment);
     }
 
-    /// The snapshot that is asked for, where in it, and its size.
+    /// Returns the id of the requested snapshot, the requested position, and the snapshot's size in bytes.
     fn find_snapshot(
         &self,
-        asked: &request::PartitionSnapshot,
+        requested: &request::PartitionSnapshot,
     ) -> Result<(OffsetAndEpoch, u64, u64), ErrorCode> {
-        self.check_leads(LeaderEpoch(asked.current_leader_epoch))?;
+        self.check_is_leader(LeaderEpoch(requested.current_leader_epoch))?;
         let name = OffsetAndEpoch {
-            epoch: LeaderEpoch(asked.snapshot_id.epoch),
-            offset: Offset(asked.snapshot_id.end_offset),
+            epoch: LeaderEpoch(requested.snapshot_id.epoch),
+            offset: Offset(requested.snapshot_id.end_offset),
         };
         let size = self.log.snapshot_size(name).filter(|_| name != OffsetAndEpoch::ZERO);
         let size = size.ok_or(ErrorCode::SNAPSHOT_NOT_FOUND)?;
-        match u64::try_from(asked.position) {
+        match u64::try_from(requested.position) {
             Ok(position) if position < size => Ok((name, position, size)),
             _ => Err(ErrorCode::POSITION_OUT_OF_RANGE),
         }
     }
 
-    fn refuse_fetch_snapshot(&mut self, context: &RequestContext, error: ErrorCode) {
+    fn reject_fetch_snapshot(&mut self, context: &RequestContext, error: ErrorCode) {
         let response = FetchSnapshotResponse { error_code: error.into(), ..Default::default() };
         self.respond(context.id, response.into(), None);
     }
@@ -115,10 +116,10 @@ impl Quorum {
         }
     }
 
-    /// The leader's log does not go back as far as ours ends.
+    /// Starts fetching a snapshot, because the leader's log starts after the end of the local log.
     pub(super) fn begin_fetching_snapshot(&mut self, name: OffsetAndEpoch) {
-        let is_of_past = self.high_watermark.is_some_and(|committed| name.offset < committed);
-        if is_of_past || name == OffsetAndEpoch::ZERO {
+        let is_stale = self.high_watermark.is_some_and(|committed| name.offset < committed);
+        if is_stale || name == OffsetAndEpoch::ZERO {
             return;
         }
         if let State::Follower(follower) = &mut self.state {
@@ -163,25 +164,26 @@ impl Quorum {
         if let Some(handled) = self.on_leader_hint(hint, now) {
             return handled;
         }
-        let is_gone = ErrorCode::from(partition.error_code) == ErrorCode::SNAPSHOT_NOT_FOUND
+        let is_deleted = ErrorCode::from(partition.error_code) == ErrorCode::SNAPSHOT_NOT_FOUND
             || partition.snapshot_id.end_offset < 0
             || partition.snapshot_id.epoch < 0;
-        if partition.error_code != 0 && !is_gone {
+        if partition.error_code != 0 && !is_deleted {
             return false;
         }
         let fetch_timeout = self.config.limits.fetch_timeout;
         let State::Follower(follower) = &mut self.state else { return false };
-        follower.heard_from_leader(now, fetch_timeout);
-        if is_gone {
-            // The leader has a newer one by now.
+        follower.on_leader_contact(now, fetch_timeout);
+        if is_deleted {
+            // The leader has replaced the snapshot with a newer one.
             follower.fetching = None;
             return true;
         }
-        self.take_piece(&partition)
+        self.on_snapshot_chunk(&partition)
     }
 
-    /// Hands a piece to the host, if it is the one that was asked for. If not, everything begins anew.
-    fn take_piece(&mut self, partition: &PartitionSnapshot) -> bool {
+    /// Hands a chunk to the host if it is the expected one. Otherwise abandons the transfer, which restarts
+    /// with the next fetch.
+    fn on_snapshot_chunk(&mut self, partition: &PartitionSnapshot) -> bool {
         let name = OffsetAndEpoch {
             epoch: LeaderEpoch(partition.snapshot_id.epoch),
             offset: Offset(partition.snapshot_id.end_offset),
@@ -206,7 +208,8 @@ impl Quorum {
         true
     }
 
-    /// The snapshot is on the disk: it takes the log's place, if this replica still follows the leader that it is from.
+    /// Replaces the log with a fetched snapshot that is now durable, if this replica still follows the leader
+    /// that sent it.
     pub(super) fn on_snapshot_fetched(
         &mut self,
         name: OffsetAndEpoch,
@@ -219,7 +222,7 @@ impl Quorum {
             return;
         };
         let Some(control) = control else { return };
-        follower.heard_from_leader(now, fetch_timeout);
+        follower.on_leader_contact(now, fetch_timeout);
         if self.high_watermark.is_some_and(|committed| name.offset < committed) {
             return;
         }

@@ -1,9 +1,10 @@
-//! The rules of the quorum, one by one, on one replica of several. Whole worlds of them are in the simulation.
+//! Unit tests of the quorum's rules, each on a single replica. Whole quorums are tested in
+//! `tests/quorum_simulation`.
 
-mod following;
-mod leading;
-mod single;
-mod voting;
+mod election;
+mod follower;
+mod leader;
+mod single_voter;
 
 use std::time::Duration;
 
@@ -20,7 +21,7 @@ use super::*;
 
 const LISTENER: &str = "CONTROLLER";
 
-/// The replica on node `id`, in the directory 1000 + `id`.
+/// Returns the voter on node `id`, with directory id 1000 + `id`.
 fn voter(id: i32) -> Voter {
     let port = 9000 + u16::try_from(id).unwrap();
     let directory_id = Some(DirectoryId(Uuid::from_u128(1000 + u128::try_from(id).unwrap())));
@@ -47,7 +48,7 @@ fn config(id: i32) -> QuorumConfig {
     }
 }
 
-fn place(offset: i64, epoch: i32) -> OffsetAndEpoch {
+fn log_position(offset: i64, epoch: i32) -> OffsetAndEpoch {
     OffsetAndEpoch { epoch: LeaderEpoch(epoch), offset: Offset(offset) }
 }
 
@@ -59,7 +60,7 @@ fn state(epoch: i32, leader: Option<i32>, voted: Option<i32>) -> ElectionState {
     }
 }
 
-/// A log of so many records in each epoch.
+/// Builds a synced log from pairs of an epoch and its number of records.
 fn log(epochs: &[(i32, i64)]) -> LogState {
     let mut log = LogState::empty();
     for (epoch, count) in epochs {
@@ -70,7 +71,7 @@ fn log(epochs: &[(i32, i64)]) -> LogState {
     log
 }
 
-/// A replica, its clock, and a host that does nothing by itself.
+/// Test harness: one replica with a manual clock and a passive host.
 struct Replica {
     quorum: Quorum,
     now: Now,
@@ -78,7 +79,7 @@ struct Replica {
 }
 
 impl Replica {
-    /// A replica with voters in its log, at offset 0.
+    /// Starts a replica whose voter set is in its log, at offset 0.
     fn dynamic(id: i32, ids: &[i32], durable: Option<ElectionState>, log: LogState) -> Self {
         let mut quorum = Quorum::new(config(id), VoterSet::default(), durable, log, 1);
         for record in ControlRecord::membership(KRaftVersion::Reconfigurable, &voters(ids)) {
@@ -87,7 +88,7 @@ impl Replica {
         Self::started(quorum)
     }
 
-    /// A replica with voters in its configuration.
+    /// Starts a replica with static voters.
     fn fixed(id: i32, ids: &[i32], durable: Option<ElectionState>, log: LogState) -> Self {
         let without_directory = |voter: &Voter| Voter {
             key: ReplicaKey { directory_id: None, ..voter.key },
@@ -100,26 +101,26 @@ impl Replica {
 
     fn started(quorum: Quorum) -> Self {
         let mut replica = Self { quorum, now: Now::default(), requests: 0 };
-        replica.tell(Input::Start);
+        replica.handle(Input::Start);
         replica
     }
 
-    fn tell(&mut self, input: Input) {
+    fn handle(&mut self, input: Input) {
         self.quorum.handle(input, self.now);
     }
 
     fn after(&mut self, ms: u64) {
         self.now.mono = self.now.mono + Duration::from_millis(ms);
         self.now.wall = Timestamp(self.now.wall.0 + i64::try_from(ms).unwrap());
-        self.tell(Input::Tick);
+        self.handle(Input::Tick);
     }
 
     fn effects(&mut self) -> Vec<Effect> {
         std::iter::from_fn(|| self.quorum.poll_effect()).collect()
     }
 
-    /// The effects, with every state on the disk at once.
-    fn settle(&mut self) -> Vec<Effect> {
+    /// Drains all effects, completing every `Persist` immediately.
+    fn drain(&mut self) -> Vec<Effect> {
         let mut all = Vec::new();
         loop {
             let effects = self.effects();
@@ -128,74 +129,74 @@ impl Replica {
             }
             for effect in &effects {
                 if let Effect::Persist { sequence, .. } = effect {
-                    self.tell(Input::Persisted { sequence: *sequence });
+                    self.handle(Input::Persisted { sequence: *sequence });
                 }
             }
             all.extend(effects);
         }
     }
 
-    /// Asks, and leaves the effects where they are.
-    fn begin(&mut self, request: impl Into<Request>) -> RequestId {
+    /// Delivers a request without draining the effects.
+    fn deliver(&mut self, request: impl Into<Request>) -> RequestId {
         self.requests += 1;
         let id = RequestId(self.requests);
         let context = RequestContext { id, listener: LISTENER.into() };
-        self.tell(Input::Request { context, request: request.into() });
+        self.handle(Input::Request { context, request: request.into() });
         id
     }
 
-    /// Asks, and gives the response, if it is there by now. All other effects are done.
-    fn ask(&mut self, request: impl Into<Request>) -> Option<Response> {
-        let id = self.begin(request);
+    /// Delivers a request, drains all effects, and returns the response if there is one yet.
+    fn call(&mut self, request: impl Into<Request>) -> Option<Response> {
+        let id = self.deliver(request);
         self.response(id)
     }
 
     fn response(&mut self, id: RequestId) -> Option<Response> {
         let mut found = None;
-        for effect in self.settle() {
+        for effect in self.drain() {
             match effect {
-                Effect::Respond { id: answered, response, .. } if answered == id => found = Some(response),
+                Effect::Respond { id: responded, response, .. } if responded == id => found = Some(response),
                 _ => {}
             }
         }
         found
     }
 
-    /// What was sent, to whom. Everything else is done.
+    /// Drains all effects and returns the sent requests with their recipients.
     fn sent(&mut self) -> Vec<(i32, CorrelationId, Request)> {
         let sent = |effect| match effect {
             Effect::Send { to, correlation_id, request } => Some((to.id.0, correlation_id, request)),
             _ => None,
         };
-        self.settle().into_iter().filter_map(sent).collect()
+        self.drain().into_iter().filter_map(sent).collect()
     }
 
-    fn answer(&mut self, correlation_id: CorrelationId, response: impl Into<Response>) {
-        self.tell(Input::Response { correlation_id, result: Ok(response.into()) });
+    fn deliver_response(&mut self, correlation_id: CorrelationId, response: impl Into<Response>) {
+        self.handle(Input::Response { correlation_id, result: Ok(response.into()) });
     }
 
-    /// The log's host has written and synced records of the leader.
+    /// Reports that the host has appended and synced `count` records for the leader.
     fn append(&mut self, count: i64) {
         let base_offset = self.quorum.log().end_offset();
         let epoch = self.quorum.epoch();
         let last_offset = base_offset.plus(count - 1);
-        self.tell(Input::Appended { epoch, base_offset, last_offset, control: Vec::new() });
+        self.handle(Input::Appended { epoch, base_offset, last_offset, control: Vec::new() });
         self.sync();
     }
 
     fn sync(&mut self) {
-        self.tell(Input::Synced(self.quorum.sync_point()));
+        self.handle(Input::Synced(self.quorum.sync_point()));
     }
 
-    /// Writes what the leader wants written, and syncs it. The records.
+    /// Appends and syncs the leader's pending control batches, and returns their records.
     fn write_control(&mut self) -> Vec<Vec<ControlRecord>> {
         let mut written = Vec::new();
-        for effect in self.settle() {
+        for effect in self.drain() {
             if let Effect::AppendControl { epoch, records } = effect {
                 let base_offset = self.quorum.log().end_offset();
                 let last_offset = base_offset.plus(records.len() as i64 - 1);
                 let control = records.clone();
-                self.tell(Input::Appended { epoch, base_offset, last_offset, control });
+                self.handle(Input::Appended { epoch, base_offset, last_offset, control });
                 written.push(records);
             }
         }
@@ -203,16 +204,17 @@ impl Replica {
         written
     }
 
-    /// A replica of two or three that was elected in the epoch after `durable`'s, with its first record synced.
+    /// Returns replica 1, elected leader in the epoch after the last one in `epochs`, with its first record
+    /// synced.
     fn leader(ids: &[i32], epochs: &[(i32, i64)]) -> Self {
         let epoch = epochs.last().map_or(0, |last| last.0);
         let mut leader = Self::dynamic(1, ids, Some(state(epoch, None, None)), log(epochs));
         leader.after(2000);
         for _ in 0..2 {
             for (_, correlation_id, request) in leader.sent() {
-                if let Request::Vote(asked) = request {
-                    let epoch = asked.topics[0].partitions[0].replica_epoch;
-                    leader.answer(correlation_id, vote_response(epoch, true));
+                if let Request::Vote(vote) = request {
+                    let epoch = vote.topics[0].partitions[0].replica_epoch;
+                    leader.deliver_response(correlation_id, vote_response(epoch, true));
                 }
             }
         }
@@ -250,7 +252,7 @@ fn vote_response(epoch: i32, vote_granted: bool) -> voted::VoteResponse {
     voted::VoteResponse { topics, ..Default::default() }
 }
 
-/// Error code of the partition, and whether the vote was given.
+/// Returns the partition's error code and whether the vote was granted.
 fn vote_of(response: Option<Response>) -> (ErrorCode, bool) {
     let Some(Response::Vote(response)) = response else { panic!("{response:?}") };
     match response.topics.first() {

@@ -1,8 +1,9 @@
-//! From static voters to voters that change: the upgrade of the feature `kraft.version` from 0 to 1.
+//! The upgrade from static to dynamic voters: `kraft.version` 0 to 1.
 //!
-//! Under version 0 the log does not know the voters' directories and versions; each voter tells them to each new leader
-//! (UpdateRaftVoter), which keeps them in memory. Once all are known and all support version 1, one batch writes the
-//! version and the voters. Source: KIP-853, KIP-1155; Kafka `LeaderState.maybeAppendUpgradedKRaftVersion`.
+//! Under version 0 the log does not hold the voters' directories and supported versions. Each voter reports
+//! them to each new leader (UpdateRaftVoter), which keeps them in memory. Once all are known and all support
+//! version 1, the leader writes the version and the voter set in one batch. Source: KIP-853, KIP-1155; Kafka
+//! `LeaderState.maybeAppendUpgradedKRaftVersion`.
 
 use ottla_protocol::types::LeaderEpoch;
 
@@ -11,38 +12,38 @@ use super::control::ControlRecord;
 use super::role::State;
 use super::voters::KRaftVersion;
 
-/// Why the feature `kraft.version` cannot have a level.
+/// Error for a rejected change of `kraft.version`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum UpgradeError {
     /// This replica does not lead the epoch.
     #[error("not the leader of epoch {epoch}")]
     NotLeader {
-        /// The epoch in which the upgrade was wanted.
+        /// The epoch in which the upgrade was requested.
         epoch: LeaderEpoch,
     },
-    /// Voters do not go back into the configuration.
+    /// Downgrades are not supported.
     #[error("kraft.version cannot go back from {from} to {to}")]
     Downgrade {
-        /// The level that counts.
+        /// The current level.
         from: i16,
-        /// The level that was wanted.
+        /// The requested level.
         to: i16,
     },
-    /// A voter does not support the level, or has not told which it supports.
+    /// A voter does not support the level, or has not reported its supported levels.
     #[error("voter {voter} is not known to support kraft.version {to}")]
     Unsupported {
-        /// The voter.
+        /// The voter's node id.
         voter: i32,
-        /// The level that was wanted.
+        /// The requested level.
         to: i16,
     },
 }
 
 impl Quorum {
-    /// Writes the level of `kraft.version` into the log, with the voters as they have told of themselves. Whether there
-    /// is anything to write; with `validate_only` nothing is.
+    /// Appends the new `kraft.version` and the voter set that the voters have reported. Returns `true` if the
+    /// level changes. With `validate_only`, nothing is appended.
     ///
-    /// Errors: the level cannot be had.
+    /// Errors: this replica does not lead `epoch`, `version` is a downgrade, or a voter does not support it.
     pub fn upgrade_kraft_version(
         &mut self,
         epoch: LeaderEpoch,

@@ -1,12 +1,12 @@
-//! Giving votes.
+//! Handling of Vote requests.
 //!
-//! The rule: in one epoch a replica votes for one candidate only, and only for one whose log is not behind its own; the
-//! vote is on the disk before it is given (see `outbox`). A pre-vote promises nothing: it is given on the log alone, and
-//! refused by a replica that hears from a living leader. Source: KIP-595, KIP-996; Kafka
-//! `KafkaRaftClient.handleVoteRequest`, `QuorumState.canGrantVote`.
+//! A replica votes for at most one candidate per epoch, and only if the candidate's log is at least as up to
+//! date as its own. The vote is persisted before the response is sent (see `outbox`). A pre-vote is not
+//! binding: it depends only on the logs, and is rejected by a replica that has a live leader. Source:
+//! KIP-595, KIP-996; Kafka `KafkaRaftClient.handleVoteRequest`, `QuorumState.canGrantVote`.
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::messages::vote_request::{PartitionData as Asked, VoteRequest};
+use ottla_protocol::messages::vote_request::{PartitionData as VotePartition, VoteRequest};
 use ottla_protocol::messages::vote_response::{NodeEndpoint, PartitionData, TopicData, VoteResponse};
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset};
@@ -26,44 +26,48 @@ impl Quorum {
         now: Now,
     ) -> VoteResponse {
         if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
-            return refuse(ErrorCode::INCONSISTENT_CLUSTER_ID);
+            return error_response(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
-        let Some(asked) = singleton!(request.topics, topic_name, partition_index) else {
-            return refuse(ErrorCode::INVALID_REQUEST);
+        let Some(partition) = singleton!(request.topics, topic_name, partition_index) else {
+            return error_response(ErrorCode::INVALID_REQUEST);
         };
-        let vote = self.vote(request.voter_id, asked, now);
+        let vote = self.vote(request.voter_id, partition, now);
         self.vote_response(vote, context)
     }
 
-    /// Whether the vote is given, or why the question is none.
-    fn vote(&mut self, voter_id: i32, asked: &Asked, now: Now) -> Result<bool, ErrorCode> {
-        let last =
-            OffsetAndEpoch { epoch: LeaderEpoch(asked.last_offset_epoch), offset: Offset(asked.last_offset) };
-        // A candidate has never seen a leader of its epoch; a prospective one asks in the epoch of its last leader.
-        let is_illegal = match asked.pre_vote {
-            true => asked.last_offset_epoch > asked.replica_epoch,
-            false => asked.last_offset_epoch >= asked.replica_epoch,
+    /// Decides on a vote or pre-vote. Returns whether it is granted, or the error code for an invalid
+    /// request.
+    fn vote(&mut self, voter_id: i32, request: &VotePartition, now: Now) -> Result<bool, ErrorCode> {
+        let last = OffsetAndEpoch {
+            epoch: LeaderEpoch(request.last_offset_epoch),
+            offset: Offset(request.last_offset),
+        };
+        // A candidate cannot have records of its new epoch. A prospective replica still uses the epoch of its
+        // last leader.
+        let is_illegal = match request.pre_vote {
+            true => request.last_offset_epoch > request.replica_epoch,
+            false => request.last_offset_epoch >= request.replica_epoch,
         };
         if last.offset < Offset::ZERO || last.epoch < LeaderEpoch(0) || is_illegal {
             return Err(ErrorCode::INVALID_REQUEST);
         }
-        let (_, epoch) = self.check_epoch_claim(asked.replica_id, asked.replica_epoch)?;
+        let (_, epoch) = self.check_epoch_claim(request.replica_id, request.replica_epoch)?;
         let ignores = self.is_leader() && self.has_bug(Bug::IgnoreFencing);
         if epoch > self.election.epoch && !ignores {
             self.become_unattached(epoch, None, now);
         }
-        if !self.is_meant(voter_id, ReplicaKey::from_wire(voter_id, asked.voter_directory_id)) {
+        if !self.is_local_voter_key(voter_id, ReplicaKey::from_wire(voter_id, request.voter_directory_id)) {
             return Err(ErrorCode::INVALID_VOTER_KEY);
         }
-        let candidate = ReplicaKey::from_wire(asked.replica_id, asked.replica_directory_id);
+        let candidate = ReplicaKey::from_wire(request.replica_id, request.replica_directory_id);
         let is_up_to_date = last >= self.log.end() || self.has_bug(Bug::VoteForShorterLog);
-        if asked.pre_vote {
-            return Ok(is_up_to_date && !self.has_living_leader());
+        if request.pre_vote {
+            return Ok(is_up_to_date && !self.has_live_leader());
         }
         let is_granted = self.may_vote(candidate, is_up_to_date);
-        if is_granted && self.election.voted.is_none_or(|voted| !voted.names(candidate)) {
+        if is_granted && self.election.voted.is_none_or(|voted| !voted.matches(candidate)) {
             self.set_election(ElectionState { voted: Some(candidate), ..self.election });
-            self.put_off_election(now);
+            self.reset_election_timeout(now);
         }
         Ok(is_granted)
     }
@@ -75,13 +79,14 @@ impl Quorum {
         }
         match self.election.voted {
             _ if self.has_bug(Bug::VoteTwice) => is_up_to_date,
-            Some(voted) => voted.names(candidate),
+            Some(voted) => voted.matches(candidate),
             None => self.election.leader.is_none() && is_up_to_date,
         }
     }
 
-    /// Whether a leader is known to be alive. A follower that has not heard from its leader yet does not know.
-    pub(super) fn has_living_leader(&self) -> bool {
+    /// Returns `true` if the leader is known to be alive. A follower knows that only after its first fetch
+    /// response.
+    pub(super) fn has_live_leader(&self) -> bool {
         match &self.state {
             State::Follower(follower) => follower.has_fetched,
             State::Leader(_) => true,
@@ -113,6 +118,6 @@ impl Quorum {
     }
 }
 
-fn refuse(error: ErrorCode) -> VoteResponse {
+fn error_response(error: ErrorCode) -> VoteResponse {
     VoteResponse { error_code: error.into(), ..Default::default() }
 }

@@ -1,14 +1,14 @@
-//! Changing the voters, one at a time.
+//! Voter set changes (AddRaftVoter and RemoveRaftVoter), one voter at a time.
 //!
-//! The rules, which together keep any two majorities that can commit or elect overlapping:
-//! 1. A change adds one voter, removes one, or says how one is reached (`voter_update`).
-//! 2. It counts as soon as it is in the log, on every replica (see `membership`).
-//! 3. The next one waits until it is committed; and a leader makes its first one only after it has committed a record of
-//!    its own epoch, which fences changes of earlier leaders.
+//! These rules guarantee that any two majorities that can commit or elect overlap:
+//! 1. A change adds one voter, removes one, or updates one's endpoints (`voter_update`).
+//! 2. A change takes effect on each replica as soon as it is in that replica's log (see `membership`).
+//! 3. The next change waits until the previous one is committed. A leader makes its first change only after
+//!    it has committed a record of its own epoch, which fences the changes of earlier leaders.
 //!
-//! A new voter must be reachable, know the kraft.version, and have caught up before it is added, so that the quorum does
-//! not wait for it. A leader that removes itself leads until that is committed, without counting itself. Source: KIP-853,
-//! KIP-1186; Kafka `AddVoterHandler`, `RemoveVoterHandler`.
+//! A new voter must be reachable, support the `kraft.version`, and have caught up before it is added, so that
+//! the quorum does not stall on it. A leader that removes itself keeps leading, without counting itself,
+//! until the removal is committed. Source: KIP-853, KIP-1186; Kafka `AddVoterHandler`, `RemoveVoterHandler`.
 
 use std::time::Duration;
 
@@ -30,13 +30,13 @@ use super::{Bug, Effect, Quorum};
 
 /// Name of the feature in ApiVersions.
 const KRAFT_VERSION_FEATURE: &str = "kraft.version";
-/// A replica that has caught up at some time, and fetched within this one, may become a voter.
+/// A replica can become a voter if it has caught up at least once, and has fetched within this time.
 const CAUGHT_UP_WITHIN: Duration = Duration::from_secs(3600);
 
-/// A change of voters that is not committed yet.
+/// A voter change that is not committed yet.
 #[derive(Debug)]
 pub(super) struct VoterChange {
-    /// The request that waits for it; `None` if it is answered.
+    /// The request that waits for the commit, or `None` if its response has been sent.
     request: Option<RequestId>,
     deadline: Monotonic,
     kind: Kind,
@@ -46,25 +46,25 @@ pub(super) struct VoterChange {
 
 #[derive(Debug)]
 enum Kind {
-    /// Asks the new voter for its versions before anything is written.
-    Asking(Box<Candidate>),
+    /// An ApiVersions request to the new voter is in flight. Nothing has been appended yet.
+    CheckingVersions(Box<NewVoter>),
     Adding,
     Removing,
 }
 
-/// Who wants to be a voter.
+/// The replica that an AddRaftVoter request wants to add.
 #[derive(Debug)]
-struct Candidate {
+struct NewVoter {
     key: ReplicaKey,
     endpoints: Vec<VoterEndpoint>,
     ack_when_committed: bool,
 }
 
-/// Why a change cannot be: the code and a text for people.
-pub(super) type Refusal = (ErrorCode, String);
+/// The error code and message with which a voter change is rejected.
+pub(super) type Rejection = (ErrorCode, String);
 
 impl Quorum {
-    /// `None` if the answer comes later.
+    /// Handles AddRaftVoter. Returns `None` if the response is deferred.
     pub(super) fn on_add_voter(
         &mut self,
         request: &AddRaftVoterRequest,
@@ -86,7 +86,7 @@ impl Quorum {
         request: &AddRaftVoterRequest,
         context: &RequestContext,
         now: Now,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.check_change(request.cluster_id.as_deref())?;
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         if request.voter_id < 0 || key.directory_id.is_none() {
@@ -102,7 +102,7 @@ impl Quorum {
             let message = format!("no endpoint of the listener {} is given", self.config.listener);
             return Err((ErrorCode::INVALID_REQUEST, message));
         };
-        let voters = self.check_changeable(now)?;
+        let voters = self.check_voters_can_change(now)?;
         if voters.voter(key.id).is_some() {
             return Err((ErrorCode::DUPLICATE_VOTER, format!("node {} votes already", key.id)));
         }
@@ -112,11 +112,11 @@ impl Quorum {
                 format!("node {} is busy with another request", key.id),
             ));
         };
-        let candidate = Candidate { key, endpoints, ack_when_committed: request.ack_when_committed };
+        let new_voter = NewVoter { key, endpoints, ack_when_committed: request.ack_when_committed };
         self.set_voter_change(VoterChange {
             request: Some(context.id),
             deadline: now.mono + self.config.limits.request_timeout,
-            kind: Kind::Asking(Box::new(candidate)),
+            kind: Kind::CheckingVersions(Box::new(new_voter)),
             offset: None,
         });
         let request = ApiVersionsRequest {
@@ -128,7 +128,7 @@ impl Quorum {
         Ok(())
     }
 
-    /// The new voter said which versions it knows: it is added if it fits.
+    /// Handles the new voter's ApiVersions response, and adds the voter if it qualifies.
     pub(super) fn on_api_versions_response(
         &mut self,
         source: BrokerId,
@@ -136,10 +136,12 @@ impl Quorum {
         now: Now,
     ) -> bool {
         let State::Leader(leader) = &mut self.state else { return true };
-        let is_asking = |change: &mut VoterChange| matches!(&change.kind, Kind::Asking(candidate) if candidate.key.id == source);
-        let Some(mut change) = leader.voter_change.take_if(is_asking) else { return true };
-        let Kind::Asking(candidate) = std::mem::replace(&mut change.kind, Kind::Adding) else { return true };
-        match self.newcomer(*candidate, response, now) {
+        let is_checking = |change: &mut VoterChange| matches!(&change.kind, Kind::CheckingVersions(new_voter) if new_voter.key.id == source);
+        let Some(mut change) = leader.voter_change.take_if(is_checking) else { return true };
+        let Kind::CheckingVersions(new_voter) = std::mem::replace(&mut change.kind, Kind::Adding) else {
+            return true;
+        };
+        match self.validate_new_voter(*new_voter, response, now) {
             Err((error, message)) => {
                 self.finish_voter_change(&change, error, Some(message));
                 response.error_code == 0
@@ -155,14 +157,15 @@ impl Quorum {
         }
     }
 
-    /// The voters with the newcomer among them, and whether its request waits for the commit.
-    fn newcomer(
+    /// Checks that the new voter qualifies. Returns the extended voter set, and whether the response waits
+    /// for the commit.
+    fn validate_new_voter(
         &self,
-        candidate: Candidate,
+        new_voter: NewVoter,
         response: &ApiVersionsResponse,
         now: Now,
-    ) -> Result<(VoterSet, bool), Refusal> {
-        let Candidate { key, endpoints, ack_when_committed } = candidate;
+    ) -> Result<(VoterSet, bool), Rejection> {
+        let NewVoter { key, endpoints, ack_when_committed } = new_voter;
         if response.error_code != 0 {
             let message = format!("node {} answers ApiVersions with error {}", key.id, response.error_code);
             return Err((ErrorCode::REQUEST_TIMED_OUT, message));
@@ -198,7 +201,7 @@ impl Quorum {
         }
     }
 
-    /// `None` if the answer comes later.
+    /// Handles RemoveRaftVoter. Returns `None` if the response is deferred.
     pub(super) fn on_remove_voter(
         &mut self,
         request: &RemoveRaftVoterRequest,
@@ -220,13 +223,13 @@ impl Quorum {
         request: &RemoveRaftVoterRequest,
         context: &RequestContext,
         now: Now,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         self.check_change(request.cluster_id.as_deref())?;
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         if request.voter_id < 0 || key.directory_id.is_none() {
             return Err((ErrorCode::INVALID_REQUEST, "a voter has a node id and a directory id".into()));
         }
-        let Some(voters) = self.check_changeable(now)?.with_removed(key) else {
+        let Some(voters) = self.check_voters_can_change(now)?.with_removed(key) else {
             let message = format!("node {} with this directory is no voter, or the last one", key.id);
             return Err((ErrorCode::VOTER_NOT_FOUND, message));
         };
@@ -240,18 +243,19 @@ impl Quorum {
         Ok(())
     }
 
-    fn check_change(&self, cluster_id: Option<&str>) -> Result<(), Refusal> {
+    fn check_change(&self, cluster_id: Option<&str>) -> Result<(), Rejection> {
         if !self.has_valid_cluster_id(cluster_id) {
-            let ours = &self.config.cluster_id;
-            let message = format!("this is the cluster {ours}, not {}", cluster_id.unwrap_or_default());
+            let local_id = &self.config.cluster_id;
+            let message = format!("this is the cluster {local_id}, not {}", cluster_id.unwrap_or_default());
             return Err((ErrorCode::INCONSISTENT_CLUSTER_ID, message));
         }
-        let refuse = |error: ErrorCode| (error, error.message().to_string());
-        self.check_leads(self.election.epoch).map_err(refuse)
+        let reject = |error: ErrorCode| (error, error.message().to_string());
+        self.check_is_leader(self.election.epoch).map_err(reject)
     }
 
-    /// Whether no change is under way, and this leader has committed a record of its epoch.
-    pub(super) fn check_unchanging(&mut self, now: Now) -> Result<Offset, Refusal> {
+    /// Checks that no voter change is pending and that this leader has committed a record of its epoch.
+    /// Returns the high watermark.
+    pub(super) fn check_no_pending_change(&mut self, now: Now) -> Result<Offset, Rejection> {
         self.poll_voter_change(now);
         let State::Leader(leader) = &self.state else {
             let error = ErrorCode::NOT_LEADER_OR_FOLLOWER;
@@ -270,9 +274,9 @@ impl Quorum {
         }
     }
 
-    /// The voters, if they can be changed now.
-    pub(super) fn check_changeable(&mut self, now: Now) -> Result<&VoterSet, Refusal> {
-        let high_watermark = self.check_unchanging(now)?;
+    /// Checks that the voter set can be changed now, and returns it.
+    pub(super) fn check_voters_can_change(&mut self, now: Now) -> Result<&VoterSet, Rejection> {
+        let high_watermark = self.check_no_pending_change(now)?;
         let version = self.membership.kraft_version();
         if version == KRaftVersion::Static {
             let message = format!("voters cannot change under kraft.version {}", version.level());
@@ -302,17 +306,18 @@ impl Quorum {
         self.outbox.push(Effect::AppendControl { epoch: self.election.epoch, records });
     }
 
-    /// The record of a change is in the log.
+    /// Records the offset at which the pending change was appended.
     pub(super) fn on_voters_appended(&mut self, offset: Offset) {
         let State::Leader(leader) = &mut self.state else { return };
         if let Some(change) = &mut leader.voter_change
-            && !matches!(change.kind, Kind::Asking(_))
+            && !matches!(change.kind, Kind::CheckingVersions(_))
         {
             change.offset.get_or_insert(offset);
         }
     }
 
-    /// The high watermark has moved: a change may be done, and this leader out of office.
+    /// Handles a new high watermark: completes a committed voter change, and resigns if this leader's removal
+    /// is committed.
     pub(super) fn on_committed(&mut self, high_watermark: Offset, now: Now) {
         let State::Leader(leader) = &mut self.state else { return };
         let is_done = |change: &mut VoterChange| change.offset.is_some_and(|offset| offset < high_watermark);
@@ -325,17 +330,17 @@ impl Quorum {
         }
     }
 
-    /// The voter that is being added does not answer.
+    /// Fails the pending change if `source` is the voter that is being added.
     pub(super) fn on_voter_unreachable(&mut self, source: BrokerId) {
         let State::Leader(leader) = &mut self.state else { return };
-        let is_asking = |change: &mut VoterChange| matches!(&change.kind, Kind::Asking(candidate) if candidate.key.id == source);
-        if let Some(change) = leader.voter_change.take_if(is_asking) {
+        let is_checking = |change: &mut VoterChange| matches!(&change.kind, Kind::CheckingVersions(new_voter) if new_voter.key.id == source);
+        if let Some(change) = leader.voter_change.take_if(is_checking) {
             let message = format!("node {source} cannot be reached");
             self.finish_voter_change(&change, ErrorCode::REQUEST_TIMED_OUT, Some(message));
         }
     }
 
-    /// Gives up a change that takes too long: its record, if there is one, may still be committed later.
+    /// Times out the pending change. Its record, if it was appended, may still be committed later.
     pub(super) fn poll_voter_change(&mut self, now: Now) -> Monotonic {
         let State::Leader(leader) = &mut self.state else { return Monotonic::NEVER };
         if let Some(change) = leader.voter_change.take_if(|change| change.deadline <= now.mono) {
@@ -359,7 +364,7 @@ impl Quorum {
             Kind::Removing => {
                 RemoveRaftVoterResponse { error_code, error_message, ..Default::default() }.into()
             }
-            Kind::Asking(_) | Kind::Adding => {
+            Kind::CheckingVersions(_) | Kind::Adding => {
                 AddRaftVoterResponse { error_code, error_message, ..Default::default() }.into()
             }
         };

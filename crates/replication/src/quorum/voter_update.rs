@@ -1,7 +1,7 @@
-//! A voter tells the leader how it is reached and which kraft.versions it knows.
+//! Handling of UpdateRaftVoter, with which a voter reports its endpoints and supported `kraft.version` range.
 //!
-//! Under kraft.version 1 that goes into the log, as a change of voters like any other. Under version 0 the log holds no
-//! voters: the leader keeps it in memory, for the day of the upgrade (see `upgrade`). Source: KIP-853; Kafka
+//! Under `kraft.version` 1 the update is appended like any other voter change. Under version 0 the log holds
+//! no voters, so the leader keeps it in memory for a later upgrade (see `upgrade`). Source: KIP-853; Kafka
 //! `UpdateVoterHandler`.
 
 use ottla_protocol::error::ErrorCode;
@@ -37,7 +37,7 @@ impl Quorum {
         if !self.has_valid_cluster_id(request.cluster_id.as_deref()) {
             return Err(ErrorCode::INCONSISTENT_CLUSTER_ID);
         }
-        self.check_leads(LeaderEpoch(request.current_leader_epoch))?;
+        self.check_is_leader(LeaderEpoch(request.current_leader_epoch))?;
         let key = ReplicaKey::from_wire(request.voter_id, request.voter_directory_id);
         let range = &request.kraft_version_feature;
         let endpoint =
@@ -57,7 +57,7 @@ impl Quorum {
         }
         match self.membership.kraft_version() {
             KRaftVersion::Reconfigurable => {
-                let voters = self.check_changeable(now).map_err(|(error, _)| error)?;
+                let voters = self.check_voters_can_change(now).map_err(|(error, _)| error)?;
                 if !voters.is_voter(key) {
                     return Err(ErrorCode::VOTER_NOT_FOUND);
                 }
@@ -66,7 +66,7 @@ impl Quorum {
                 }
             }
             KRaftVersion::Static => {
-                self.check_unchanging(now).map_err(|(error, _)| error)?;
+                self.check_no_pending_change(now).map_err(|(error, _)| error)?;
                 let State::Leader(leader) = &mut self.state else {
                     return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
                 };
@@ -76,7 +76,7 @@ impl Quorum {
             }
         }
         if let State::Leader(leader) = &mut self.state {
-            leader.followed_by(key, &self.config.limits, now);
+            leader.update_check_quorum(key, &self.config.limits, now);
         }
         Ok(())
     }

@@ -1,4 +1,4 @@
-//! Who votes: the set of voters, from the static config or from the last Voters record of the log.
+//! The voter set, from the static config or from the log's latest Voters record.
 
 use std::collections::BTreeMap;
 
@@ -8,32 +8,33 @@ use ottla_protocol::messages::voters_record::{
 };
 use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
 
-/// One replica of the metadata log: a node, and (from kraft.version 1 on) which of its directories.
+/// Identity of a metadata log replica: a node id and, from `kraft.version` 1, a directory id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplicaKey {
-    /// The node.
+    /// The node id.
     pub id: BrokerId,
-    /// The directory; `None` where kraft.version 0 knows none.
+    /// The directory id, or `None` under `kraft.version` 0.
     pub directory_id: Option<DirectoryId>,
 }
 
 impl ReplicaKey {
-    /// The key that an id and a directory on the wire name; the zero directory is none.
+    /// Creates a key from wire fields. The zero directory id becomes `None`.
     #[must_use]
     pub fn from_wire(id: i32, directory_id: Uuid) -> Self {
         let directory_id = (!directory_id.is_zero()).then_some(DirectoryId(directory_id));
         Self { id: BrokerId(id), directory_id }
     }
 
-    /// The directory on the wire, where none is the zero one.
+    /// Returns the directory id for the wire, where `None` is zero.
     #[must_use]
     pub fn directory_to_wire(self) -> Uuid {
         self.directory_id.map_or(Uuid::ZERO, |directory| directory.0)
     }
 
-    /// Whether `replica` is what this key names. A key without a directory names every replica of the node.
+    /// Returns `true` if this key matches `replica`. A key without a directory id matches every replica on
+    /// the node.
     #[must_use]
-    pub fn names(self, replica: Self) -> bool {
+    pub fn matches(self, replica: Self) -> bool {
         self.id == replica.id && (self.directory_id.is_none() || self.directory_id == replica.directory_id)
     }
 }
@@ -44,12 +45,12 @@ pub enum KRaftVersion {
     /// Voters come from the config and never change.
     #[default]
     Static,
-    /// Voters stand in the log and can change (KIP-853).
+    /// Voters are stored in the log and can change (KIP-853).
     Reconfigurable,
 }
 
 impl KRaftVersion {
-    /// The feature's level.
+    /// Returns the feature level.
     #[must_use]
     pub const fn level(self) -> i16 {
         match self {
@@ -58,13 +59,13 @@ impl KRaftVersion {
         }
     }
 
-    /// The record that says so in the log.
+    /// Returns the control record for this version.
     #[must_use]
     pub const fn to_record(self) -> KRaftVersionRecord {
         KRaftVersionRecord { version: 0, kraft_version: self.level() }
     }
 
-    /// The version with this level, or `None` if it is not known.
+    /// Returns the version with this level, or `None` if the level is unknown.
     #[must_use]
     pub const fn from_level(level: i16) -> Option<Self> {
         match level {
@@ -75,7 +76,7 @@ impl KRaftVersion {
     }
 }
 
-/// Where a voter listens.
+/// One listener endpoint of a voter.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VoterEndpoint {
     /// Name of the listener.
@@ -86,37 +87,38 @@ pub struct VoterEndpoint {
     pub port: u16,
 }
 
-/// The endpoint of a listener; names are compared without regard to case, as Kafka does.
+/// Returns the endpoint for `listener`. As in Kafka, listener names are case-insensitive.
 #[must_use]
 pub fn endpoint<'a>(endpoints: &'a [VoterEndpoint], listener: &str) -> Option<&'a VoterEndpoint> {
     endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(listener))
 }
 
-/// One voter.
+/// A member of the voter set.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Voter {
-    /// Which replica votes.
+    /// The voter's identity.
     pub key: ReplicaKey,
-    /// Where it listens.
+    /// The voter's endpoints.
     pub endpoints: Vec<VoterEndpoint>,
     /// Lowest and highest kraft.version that it supports, inclusive.
     pub kraft_versions: (i16, i16),
 }
 
 impl Voter {
-    /// Whether the replica is this voter. Without a directory of the voter's own the node id alone counts.
+    /// Returns `true` if `replica` is this voter. If the voter has no directory id, only the node id is
+    /// compared.
     #[must_use]
     pub fn is(&self, replica: ReplicaKey) -> bool {
-        self.key.names(replica)
+        self.key.matches(replica)
     }
 
-    /// Whether it can vote under this version of the rules.
+    /// Returns `true` if the voter supports `version`.
     #[must_use]
     pub fn supports(&self, version: KRaftVersion) -> bool {
         (self.kraft_versions.0..=self.kraft_versions.1).contains(&version.level())
     }
 
-    /// Whether both say the same; the order of endpoints says nothing.
+    /// Returns `true` if both voters are equal, ignoring the order of their endpoints.
     fn is_same(&self, other: &Self) -> bool {
         let has_all =
             |a: &[VoterEndpoint], b: &[VoterEndpoint]| a.iter().all(|endpoint| b.contains(endpoint));
@@ -140,41 +142,42 @@ impl FromIterator<Voter> for VoterSet {
 }
 
 impl VoterSet {
-    /// The voters in the order of their ids.
+    /// Returns the voters in id order.
     pub fn voters(&self) -> impl Iterator<Item = &Voter> {
         self.voters.values()
     }
 
-    /// The voters' ids, ascending.
+    /// Returns the voter ids in ascending order.
     pub fn ids(&self) -> impl Iterator<Item = BrokerId> + '_ {
         self.voters.keys().copied()
     }
 
-    /// The voter with this id.
+    /// Returns the voter on node `id`.
     #[must_use]
     pub fn voter(&self, id: BrokerId) -> Option<&Voter> {
         self.voters.get(&id)
     }
 
-    /// How many voters there are.
+    /// Returns the number of voters.
     #[must_use]
     pub fn count(&self) -> usize {
         self.voters.len()
     }
 
-    /// Whether the replica votes.
+    /// Returns `true` if `replica` is a voter.
     #[must_use]
     pub fn is_voter(&self, replica: ReplicaKey) -> bool {
         self.voters.get(&replica.id).is_some_and(|voter| voter.is(replica))
     }
 
-    /// Whether the replica votes, and nobody else does.
+    /// Returns `true` if `replica` is the only voter.
     #[must_use]
     pub fn is_only_voter(&self, replica: ReplicaKey) -> bool {
         self.count() == 1 && self.is_voter(replica)
     }
 
-    /// The set with `voter` in place of the entry that it matches, or `None` if it is no voter or changes nothing.
+    /// Returns the set with the matching entry replaced by `voter`, or `None` if there is no such entry or it
+    /// is unchanged.
     #[must_use]
     pub fn updated_with(&self, voter: &Voter) -> Option<Self> {
         let current = self.voters.get(&voter.key.id).filter(|current| current.is(voter.key))?;
@@ -184,24 +187,24 @@ impl VoterSet {
         Some(self.with(voter.clone()))
     }
 
-    /// The set with `voter` in place of the entry of its node, whatever directory that names; `None` if the node has
-    /// no entry. This is how directories become known on the way from kraft.version 0 to 1.
+    /// Returns the set with the node's entry replaced by `voter`, regardless of the directory id, or `None`
+    /// if the node has no entry. The upgrade from `kraft.version` 0 to 1 learns the directory ids this way.
     #[must_use]
     pub fn updated_ignoring_directory(&self, voter: &Voter) -> Option<Self> {
         self.voters.contains_key(&voter.key.id).then(|| self.with(voter.clone()))
     }
 
-    /// The set with one voter more, or `None` if the node votes already.
+    /// Returns the set with `voter` added, or `None` if its node is already a voter.
     #[must_use]
     pub fn with_added(&self, voter: Voter) -> Option<Self> {
         (!self.voters.contains_key(&voter.key.id)).then(|| self.with(voter))
     }
 
-    /// The set with one voter less, or `None` if exactly this replica does not vote, or is the last that does.
+    /// Returns the set without `replica`, or `None` if no voter has exactly this key or it is the last voter.
     #[must_use]
     pub fn with_removed(&self, replica: ReplicaKey) -> Option<Self> {
-        let is_there = self.voters.get(&replica.id).is_some_and(|voter| voter.key == replica);
-        if !is_there || self.count() < 2 {
+        let is_present = self.voters.get(&replica.id).is_some_and(|voter| voter.key == replica);
+        if !is_present || self.count() < 2 {
             return None;
         }
         let mut rest = self.clone();
@@ -215,7 +218,7 @@ impl VoterSet {
         updated
     }
 
-    /// The set as it stands in the log.
+    /// Converts the set to its control record.
     #[must_use]
     pub fn to_record(&self) -> VotersRecord {
         let voter = |voter: &Voter| RecordVoter {
@@ -238,7 +241,7 @@ impl VoterSet {
         VotersRecord { version: 0, voters: self.voters().map(voter).collect() }
     }
 
-    /// The set that a record of the log holds. A voter id that comes twice counts once, its last entry.
+    /// Creates the set from its control record. If a voter id occurs twice, the last entry wins.
     #[must_use]
     pub fn from_record(record: &VotersRecord) -> Self {
         let voter = |voter: &RecordVoter| Voter {
@@ -277,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn a_voter_without_a_directory_is_known_by_its_id_alone() {
+    fn voter_without_directory_matches_by_node_id() {
         let fixed: VoterSet = [voter(1, None, 9093)].into_iter().collect();
         assert!(fixed.is_only_voter(voter(1, Some(1000), 0).key));
         assert!(!fixed.is_voter(voter(2, None, 0).key));
@@ -287,14 +290,14 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_is_one_of_one() {
+    fn only_voter_requires_set_of_one() {
         let two: VoterSet = [voter(1, None, 1), voter(2, None, 2)].into_iter().collect();
         assert!(two.is_voter(voter(1, None, 0).key));
         assert!(!two.is_only_voter(voter(1, None, 0).key));
     }
 
     #[test]
-    fn a_voter_that_moved_changes_the_set_and_one_that_did_not_does_not() {
+    fn update_changes_set_only_if_voter_differs() {
         let set: VoterSet = [voter(1, Some(1000), 9093)].into_iter().collect();
         assert_eq!(set.updated_with(&voter(1, Some(1000), 9093)), None);
         assert_eq!(
@@ -321,7 +324,7 @@ mod tests {
     }
 
     #[test]
-    fn the_set_survives_its_record() {
+    fn voter_set_round_trips() {
         let set: VoterSet = [voter(1, Some(1000), 1), voter(7, None, 2)].into_iter().collect();
         assert_eq!(VoterSet::from_record(&set.to_record()), set);
     }

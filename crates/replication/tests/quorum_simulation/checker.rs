@@ -1,7 +1,7 @@
-//! What must hold at every step, whatever fails.
+//! The safety invariants, checked after every step.
 //!
-//! The checker sees all replicas at once. It remembers every batch that was ever in a log, every leader, and everything
-//! that any replica took for committed. Names of the rules are Raft's.
+//! The checker sees all replicas at once. It records every batch that was ever appended, every leader, and
+//! everything that any replica considered committed. The invariants have Raft's names.
 
 use std::collections::BTreeMap;
 
@@ -10,7 +10,7 @@ use ottla_replication::quorum::{ControlRecord, ReplicaKey, VoterSet};
 
 use super::disk::{Batch, Log};
 
-/// A rule that was broken.
+/// A violated invariant.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Violation {
     pub rule: &'static str,
@@ -22,22 +22,22 @@ struct Committed {
     last: Offset,
     epoch: LeaderEpoch,
     content: u32,
-    /// Epoch of the first leader under which a replica took it for committed.
+    /// The lowest epoch in which a replica considered the batch committed.
     by: LeaderEpoch,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Leadership {
     node: BrokerId,
-    life: u64,
-    /// Whether the leader will know of it after a crash. If not, nobody else can know of it.
+    incarnation: u64,
+    /// Whether the leadership is durable. Until it is, no other node can know about it.
     is_durable: bool,
 }
 
 #[derive(Debug, Default)]
 pub struct Checker {
     leaders: BTreeMap<LeaderEpoch, Leadership>,
-    /// Content, and what stands before, by epoch and base offset.
+    /// Content, last offset and preceding epoch of each batch, by epoch and base offset.
     batches: BTreeMap<(LeaderEpoch, Offset), (u32, Offset, LeaderEpoch)>,
     committed: BTreeMap<Offset, Committed>,
     committed_end: Offset,
@@ -55,16 +55,16 @@ impl Checker {
         self.committed_end
     }
 
-    /// Election safety, and leader completeness.
-    pub fn on_leader(&mut self, node: BrokerId, life: u64, epoch: LeaderEpoch, log: &Log) {
+    /// Checks election safety and leader completeness.
+    pub fn on_leader(&mut self, node: BrokerId, incarnation: u64, epoch: LeaderEpoch, log: &Log) {
         self.elections += 1;
-        let now = Leadership { node, life, is_durable: false };
+        let now = Leadership { node, incarnation, is_durable: false };
         if let Some(before) = self.leaders.insert(epoch, now) {
             if before.node != node || before.is_durable {
                 let detail = format!("{before:?} and {now:?} lead epoch {epoch}");
                 self.fail("election safety", detail);
             }
-            // A crash took that leadership and its records with it: it never happened.
+            // A crash erased the earlier leadership and its records before they had any effect.
             self.batches.retain(|(of, _), _| *of != epoch);
         }
         let earlier = self.committed.values().rev().find(|committed| committed.by < epoch);
@@ -82,25 +82,25 @@ impl Checker {
         }
     }
 
-    /// A leader has its leadership on the disk.
+    /// Records that a leadership has become durable.
     pub fn on_durable_leader(&mut self, node: BrokerId, epoch: LeaderEpoch) {
         if let Some(leadership) = self.leaders.get_mut(&epoch).filter(|leadership| leadership.node == node) {
             leadership.is_durable = true;
         }
     }
 
-    /// The highest epoch that ever had a leader.
+    /// Returns the highest epoch that ever had a leader.
     pub fn last_epoch(&self) -> LeaderEpoch {
         self.leaders.last_key_value().map_or(LeaderEpoch(0), |(epoch, _)| *epoch)
     }
 
-    /// Log matching: a batch is the same in all logs, and so is everything before it.
+    /// Checks log matching: a batch, and everything before it, is the same in all logs.
     pub fn on_append(&mut self, batch: &Batch, previous: Option<&Batch>) {
         let before = previous.map_or(LeaderEpoch(-1), |previous| previous.epoch);
         let found = (batch.content, batch.last, before);
         let key = (batch.epoch, batch.base);
         let known = *self.batches.entry(key).or_insert(found);
-        // A log that begins at a snapshot knows nothing of what stands before.
+        // The preceding epoch is unknown in a log that starts at a snapshot.
         let is_same = (known.0, known.1) == (found.0, found.1)
             && (known.2 == found.2 || known.2.0 < 0 || found.2.0 < 0);
         if !is_same {
@@ -110,7 +110,7 @@ impl Checker {
         }
     }
 
-    /// State machine safety: what one replica applies at an offset, all do.
+    /// Checks state machine safety: all replicas apply the same batch at each offset.
     pub fn on_applied(&mut self, node: BrokerId, batch: &Batch, under: LeaderEpoch) {
         if batch.base >= self.committed_end {
             if batch.base > self.committed_end {
@@ -139,7 +139,7 @@ impl Checker {
         }
     }
 
-    /// Voters change one at a time.
+    /// Checks that voters change one at a time.
     fn check_voters(&mut self, batch: &Batch) {
         for record in &batch.control {
             let ControlRecord::Voters(record) = record else { continue };

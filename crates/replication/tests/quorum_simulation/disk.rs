@@ -1,4 +1,4 @@
-//! A replica's disk: what it has written, and what of that a crash leaves.
+//! The simulated disk of a replica: written data, and the part of it that survives a crash.
 
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -19,7 +19,7 @@ pub struct Batch {
     pub last: Offset,
     pub epoch: LeaderEpoch,
     pub bytes: Bytes,
-    /// Stands for the records.
+    /// The batch CRC, used as a fingerprint of the records.
     pub content: u32,
     pub control: Vec<ControlRecord>,
 }
@@ -49,7 +49,7 @@ impl Batch {
     }
 }
 
-/// A snapshot of the log: what it says, and the bytes that travel.
+/// A snapshot: its control records, and the bytes that FetchSnapshot transfers.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Snapshot {
     pub control: Vec<ControlRecord>,
@@ -68,37 +68,37 @@ impl Log {
         self.batches.last().map_or(self.start, |batch| batch.last.next())
     }
 
-    /// The batch that holds the record at `offset`.
+    /// Returns the batch that contains `offset`.
     pub fn batch_at(&self, offset: Offset) -> Option<&Rc<Batch>> {
         let index = self.batches.partition_point(|batch| batch.last < offset);
         self.batches.get(index).filter(|batch| batch.base <= offset)
     }
 
-    /// The batches behind `offset`, which must be the beginning of one.
+    /// Returns the batches from `offset`, which must be a batch boundary.
     pub fn from(&self, offset: Offset) -> &[Rc<Batch>] {
         let index = self.batches.partition_point(|batch| batch.base < offset);
         &self.batches[index..]
     }
 }
 
-/// What a replica keeps. `log` is what a reader of the file sees; `durable` is what a power cut leaves.
+/// A replica's storage. `log` is the content visible to reads, and `durable` is what survives a power loss.
 #[derive(Debug, Default)]
 pub struct Disk {
     pub log: Log,
     durable: Log,
-    /// So many batches at the beginning are the same in both.
+    /// Number of leading batches that `log` and `durable` share.
     common: usize,
-    cuts: u64,
+    truncations: u64,
     pub election: Option<ElectionState>,
     pub snapshots: BTreeMap<OffsetAndEpoch, Snapshot>,
 }
 
-/// A sync that is under way.
+/// A sync in progress.
 #[derive(Clone, Copy, Debug)]
 pub struct Sync {
     pub point: SyncPoint,
     end: Offset,
-    cuts: u64,
+    truncations: u64,
 }
 
 impl Disk {
@@ -111,20 +111,20 @@ impl Disk {
         let kept = self.log.batches.partition_point(|batch| batch.last < offset);
         assert!(
             kept == self.log.batches.len() || self.log.batches[kept].base >= offset,
-            "a batch is cut in two at {offset}"
+            "truncation inside a batch at {offset}"
         );
         self.log.batches.truncate(kept);
         self.common = self.common.min(kept);
-        self.cuts += 1;
+        self.truncations += 1;
     }
 
     pub fn begin_sync(&self, point: SyncPoint) -> Sync {
-        Sync { point, end: self.log.end(), cuts: self.cuts }
+        Sync { point, end: self.log.end(), truncations: self.truncations }
     }
 
-    /// What was written before the sync began is durable, if it is there still.
+    /// Makes the batches written before the sync durable, unless the log was truncated since.
     pub fn end_sync(&mut self, sync: Sync) {
-        if sync.cuts != self.cuts {
+        if sync.truncations != self.truncations {
             return;
         }
         let end = self.log.batches.partition_point(|batch| batch.last < sync.end).max(self.common);
@@ -134,32 +134,33 @@ impl Disk {
         self.common = end;
     }
 
-    /// Whether the record at `offset` is of this epoch on the disk, or below what the log begins with.
+    /// Returns `true` if the durable log has a record of `epoch` at `offset`, or starts after `offset`.
     pub fn has_durably(&self, offset: Offset, epoch: LeaderEpoch) -> bool {
         offset < self.durable.start || self.durable.batch_at(offset).is_some_and(|batch| batch.epoch == epoch)
     }
 
     pub fn drop_below(&mut self, offset: Offset) {
-        let gone = self.log.batches.partition_point(|batch| batch.last < offset);
-        self.log.batches.drain(..gone);
+        let deleted = self.log.batches.partition_point(|batch| batch.last < offset);
+        self.log.batches.drain(..deleted);
         self.log.start = offset;
-        let gone = self.durable.batches.partition_point(|batch| batch.last < offset);
-        self.durable.batches.drain(..gone);
+        let deleted = self.durable.batches.partition_point(|batch| batch.last < offset);
+        self.durable.batches.drain(..deleted);
         self.durable.start = offset;
-        self.common = self.common.saturating_sub(gone);
+        self.common = self.common.saturating_sub(deleted);
         self.snapshots.retain(|name, _| name.offset >= offset);
     }
 
-    /// Truncating fully and starting anew is on the disk when it returns: file names change, not bytes.
+    /// Truncates the log fully and restarts it at a snapshot. This is durable at once, because only file
+    /// names change.
     pub fn start_at(&mut self, name: OffsetAndEpoch) {
         self.log = Log { start: name.offset, batches: Vec::new() };
         self.durable = self.log.clone();
         self.common = 0;
-        self.cuts += 1;
+        self.truncations += 1;
         self.snapshots.retain(|other, _| *other == name);
     }
 
-    /// The power fails: of what was not synced, any beginning may be there all the same.
+    /// Simulates a power loss. A random prefix of the unsynced batches survives.
     pub fn crash(&mut self, random: &mut Random) {
         let unsynced = self.log.batches.len() - self.common;
         let survived = if random.chance(500) { 0 } else { random.index(unsynced + 1) };
@@ -170,8 +171,8 @@ impl Disk {
         }
         self.log = self.durable.clone();
         self.common = self.log.batches.len();
-        self.cuts += 1;
-        // A snapshot that lies beyond the log stands for all of it.
+        self.truncations += 1;
+        // A snapshot beyond the log end replaces the whole log.
         let newest = self.snapshots.last_key_value().map(|(name, _)| *name);
         let last_epoch = self.log.batches.last().map_or(LeaderEpoch(0), |batch| batch.epoch);
         if let Some(name) = newest
@@ -181,7 +182,7 @@ impl Disk {
         }
     }
 
-    /// What a replica finds when it opens the log.
+    /// Returns the state that a replica recovers when it opens the log.
     pub fn log_state(&self) -> LogState {
         let mut epochs: Vec<EpochStart> = Vec::new();
         for batch in &self.log.batches {
@@ -193,7 +194,7 @@ impl Disk {
         LogState::new((self.log.start, self.log.end()), epochs, snapshots.collect())
     }
 
-    /// The control records of the newest snapshot that the log stands on, and of the log.
+    /// Returns the control records of the latest snapshot within the log, followed by those of the log.
     pub fn control_records(&self) -> Vec<(Offset, ControlRecord)> {
         let mut found = Vec::new();
         let base = self.snapshots.iter().rev().find(|(name, _)| name.offset <= self.log.end());

@@ -1,4 +1,4 @@
-//! What goes wrong, and who votes: the hand that shakes the world.
+//! Fault injection and voter changes.
 
 use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use ottla_protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
@@ -20,40 +20,40 @@ impl World {
         self.faults_count += 1;
         let index = self.random.index(self.nodes.len());
         match self.random.index(12) {
-            0..=2 => self.crash_for_a_while(index),
-            3 => (0..self.nodes.len()).for_each(|index| self.crash_for_a_while(index)),
+            0..=2 => self.crash_and_restart(index),
+            3 => (0..self.nodes.len()).for_each(|index| self.crash_and_restart(index)),
             4 => {
-                // The leader is worth more than others.
+                // Target the leader, whose crash is the most interesting.
                 let leader = self.nodes.iter().position(|node| node.leads.is_some());
-                self.crash_for_a_while(leader.unwrap_or(index));
+                self.crash_and_restart(leader.unwrap_or(index));
             }
             5 | 6 => {
                 let length = self.random.range(10 * MS, 6 * SECOND);
                 self.nodes[index].paused_until = self.now + length;
             }
             7 | 8 => {
-                self.network.cut(&mut self.random);
-                // Some last longer than any patience of the protocol.
-                let most = if self.random.chance(250) { 15 * SECOND } else { 5 * SECOND };
-                let length = self.random.range(200 * MS, most);
+                self.network.partition(&mut self.random);
+                // Some partitions outlast every timeout of the protocol.
+                let max = if self.random.chance(250) { 15 * SECOND } else { 5 * SECOND };
+                let length = self.random.range(200 * MS, max);
                 self.at(length, Event::HealNetwork);
             }
             9 => self.nodes[index].wall_offset += self.random.range(0, 200_000) as i64 - 100_000,
             10 => {
                 if let Some(epoch) = self.nodes[index].leads {
-                    self.tell(index, Input::Resign(epoch));
+                    self.deliver_input(index, Input::Resign(epoch));
                 }
-                self.tell(index, Input::Shutdown);
-                let life = self.nodes[index].life;
+                self.deliver_input(index, Input::Shutdown);
+                let incarnation = self.nodes[index].incarnation;
                 self.at(500 * MS, Event::Restart { node: index });
-                let _ = life;
+                let _ = incarnation;
                 self.crash_later(index);
             }
             _ => self.wipe(index),
         }
     }
 
-    pub fn crash_for_a_while(&mut self, index: usize) {
+    pub fn crash_and_restart(&mut self, index: usize) {
         if self.nodes[index].machine.is_none() {
             return;
         }
@@ -62,18 +62,18 @@ impl World {
         self.at(length, Event::Restart { node: index });
     }
 
-    /// A node that was shut down is gone by the time that it starts again.
+    /// Crashes a node after its shutdown, so that it is down before it restarts.
     pub fn crash_later(&mut self, index: usize) {
-        self.crash_for_a_while(index);
+        self.crash_and_restart(index);
     }
 
-    /// A disk is lost for good. Only one at a time may be missing among the voters, and only of three or more, or
-    /// committed records could be lost with it, or the majority.
+    /// Wipes a node's disk. At most one voter's disk may be missing at a time, and only among three or more
+    /// voters. Otherwise committed records or the majority could be lost.
     pub fn wipe(&mut self, index: usize) {
-        let mut sets = self.nodes.iter().map(settled_voters);
+        let mut sets = self.nodes.iter().map(committed_voters);
         let Some(Some(voters)) = sets.next() else { return };
         let is_safe = voters.count() >= 3 && sets.all(|other| other == Some(voters));
-        if !self.options.wipes || !is_safe || self.is_a_voter_missing() {
+        if !self.options.wipes || !is_safe || self.is_voter_missing() {
             return;
         }
         self.crash(index);
@@ -85,8 +85,8 @@ impl World {
         self.at(length, Event::Restart { node: index });
     }
 
-    /// Whether somebody takes a directory for a voter that is lost.
-    pub fn is_a_voter_missing(&self) -> bool {
+    /// Returns `true` if any node is down, or still lists a lost directory as a voter.
+    pub fn is_voter_missing(&self) -> bool {
         let is_missing = |key: ReplicaKey| {
             let node = &self.nodes[key.id.0 as usize - 1];
             key.directory_id.is_some() && key != node.key()
@@ -100,7 +100,7 @@ impl World {
 
     pub fn end_faults(&mut self) {
         self.has_faults = false;
-        self.network.calm();
+        self.network.disable_faults();
         for index in 0..self.nodes.len() {
             self.nodes[index].paused_until = 0;
             if self.nodes[index].machine.as_ref().is_some_and(Quorum::is_shutdown_complete) {
@@ -110,7 +110,7 @@ impl World {
         }
     }
 
-    /// An administrator adds or removes a voter, or has the rules upgraded.
+    /// Acts as an administrator: adds or removes a voter, or upgrades `kraft.version`.
     pub fn change_voters(&mut self) {
         if !self.has_faults || self.options.voter_kind == VoterKind::Static {
             return;
@@ -118,8 +118,8 @@ impl World {
         let period = self.options.voter_change_period;
         let delay = self.random.range(period / 2, period * 2);
         self.at(delay, Event::ChangeVoters);
-        if self.options.wipes && self.is_a_voter_missing() {
-            // A careful administrator does not remove voters while another one is lost.
+        if self.options.wipes && self.is_voter_missing() {
+            // A careful administrator does not remove a voter while another one is lost.
             return;
         }
         let leads = |node: &Node| node.leads.is_some() && node.paused_until <= self.now;
@@ -129,7 +129,7 @@ impl World {
             let epoch = machine.epoch();
             if machine.upgrade_kraft_version(epoch, KRaftVersion::Reconfigurable, false) == Ok(true) {
                 self.voter_changes += 1;
-                self.tell(leader, Input::Tick);
+                self.deliver_input(leader, Input::Tick);
             }
             return;
         }
@@ -148,12 +148,12 @@ impl World {
         };
         self.voter_changes += 1;
         let origin = Origin { from: None, correlation_id: CorrelationId(0), version: 0, vote: None };
-        self.ask(leader, origin, request);
+        self.handle_request(leader, origin, request);
     }
 }
 
-/// The voters that a node knows, if they are in the log and committed.
-fn settled_voters(node: &Node) -> Option<&VoterSet> {
+/// Returns a node's voter set if it is in the log and committed.
+fn committed_voters(node: &Node) -> Option<&VoterSet> {
     let machine = node.machine.as_ref()?;
     let membership = machine.membership();
     let is_committed = membership.voters_offset() < machine.high_watermark();

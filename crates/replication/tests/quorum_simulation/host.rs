@@ -1,4 +1,4 @@
-//! A host: tells its machine facts, and does what that wants done.
+//! The simulated host: delivers inputs to a replica's state machine and performs its effects.
 
 use ottla_protocol::types::LeaderEpoch;
 use ottla_replication::quorum::{Effect, Input, Quorum, Role, control_batch};
@@ -8,10 +8,10 @@ use super::options::MS;
 use super::world::{Event, World, seconds};
 
 impl World {
-    /// Tells a machine a fact, and does what it wants done.
-    pub fn tell(&mut self, index: usize, input: Input) {
+    /// Delivers `input` to a replica and performs the resulting effects.
+    pub fn deliver_input(&mut self, index: usize, input: Input) {
         let now = self.nodes[index].clock(self.now);
-        if self.is_loud() && input != Input::Tick {
+        if self.is_verbose() && input != Input::Tick {
             eprintln!("{:.6} {} <- {input:?}", seconds(self.now), self.nodes[index].id());
         }
         let Some(machine) = &mut self.nodes[index].machine else { return };
@@ -39,53 +39,53 @@ impl World {
         let Some(machine) = &node.machine else { return };
         let end = (machine.log().end_offset(), node.disk.log.end());
         if end.0 != end.1 {
-            self.checker.fail("the machine knows its log", format!("{end:?} at {}", node.id()));
+            self.checker.fail("log state matches the disk", format!("{end:?} at {}", node.id()));
         }
         if machine.high_watermark() > Some(end.0) {
             self.checker.fail("high watermark within the log", self.describe(&self.nodes[index]));
         }
         if !node.is_syncing && !machine.log().is_synced() {
             let sync = node.disk.begin_sync(machine.sync_point());
-            let life = node.life;
+            let incarnation = node.incarnation;
             self.nodes[index].is_syncing = true;
             let latency = self.disk_latency();
-            self.at(latency, Event::Synced { node: index, life, sync });
+            self.at(latency, Event::Synced { node: index, incarnation, sync });
         }
         let node = &mut self.nodes[index];
         let Some(machine) = &node.machine else { return };
         let wake_at = node.true_time(machine.poll_deadline()).max(self.now);
         if wake_at < node.wake_at {
             node.wake_at = wake_at;
-            let life = node.life;
-            self.at(wake_at - self.now, Event::Wake { node: index, life });
+            let incarnation = node.incarnation;
+            self.at(wake_at - self.now, Event::Wake { node: index, incarnation });
         }
     }
 
     pub fn disk_latency(&mut self) -> u64 {
-        let most = if self.has_faults { self.options.disk_latency_max } else { 5 * MS };
-        self.random.range(most / 10, most)
+        let max = if self.has_faults { self.options.disk_latency_max } else { 5 * MS };
+        self.random.range(max / 10, max)
     }
 
-    pub fn is_loud(&self) -> bool {
-        self.now >= self.loud_from
+    pub fn is_verbose(&self) -> bool {
+        self.now >= self.verbose_from
     }
 
     pub fn perform(&mut self, index: usize, effect: Effect) {
-        if self.is_loud() {
+        if self.is_verbose() {
             eprintln!("{:.6} {} -> {effect:?}", seconds(self.now), self.nodes[index].id());
         }
-        let life = self.nodes[index].life;
+        let incarnation = self.nodes[index].incarnation;
         match effect {
             Effect::Persist { state, sequence } => {
                 let at = (self.now + self.disk_latency()).max(self.nodes[index].persisted_at + 1);
                 self.nodes[index].persisted_at = at;
-                self.at(at - self.now, Event::Persisted { node: index, life, state, sequence });
+                self.at(at - self.now, Event::Persisted { node: index, incarnation, state, sequence });
             }
             Effect::Send { to, correlation_id, request } => {
                 let to = Node::at_port(to.port);
                 self.send(index, to, correlation_id, request);
             }
-            Effect::Respond { id, response, attachment } => self.answer(index, id, response, attachment),
+            Effect::Respond { id, response, attachment } => self.respond(index, id, response, attachment),
             Effect::AppendControl { epoch, records } => {
                 self.nodes[index].to_append.push_back((epoch, records));
             }
@@ -96,7 +96,7 @@ impl World {
             Effect::Truncate(offset) => {
                 self.nodes[index].disk.truncate(offset);
                 if self.nodes[index].applied > offset {
-                    let detail = format!("{} cuts to {offset}", self.nodes[index].id());
+                    let detail = format!("{} truncates to {offset}", self.nodes[index].id());
                     self.checker.fail("committed records stay", detail);
                 }
             }
@@ -108,12 +108,12 @@ impl World {
                     .take_if(|(of, _)| *of == name && position > 0)
                     .unwrap_or((name, Vec::new()));
                 let mut written = written;
-                assert_eq!(written.len() as u64, position, "pieces of a snapshot follow each other");
+                assert_eq!(written.len() as u64, position, "snapshot chunks must be contiguous");
                 written.extend_from_slice(&bytes);
                 node.fetching = Some((name, written));
                 if is_last {
                     let latency = self.disk_latency();
-                    self.at(latency, Event::SnapshotWritten { node: index, life, name });
+                    self.at(latency, Event::SnapshotWritten { node: index, incarnation, name });
                 }
             }
             Effect::StartLogAt(name) => {
@@ -132,7 +132,7 @@ impl World {
         node.leads = None;
         if let Role::Leader { .. } = role {
             node.leads = Some(epoch);
-            self.checker.on_leader(node.id(), node.life, epoch, &node.disk.log);
+            self.checker.on_leader(node.id(), node.incarnation, epoch, &node.disk.log);
         }
     }
 }

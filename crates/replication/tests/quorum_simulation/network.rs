@@ -1,4 +1,4 @@
-//! The network between the replicas: who reaches whom, how long messages take, and what the wire makes of them.
+//! The simulated network: partitions, delays, message loss and wire encoding.
 
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::Message;
@@ -10,18 +10,18 @@ use super::random::Random;
 
 #[derive(Debug)]
 pub struct Network {
-    /// `blocked[from][to]`: nothing arrives.
+    /// `blocked[from][to]` is `true` if messages in that direction are dropped.
     blocked: Vec<Vec<bool>>,
-    /// Delays, losses and doubles happen; off once the network is healed.
-    is_troubled: bool,
+    /// Whether messages can be delayed, lost or duplicated. Cleared when the faults end.
+    has_faults: bool,
 }
 
-/// When the copies of a message arrive, after it was sent.
+/// The delay of each delivered copy of a message, in nanoseconds.
 pub type Arrivals = Vec<u64>;
 
 impl Network {
     pub fn new(nodes: usize) -> Self {
-        Self { blocked: vec![vec![false; nodes]; nodes], is_troubled: true }
+        Self { blocked: vec![vec![false; nodes]; nodes], has_faults: true }
     }
 
     pub fn is_blocked(&self, from: usize, to: usize) -> bool {
@@ -32,13 +32,14 @@ impl Network {
         self.blocked.iter_mut().flatten().for_each(|blocked| *blocked = false);
     }
 
-    pub fn calm(&mut self) {
+    pub fn disable_faults(&mut self) {
         self.heal();
-        self.is_troubled = false;
+        self.has_faults = false;
     }
 
-    /// Cuts some links: a node off, the nodes in two, one direction only, or one pair.
-    pub fn cut(&mut self, random: &mut Random) {
+    /// Creates a random partition: isolates a node, splits the nodes in two, blocks one direction, or blocks
+    /// one pair.
+    pub fn partition(&mut self, random: &mut Random) {
         let nodes = self.blocked.len();
         let (a, b) = (random.index(nodes), random.index(nodes));
         match random.index(5) {
@@ -62,13 +63,13 @@ impl Network {
         self.blocked[b][a] = true;
     }
 
-    /// When the copies of a message from one node to another arrive; none if it is lost.
+    /// Returns the delays of the copies of a message, or none if it is lost.
     pub fn arrivals(&self, (from, to): (usize, usize), options: &Options, random: &mut Random) -> Arrivals {
         if self.blocked[from][to] {
             return Vec::new();
         }
         let base = random.range(options.delay_max / 10, options.delay_max);
-        if !self.is_troubled {
+        if !self.has_faults {
             return vec![base];
         }
         if random.chance(options.lost_per_mille) {
@@ -80,14 +81,14 @@ impl Network {
             0
         };
         let mut arrivals = vec![base + late];
-        if random.chance(options.doubled_per_mille) {
+        if random.chance(options.duplicated_per_mille) {
             arrivals.push(base + random.range(0, options.straggler_delay));
         }
         arrivals
     }
 }
 
-/// The highest version that a node knows of an API. `None`: it does not know it.
+/// Returns the highest version of `api` that a node supports, or `None` if it does not support the API.
 pub fn max_version(api: ApiKey, is_old: bool) -> Option<i16> {
     match (is_old, api) {
         (false, _) => Some(api.max_version()),
@@ -100,39 +101,39 @@ pub fn max_version(api: ApiKey, is_old: bool) -> Option<i16> {
     }
 }
 
-fn through<M: Message>(message: &M, version: i16) -> M {
+fn round_trip<M: Message>(message: &M, version: i16) -> M {
     let bytes = message.to_vec(version);
     M::decode(&mut Reader::new(&bytes), version).expect("what was encoded can be decoded")
 }
 
-/// What arrives of a request in this version.
+/// Encodes and decodes a request in `version`, which drops the fields that the version lacks.
 pub fn request_over_wire(request: &Request, version: i16) -> Request {
     match request {
-        Request::Vote(message) => through(message, version).into(),
-        Request::BeginQuorumEpoch(message) => through(message, version).into(),
-        Request::EndQuorumEpoch(message) => through(message, version).into(),
-        Request::Fetch(message) => through(message, version).into(),
-        Request::FetchSnapshot(message) => through(message, version).into(),
-        Request::DescribeQuorum(message) => through(message, version).into(),
-        Request::AddRaftVoter(message) => through(message, version).into(),
-        Request::RemoveRaftVoter(message) => through(message, version).into(),
-        Request::UpdateRaftVoter(message) => through(message, version).into(),
-        Request::ApiVersions(message) => through(message, version).into(),
+        Request::Vote(message) => round_trip(message, version).into(),
+        Request::BeginQuorumEpoch(message) => round_trip(message, version).into(),
+        Request::EndQuorumEpoch(message) => round_trip(message, version).into(),
+        Request::Fetch(message) => round_trip(message, version).into(),
+        Request::FetchSnapshot(message) => round_trip(message, version).into(),
+        Request::DescribeQuorum(message) => round_trip(message, version).into(),
+        Request::AddRaftVoter(message) => round_trip(message, version).into(),
+        Request::RemoveRaftVoter(message) => round_trip(message, version).into(),
+        Request::UpdateRaftVoter(message) => round_trip(message, version).into(),
+        Request::ApiVersions(message) => round_trip(message, version).into(),
     }
 }
 
-/// What arrives of a response in this version.
+/// Encodes and decodes a response in `version`, which drops the fields that the version lacks.
 pub fn response_over_wire(response: &Response, version: i16) -> Response {
     match response {
-        Response::Vote(message) => through(message, version).into(),
-        Response::BeginQuorumEpoch(message) => through(message, version).into(),
-        Response::EndQuorumEpoch(message) => through(message, version).into(),
-        Response::Fetch(message) => through(message, version).into(),
-        Response::FetchSnapshot(message) => through(message, version).into(),
-        Response::DescribeQuorum(message) => through(message, version).into(),
-        Response::AddRaftVoter(message) => through(message, version).into(),
-        Response::RemoveRaftVoter(message) => through(message, version).into(),
-        Response::UpdateRaftVoter(message) => through(message, version).into(),
-        Response::ApiVersions(message) => through(message, version).into(),
+        Response::Vote(message) => round_trip(message, version).into(),
+        Response::BeginQuorumEpoch(message) => round_trip(message, version).into(),
+        Response::EndQuorumEpoch(message) => round_trip(message, version).into(),
+        Response::Fetch(message) => round_trip(message, version).into(),
+        Response::FetchSnapshot(message) => round_trip(message, version).into(),
+        Response::DescribeQuorum(message) => round_trip(message, version).into(),
+        Response::AddRaftVoter(message) => round_trip(message, version).into(),
+        Response::RemoveRaftVoter(message) => round_trip(message, version).into(),
+        Response::UpdateRaftVoter(message) => round_trip(message, version).into(),
+        Response::ApiVersions(message) => round_trip(message, version).into(),
     }
 }

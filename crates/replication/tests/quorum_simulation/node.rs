@@ -1,4 +1,4 @@
-//! A replica and its host: it performs the machine's effects on a simulated disk and network.
+//! A simulated node: a replica's state machine, its disk, its clocks and its host's state.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,17 +12,17 @@ use ottla_replication::quorum::{
 use super::disk::Disk;
 
 pub const LISTENER: &str = "CONTROLLER";
-/// Where the ports of the simulated nodes begin.
-const PORTS: u16 = 1000;
+/// Port of the first simulated node.
+const FIRST_PORT: u16 = 1000;
 
-/// A request that waits for its response.
+/// The origin of a request that awaits its response.
 #[derive(Clone, Copy, Debug)]
 pub struct Origin {
-    /// The node that asked; `None`: an administrator.
+    /// Index and incarnation of the sending node, or `None` for an administrator.
     pub from: Option<(usize, u64)>,
     pub correlation_id: CorrelationId,
     pub version: i16,
-    /// If it asks for a vote: in which epoch, and for whom.
+    /// The epoch and the candidate, if this is a Vote request that is not a pre-vote.
     pub vote: Option<(LeaderEpoch, ReplicaKey)>,
 }
 
@@ -32,29 +32,30 @@ pub struct Node {
     pub directory: u128,
     pub has_lost_disk: bool,
     pub is_controller: bool,
-    /// Knows old versions only.
+    /// Whether the node supports only old API versions.
     pub is_old: bool,
     pub machine: Option<Quorum>,
     pub disk: Disk,
-    /// Counts its lives: what was under way in an earlier one is not heard.
-    pub life: u64,
-    /// Speed of its monotonic clock, in thousandths of the true one.
+    /// Number of crashes so far. Events of an earlier incarnation are dropped.
+    pub incarnation: u64,
+    /// Rate of the node's monotonic clock, in thousandths of the true rate.
     pub clock_rate: u64,
     pub wall_offset: i64,
     pub paused_until: u64,
-    /// The true time for which it has ordered to be woken.
+    /// The true time of the next scheduled wake-up.
     pub wake_at: u64,
-    /// Since when it has been a leader that was succeeded, if it is one; it counts from its last pause.
+    /// For a leader that has a successor: the time since which that is so, or the end of its last pause if
+    /// later.
     pub deposed_at: u64,
     pub is_syncing: bool,
-    /// When the last election state that is under way will be on the disk: they get there in order.
+    /// The time at which the last pending election state becomes durable. Writes complete in order.
     pub persisted_at: u64,
     pub requests: BTreeMap<RequestId, Origin>,
     pub last_request: u64,
     pub to_append: VecDeque<(LeaderEpoch, Vec<ControlRecord>)>,
     pub fetching: Option<(OffsetAndEpoch, Vec<u8>)>,
     pub applied: Offset,
-    /// The epoch of which this life has been announced as leader.
+    /// The epoch that this incarnation leads, according to its last `ChangeRole` effect.
     pub leads: Option<LeaderEpoch>,
 }
 
@@ -68,7 +69,7 @@ impl Node {
             is_old,
             machine: None,
             disk: Disk::default(),
-            life: 0,
+            incarnation: 0,
             clock_rate,
             wall_offset: 0,
             paused_until: 0,
@@ -98,17 +99,17 @@ impl Node {
         let endpoint = VoterEndpoint {
             listener: LISTENER.into(),
             host: "localhost".into(),
-            port: PORTS + self.index as u16,
+            port: FIRST_PORT + self.index as u16,
         };
         Voter { key: self.key(), endpoints: vec![endpoint], kraft_versions: (0, 1) }
     }
 
-    /// Which node listens at a port.
+    /// Returns the index of the node that listens on `port`.
     pub fn at_port(port: u16) -> usize {
-        usize::from(port - PORTS)
+        usize::from(port - FIRST_PORT)
     }
 
-    /// The time on this node's clocks.
+    /// Returns the reading of this node's clocks at `true_time`.
     pub fn clock(&self, true_time: u64) -> Now {
         Now {
             wall: Timestamp(1_700_000_000_000 + true_time as i64 / 1_000_000 + self.wall_offset),
@@ -116,14 +117,14 @@ impl Node {
         }
     }
 
-    /// The true time at which this node's clock shows `deadline`.
+    /// Returns the true time at which this node's clock reaches `deadline`.
     pub fn true_time(&self, deadline: Monotonic) -> u64 {
         if deadline == Monotonic::NEVER { u64::MAX } else { (deadline.0 / self.clock_rate + 1) * 1000 }
     }
 
-    pub fn forget_life(&mut self) {
+    pub fn end_incarnation(&mut self) {
         self.machine = None;
-        self.life += 1;
+        self.incarnation += 1;
         self.is_syncing = false;
         self.persisted_at = 0;
         self.requests.clear();
@@ -134,7 +135,7 @@ impl Node {
         self.wake_at = u64::MAX;
     }
 
-    /// Whole batches from `from` on, up to a size.
+    /// Reads complete batches starting at `from`, up to `max_bytes` but at least one.
     pub fn read_records(&self, from: Offset, max_bytes: i32) -> Bytes {
         let mut bytes = Vec::new();
         for batch in self.disk.log.from(from) {

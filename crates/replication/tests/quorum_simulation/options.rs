@@ -1,4 +1,4 @@
-//! What a seed's world is like: who votes, how bad the network and the disks are, what breaks.
+//! The parameters of one seed: voters, network and disk behavior, and fault rates. Times are in nanoseconds.
 
 use super::random::Random;
 
@@ -7,32 +7,32 @@ pub const SECOND: u64 = 1000 * MS;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VoterKind {
-    /// kraft.version 0, voters in the configuration.
+    /// `kraft.version` 0, with static voters.
     Static,
-    /// The same, and it is upgraded to version 1 on the way.
+    /// Starts like `Static`, and is upgraded to version 1 during the run.
     StaticUpgraded,
-    /// kraft.version 1, voters in the log.
+    /// `kraft.version` 1, with the voters in the log.
     Dynamic,
 }
 
 #[derive(Clone, Debug)]
 pub struct Options {
     pub voter_kind: VoterKind,
-    /// Nodes that vote at the beginning.
+    /// Number of initial voters.
     pub voters: usize,
-    /// Nodes that may become voters, and do not vote at the beginning.
+    /// Number of controllers that start as observers.
     pub spare_controllers: usize,
-    /// Nodes that never vote.
+    /// Number of nodes that never vote.
     pub brokers: usize,
     pub auto_join: bool,
-    /// Messages go over the wire, in the versions that both ends know.
+    /// Whether messages are encoded and decoded in the highest version that both ends support.
     pub over_the_wire: bool,
-    /// Some static voters know old versions only: no pre-vote, no directories.
+    /// Whether some static voters support only old versions, without pre-vote and directory ids.
     pub old_versions: bool,
     pub delay_max: u64,
     pub lost_per_mille: u64,
-    pub doubled_per_mille: u64,
-    /// Some messages take this long.
+    pub duplicated_per_mille: u64,
+    /// Maximum extra delay of a straggling message.
     pub straggler_delay: u64,
     pub straggler_per_mille: u64,
     pub disk_latency_max: u64,
@@ -40,9 +40,9 @@ pub struct Options {
     pub fault_period: u64,
     pub snapshot_period: u64,
     pub voter_change_period: u64,
-    /// How long faults happen.
+    /// Duration of the fault phase.
     pub faults_until: u64,
-    /// A whole disk is lost now and then; its node comes back with another directory.
+    /// Whether disks are occasionally wiped. The node then returns with a new directory id.
     pub wipes: bool,
 }
 
@@ -55,7 +55,7 @@ impl Options {
             VoterKind::Dynamic,
             VoterKind::StaticUpgraded,
         ]);
-        let is_calm = random.chance(100);
+        let has_few_faults = random.chance(100);
         let voters = random.pick(&[1, 2, 3, 3, 3, 3, 4, 5, 5]);
         let is_dynamic = voter_kind != VoterKind::Static;
         let auto_join = is_dynamic && random.chance(400);
@@ -69,13 +69,17 @@ impl Options {
             over_the_wire,
             old_versions: over_the_wire && voter_kind == VoterKind::Static && random.chance(500),
             delay_max: random.pick(&[1, 5, 20, 100]) * MS,
-            lost_per_mille: if is_calm { 0 } else { random.pick(&[0, 0, 5, 20, 100, 300]) },
-            doubled_per_mille: random.pick(&[0, 10, 100]),
+            lost_per_mille: if has_few_faults { 0 } else { random.pick(&[0, 0, 5, 20, 100, 300]) },
+            duplicated_per_mille: random.pick(&[0, 10, 100]),
             straggler_delay: random.pick(&[200, 1000, 5000]) * MS,
             straggler_per_mille: random.pick(&[0, 5, 30, 100]),
             disk_latency_max: random.pick(&[1, 5, 50, 400]) * MS,
             append_period: random.pick(&[10, 30, 100, 400]) * MS,
-            fault_period: if is_calm { 20 * SECOND } else { random.pick(&[500, 1000, 2000, 4000]) * MS },
+            fault_period: if has_few_faults {
+                20 * SECOND
+            } else {
+                random.pick(&[500, 1000, 2000, 4000]) * MS
+            },
             snapshot_period: random.pick(&[500, 2000, 8000]) * MS,
             voter_change_period: random.pick(&[300, 1000, 3000]) * MS,
             faults_until: random.range(20, 40) * SECOND,
@@ -83,8 +87,8 @@ impl Options {
         }
     }
 
-    /// Three fixed voters on good machines in one room, and no faults.
-    pub fn quiet() -> Self {
+    /// Returns options for three static voters with a fast network, fast disks and no faults.
+    pub fn fault_free() -> Self {
         Self {
             voter_kind: VoterKind::Static,
             voters: 3,
@@ -95,7 +99,7 @@ impl Options {
             old_versions: false,
             delay_max: MS,
             lost_per_mille: 0,
-            doubled_per_mille: 0,
+            duplicated_per_mille: 0,
             straggler_delay: 0,
             straggler_per_mille: 0,
             disk_latency_max: 5 * MS,

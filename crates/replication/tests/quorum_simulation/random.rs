@@ -1,6 +1,6 @@
-//! The one source of chance of a simulation.
+//! The simulation's only source of randomness.
 
-/// A SplitMix64 generator.
+/// Wrapper around the shared seeded generator that adds sampling helpers.
 #[derive(Clone, Debug)]
 pub struct Random(u64);
 
@@ -17,7 +17,7 @@ impl Random {
         z ^ (z >> 31)
     }
 
-    /// A number in `low..high`.
+    /// Returns a number in `low..high`.
     pub fn range(&mut self, low: u64, high: u64) -> u64 {
         low + self.next_u64() % (high - low)
     }
@@ -26,7 +26,7 @@ impl Random {
         self.range(0, count as u64) as usize
     }
 
-    /// True in `per_mille` of 1000 cases.
+    /// Returns `true` with a probability of `per_mille` / 1000.
     pub fn chance(&mut self, per_mille: u64) -> bool {
         self.range(0, 1000) < per_mille
     }

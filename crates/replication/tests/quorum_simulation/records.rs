@@ -1,4 +1,4 @@
-//! What is appended, committed and snapshotted, and the rules that it must keep.
+//! Appends, commits and snapshots in the simulation, and their invariants.
 
 use std::rc::Rc;
 
@@ -32,7 +32,8 @@ impl World {
         }
     }
 
-    /// Appends a client's records at a node that takes itself for the leader. The offset of the last one.
+    /// Appends client records on a node that considers itself the leader. Returns the offset of the last
+    /// record.
     pub fn append_at_leader(&mut self) -> Option<Offset> {
         let awake = |node: &&Node| node.paused_until <= self.now && node.leads.is_some();
         let leaders: Vec<_> = self.nodes.iter().filter(awake).map(|node| node.index).collect();
@@ -58,7 +59,7 @@ impl World {
         }
         self.append_as_leader(index, &batch.build().into());
         let end = self.nodes[index].disk.log.end();
-        self.tell(index, Input::Tick);
+        self.deliver_input(index, Input::Tick);
         Some(end.plus(-1))
     }
 
@@ -74,7 +75,7 @@ impl World {
             self.checker.on_applied(id, batch, under);
         }
         if offset < self.nodes[index].applied {
-            self.checker.fail("the high watermark never goes back", format!("{offset} at {id}"));
+            self.checker.fail("the high watermark never decreases", format!("{offset} at {id}"));
         }
         if machine.is_leader() {
             self.check_majority(index, offset);
@@ -82,7 +83,7 @@ impl World {
         self.nodes[index].applied = offset;
     }
 
-    /// What a leader commits is on the disks of a majority of the voters.
+    /// Checks that a majority of the voters has synced what the leader commits.
     pub fn check_majority(&mut self, index: usize, offset: Offset) {
         let node = &self.nodes[index];
         let (Some(machine), last) = (&node.machine, offset.plus(-1)) else { return };
@@ -90,38 +91,39 @@ impl World {
         let voters = machine.membership().voters();
         let has_it = |voter: &&Voter| {
             let replica = &self.nodes[voter.key.id.0 as usize - 1];
-            // A disk that was lost since had it when it said so.
-            let is_lost = !voter.key.names(replica.key());
+            // A disk that has been wiped since had the record when the replica acknowledged it.
+            let is_lost = !voter.key.matches(replica.key());
             is_lost || replica.disk.has_durably(last, epoch)
         };
         let count = voters.voters().filter(has_it).count();
         if count <= voters.count() / 2 {
             let detail =
                 format!("{count} of {} voters have what {} commits: {last}", voters.count(), node.id());
-            self.checker.fail("what is committed is on a majority's disks", detail);
+            self.checker.fail("committed records are durable on a majority", detail);
         }
     }
 
-    pub fn everybody_has(&self, offset: Offset) -> bool {
+    pub fn all_replicas_committed(&self, offset: Offset) -> bool {
         let has = |node: &Node| {
             node.machine.as_ref().and_then(Quorum::high_watermark).is_some_and(|committed| committed > offset)
         };
         self.nodes.iter().all(has)
     }
 
-    /// A leader that was succeeded does not lead on for ever. Check-quorum takes one and a half fetch timeouts (3 s) of a
-    /// clock that may be slow by 15 %, after the last fetch that was under way.
+    /// Checks that a leader with a successor resigns in time. Check-quorum takes 1.5 fetch timeouts (3 s)
+    /// after the last in-flight fetch, on a clock that may be 15 % slow.
     pub fn check_deposed_leaders(&mut self) {
         let last = self.checker.last_epoch();
-        let Options { delay_max, straggler_delay, straggler_per_mille, doubled_per_mille, .. } = self.options;
-        let has_stragglers = straggler_per_mille + doubled_per_mille > 0;
-        let patience = 3800 * MS + delay_max + if has_stragglers { straggler_delay } else { 0 };
+        let Options { delay_max, straggler_delay, straggler_per_mille, duplicated_per_mille, .. } =
+            self.options;
+        let has_stragglers = straggler_per_mille + duplicated_per_mille > 0;
+        let timeout = 3800 * MS + delay_max + if has_stragglers { straggler_delay } else { 0 };
         for index in 0..self.nodes.len() {
             let node = &mut self.nodes[index];
             let leads = node.machine.as_ref().filter(|machine| machine.is_leader()).map(Quorum::epoch);
             if leads.is_none_or(|epoch| epoch == last) || node.paused_until > self.now {
                 node.deposed_at = self.now;
-            } else if self.now > node.deposed_at + patience {
+            } else if self.now > node.deposed_at + timeout {
                 let detail = self.describe(&self.nodes[index]);
                 self.checker.fail("a leader without a majority resigns", detail);
             }
@@ -155,10 +157,10 @@ impl World {
         }
         let size = snapshot.bytes.len() as u64;
         self.nodes[index].disk.snapshots.insert(name, snapshot);
-        self.tell(index, Input::SnapshotTaken { name, size });
+        self.deliver_input(index, Input::SnapshotTaken { name, size });
         if self.random.chance(700) {
             self.nodes[index].disk.drop_below(end);
-            self.tell(index, Input::LogStartAdvanced(end));
+            self.deliver_input(index, Input::LogStartAdvanced(end));
         }
     }
 
@@ -173,6 +175,9 @@ impl World {
         if is_readable {
             self.nodes[index].disk.snapshots.insert(name, snapshot.clone());
         }
-        self.tell(index, Input::SnapshotFetched { name, control: is_readable.then_some(snapshot.control) });
+        self.deliver_input(
+            index,
+            Input::SnapshotFetched { name, control: is_readable.then_some(snapshot.control) },
+        );
     }
 }

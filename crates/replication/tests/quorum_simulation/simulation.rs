@@ -1,14 +1,16 @@
-//! The quorum in a world that fails: many replicas on one thread, in virtual time, all of it from one seed.
+//! Deterministic simulation of the quorum under faults: many replicas on one thread, in virtual time, from
+//! one seed.
 //!
-//! Every seed makes a world of its own: voters that are fixed, change, or come to change; delays, losses, doubled and
-//! late messages, partitions; crashes that lose what was not synced, lost disks, slow disks; clocks that run apart, and
-//! pauses. After every step the rules of `checker` must hold; when the faults end, everybody must catch up in time.
+//! Each seed selects static, dynamic or upgraded voters, and a mix of faults: delayed, lost and duplicated
+//! messages, network partitions, crashes that lose unsynced data, lost and slow disks, clock drift and
+//! pauses. The invariants in `checker` must hold after every step. After the faults end, every replica must
+//! catch up within a time limit.
 
 mod checker;
 mod disk;
 mod faults;
 mod host;
-mod mail;
+mod messages;
 mod network;
 mod node;
 pub mod options;

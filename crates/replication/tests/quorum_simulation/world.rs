@@ -1,4 +1,4 @@
-//! The whole world of one seed: replicas, network, disks and time, on one thread.
+//! The state and event loop of one simulation run: replicas, network, disks and virtual time.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -16,18 +16,18 @@ use super::node::{LISTENER, Node};
 use super::options::{MS, Options, SECOND, VoterKind};
 use super::random::Random;
 
-/// Within this time after the last fault every replica has what a client appends then.
-pub const LIVENESS: u64 = 30 * SECOND;
-/// No world needs more events.
+/// Time after the last fault within which every replica must have committed a newly appended record.
+pub const LIVENESS_TIMEOUT: u64 = 30 * SECOND;
+/// Maximum number of events in one run. More indicates a busy loop.
 const EVENTS_MAX: u64 = 500_000;
-/// The same bug in all replicas; only the feature `planted-bugs` gives it a meaning.
+/// The bug to plant in all replicas. Requires the feature `planted-bugs`.
 pub type Planted = Option<ottla_replication::quorum::Bug>;
 
 #[derive(Debug)]
 pub enum Event {
     Request {
         from: usize,
-        life: u64,
+        incarnation: u64,
         to: usize,
         correlation_id: CorrelationId,
         request: Request,
@@ -35,29 +35,29 @@ pub enum Event {
     },
     Response {
         to: usize,
-        life: u64,
+        incarnation: u64,
         correlation_id: CorrelationId,
         result: Result<Response, RequestFailure>,
     },
     Persisted {
         node: usize,
-        life: u64,
+        incarnation: u64,
         state: ElectionState,
         sequence: u64,
     },
     Synced {
         node: usize,
-        life: u64,
+        incarnation: u64,
         sync: Sync,
     },
     SnapshotWritten {
         node: usize,
-        life: u64,
+        incarnation: u64,
         name: OffsetAndEpoch,
     },
     Wake {
         node: usize,
-        life: u64,
+        incarnation: u64,
     },
     Restart {
         node: usize,
@@ -70,7 +70,7 @@ pub enum Event {
     EndFaults,
 }
 
-/// What a seed came to.
+/// The result of one run.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Outcome {
     pub violation: Option<Violation>,
@@ -81,9 +81,9 @@ pub struct Outcome {
     pub committed: i64,
     pub faults: u64,
     pub voter_changes: u64,
-    /// From the end of the faults until every replica had what was appended then.
+    /// Time from the end of the faults until every replica had committed the probe record, in nanoseconds.
     pub recovery_time: u64,
-    /// Stands for everything that happened, in its order.
+    /// Hash of the times of all events, in order.
     pub trace: u64,
 }
 
@@ -105,8 +105,8 @@ pub struct World {
     pub voter_changes: u64,
     pub has_faults: bool,
     pub trace: u64,
-    /// Says on standard error what happens, from this time on.
-    pub loud_from: u64,
+    /// Virtual time from which inputs and effects are printed to standard error.
+    pub verbose_from: u64,
 }
 
 impl World {
@@ -152,7 +152,7 @@ impl World {
             voter_changes: 0,
             has_faults: true,
             trace: seed,
-            loud_from: u64::MAX,
+            verbose_from: u64::MAX,
             options,
         };
         if is_dynamic {
@@ -174,29 +174,30 @@ impl World {
         world
     }
 
-    /// A quiet world of three fixed voters, in which nothing happens by itself but what clients append.
-    pub fn quiet(seed: u64) -> Self {
-        let mut world = Self::with_options(seed, None, Options::quiet());
+    /// Creates a run with three static voters, client appends and no faults.
+    pub fn fault_free(seed: u64) -> Self {
+        let mut world = Self::with_options(seed, None, Options::fault_free());
         world.has_faults = false;
-        world.network.calm();
+        world.network.disable_faults();
         world
     }
 
-    /// Lives until the condition holds. The virtual time that it took; `None` if it takes longer than `most`.
-    pub fn run_until(&mut self, most: u64, holds: impl Fn(&Self) -> bool) -> Option<u64> {
+    /// Runs until the condition holds. Returns the virtual time that it took, or `None` if that exceeds
+    /// `timeout`.
+    pub fn run_until(&mut self, timeout: u64, holds: impl Fn(&Self) -> bool) -> Option<u64> {
         let start = self.now;
         while !holds(self) {
             let ((at, _), event) = self.events.pop_first()?;
-            if at > start + most || self.checker.violation.is_some() {
+            if at > start + timeout || self.checker.violation.is_some() {
                 return None;
             }
             self.now = at.max(self.now);
-            self.happen(event);
+            self.handle_event(event);
         }
         Some(self.now - start)
     }
 
-    /// Lives through the seed: faults first, then peace, in which everybody must catch up.
+    /// Runs the seed: a fault phase, then a fault-free phase in which every replica must catch up.
     pub fn run(mut self) -> Outcome {
         let mut recovery_time = 0;
         let mut probe = None;
@@ -206,11 +207,10 @@ impl World {
             self.now = at.max(self.now);
             self.events_count += 1;
             self.trace = (self.trace ^ at).wrapping_mul(0x0100_0000_01b3);
-            self.happen(event);
+            self.handle_event(event);
             if self.events_count > EVENTS_MAX {
                 let all: Vec<_> = self.nodes.iter().map(|node| self.describe(node)).collect();
-                self.checker
-                    .fail("the world does not run hot", format!("{}: {}", seconds(self.now), all.join("; ")));
+                self.checker.fail("no busy loop", format!("{}: {}", seconds(self.now), all.join("; ")));
             }
             if self.events_count.is_multiple_of(64) {
                 self.check_deposed_leaders();
@@ -222,11 +222,11 @@ impl World {
             if probe.is_none() {
                 probe = self.append_at_leader();
             }
-            if probe.is_some_and(|probe| self.everybody_has(probe)) {
+            if probe.is_some_and(|probe| self.all_replicas_committed(probe)) {
                 recovery_time = self.now - since;
                 break;
             }
-            if self.now > since + LIVENESS {
+            if self.now > since + LIVENESS_TIMEOUT {
                 let roles: Vec<_> = self.nodes.iter().map(|node| self.describe(node)).collect();
                 self.checker.fail("liveness", format!("probe {probe:?}: {}", roles.join("; ")));
             }
@@ -264,53 +264,55 @@ impl World {
         self.events.insert((self.now.saturating_add(delay), self.sequence), event);
     }
 
-    pub fn happen(&mut self, event: Event) {
+    pub fn handle_event(&mut self, event: Event) {
         match event {
-            Event::Request { from, life, to, correlation_id, request, version } => {
-                self.deliver_request((from, life), to, correlation_id, request, version);
+            Event::Request { from, incarnation, to, correlation_id, request, version } => {
+                self.deliver_request((from, incarnation), to, correlation_id, request, version);
             }
-            Event::Response { to, life, correlation_id, result } => {
-                let again = |result| Event::Response { to, life, correlation_id, result };
-                match self.awake(to, life) {
+            Event::Response { to, incarnation, correlation_id, result } => {
+                let again = |result| Event::Response { to, incarnation, correlation_id, result };
+                match self.awake(to, incarnation) {
                     Awake::Gone => {}
                     Awake::Later(delay) => self.at(delay, again(result)),
-                    Awake::Yes => self.tell(to, Input::Response { correlation_id, result }),
+                    Awake::Yes => self.deliver_input(to, Input::Response { correlation_id, result }),
                 }
             }
-            Event::Persisted { node, life, state, sequence } => {
-                if self.nodes[node].life == life {
+            Event::Persisted { node, incarnation, state, sequence } => {
+                if self.nodes[node].incarnation == incarnation {
                     let id = self.nodes[node].id();
                     if state.leader == Some(id) {
                         self.checker.on_durable_leader(id, state.epoch);
                     }
                     self.nodes[node].disk.election = Some(state.clone());
                 }
-                match self.awake(node, life) {
+                match self.awake(node, incarnation) {
                     Awake::Gone => {}
-                    Awake::Later(delay) => self.at(delay, Event::Persisted { node, life, state, sequence }),
-                    Awake::Yes => self.tell(node, Input::Persisted { sequence }),
+                    Awake::Later(delay) => {
+                        self.at(delay, Event::Persisted { node, incarnation, state, sequence })
+                    }
+                    Awake::Yes => self.deliver_input(node, Input::Persisted { sequence }),
                 }
             }
-            Event::Synced { node, life, sync } => match self.awake(node, life) {
+            Event::Synced { node, incarnation, sync } => match self.awake(node, incarnation) {
                 Awake::Gone => {}
-                Awake::Later(delay) => self.at(delay, Event::Synced { node, life, sync }),
+                Awake::Later(delay) => self.at(delay, Event::Synced { node, incarnation, sync }),
                 Awake::Yes => {
                     self.nodes[node].disk.end_sync(sync);
                     self.nodes[node].is_syncing = false;
-                    self.tell(node, Input::Synced(sync.point));
+                    self.deliver_input(node, Input::Synced(sync.point));
                 }
             },
-            Event::SnapshotWritten { node, life, name } => match self.awake(node, life) {
+            Event::SnapshotWritten { node, incarnation, name } => match self.awake(node, incarnation) {
                 Awake::Gone => {}
-                Awake::Later(delay) => self.at(delay, Event::SnapshotWritten { node, life, name }),
+                Awake::Later(delay) => self.at(delay, Event::SnapshotWritten { node, incarnation, name }),
                 Awake::Yes => self.snapshot_written(node, name),
             },
-            Event::Wake { node, life } => match self.awake(node, life) {
+            Event::Wake { node, incarnation } => match self.awake(node, incarnation) {
                 Awake::Gone => {}
-                Awake::Later(delay) => self.at(delay, Event::Wake { node, life }),
+                Awake::Later(delay) => self.at(delay, Event::Wake { node, incarnation }),
                 Awake::Yes => {
                     self.nodes[node].wake_at = u64::MAX;
-                    self.tell(node, Input::Tick);
+                    self.deliver_input(node, Input::Tick);
                 }
             },
             Event::Restart { node } => self.start(node),
@@ -328,9 +330,9 @@ impl World {
         }
     }
 
-    pub fn awake(&self, node: usize, life: u64) -> Awake {
+    pub fn awake(&self, node: usize, incarnation: u64) -> Awake {
         let node = &self.nodes[node];
-        if node.life != life || node.machine.is_none() {
+        if node.incarnation != incarnation || node.machine.is_none() {
             Awake::Gone
         } else if node.paused_until > self.now {
             Awake::Later(node.paused_until - self.now)
@@ -339,7 +341,7 @@ impl World {
         }
     }
 
-    /// A node begins a life.
+    /// Starts a new incarnation of a node, unless it is running.
     pub fn start(&mut self, index: usize) {
         if self.nodes[index].machine.is_some() {
             return;
@@ -368,10 +370,10 @@ impl World {
             },
         };
         let log = node.disk.log_state();
-        // A lost disk is replaced after the upgrade only, and then nobody gives its node the old configuration.
+        // A disk is replaced only after the upgrade, and its node then no longer gets the static voters.
         let static_voters = if node.has_lost_disk { VoterSet::default() } else { self.static_voters.clone() };
         let mut machine = Quorum::new(config, static_voters, node.disk.election.clone(), log, seed);
-        machine.know_controllers(controllers);
+        machine.add_known_controllers(controllers);
         for (offset, record) in node.disk.control_records() {
             machine.load_control(offset, &record);
         }
@@ -385,29 +387,29 @@ impl World {
         node.machine = Some(machine);
         node.deposed_at = self.now;
         node.paused_until = 0;
-        self.tell(index, Input::Start);
+        self.deliver_input(index, Input::Start);
     }
 
-    /// The node's process ends, and what it has not synced is lost.
+    /// Crashes a node, which loses its unsynced data.
     pub fn crash(&mut self, index: usize) {
-        let tells_peers = self.random.chance(500);
-        self.die(index, tells_peers);
+        let resets_connections = self.random.chance(500);
+        self.kill(index, resets_connections);
     }
 
-    /// With `tells_peers` the node's connections are reset, as when a process is killed; else its peers hear nothing, as
-    /// when the power fails.
-    pub fn die(&mut self, index: usize, tells_peers: bool) {
+    /// Stops a node. With `resets_connections` its peers see a connection reset, as when a process is killed.
+    /// Otherwise they see nothing, as in a power loss.
+    pub fn kill(&mut self, index: usize, resets_connections: bool) {
         if self.nodes[index].machine.is_none() {
             return;
         }
         let waiting: Vec<_> = self.nodes[index].requests.values().copied().collect();
-        for origin in waiting.into_iter().filter(|_| tells_peers) {
-            if let Some((from, life)) = origin.from {
-                self.refuse((from, life), index, origin.correlation_id);
+        for origin in waiting.into_iter().filter(|_| resets_connections) {
+            if let Some((from, incarnation)) = origin.from {
+                self.fail_connection((from, incarnation), index, origin.correlation_id);
             }
         }
         let node = &mut self.nodes[index];
-        node.forget_life();
+        node.end_incarnation();
         node.disk.crash(&mut self.random);
     }
 }
@@ -418,13 +420,13 @@ pub enum Awake {
     Gone,
 }
 
-/// Virtual time in seconds.
+/// Converts virtual nanoseconds to seconds.
 pub fn seconds(nanos: u64) -> f64 {
     Duration::from_nanos(nanos).as_secs_f64()
 }
 
-/// Lives through a seed. The error is the rule that was broken, or the assertion of a machine.
-pub fn live(seed: u64, planted: Planted) -> Result<Outcome, String> {
+/// Runs one seed. The error describes the violated invariant or the failed assertion.
+pub fn run_seed(seed: u64, planted: Planted) -> Result<Outcome, String> {
     let outcome = std::panic::catch_unwind(|| World::new(seed, planted).run());
     let text = |panic: Box<dyn std::any::Any + Send>| match panic.downcast::<String>() {
         Ok(text) => *text,
@@ -437,17 +439,17 @@ pub fn live(seed: u64, planted: Planted) -> Result<Outcome, String> {
     }
 }
 
-/// In a quiet world of three voters: from the death of the leader's process until its successor has committed records, in
-/// virtual nanoseconds.
+/// Kills the leader of three voters in a fault-free run. Returns the virtual nanoseconds until its successor
+/// has committed records.
 pub fn failover_gap(seed: u64) -> u64 {
-    let mut world = World::quiet(seed);
-    let settled = world.run_until(30 * SECOND, |world| world.checker.committed_end().0 > 100);
-    assert!(settled.is_some(), "seed {seed}: {:?}", world.checker.violation);
+    let mut world = World::fault_free(seed);
+    let warm_up = world.run_until(30 * SECOND, |world| world.checker.committed_end().0 > 100);
+    assert!(warm_up.is_some(), "seed {seed}: {:?}", world.checker.violation);
     let leader = world.nodes.iter().position(|node| node.leads.is_some()).unwrap();
     let (end, epoch) = (world.checker.committed_end(), world.checker.last_epoch());
-    world.die(leader, true);
-    let is_led_on =
+    world.kill(leader, true);
+    let has_failed_over =
         |world: &World| world.checker.last_epoch() > epoch && world.checker.committed_end().0 > end.0 + 3;
-    let gap = world.run_until(30 * SECOND, is_led_on);
+    let gap = world.run_until(30 * SECOND, has_failed_over);
     gap.unwrap_or_else(|| panic!("seed {seed}: {:?}", world.checker.violation))
 }

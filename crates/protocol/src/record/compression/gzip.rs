@@ -1,13 +1,13 @@
-//! Gzip as Java's `GZIPOutputStream` writes and `GZIPInputStream` reads it.
+//! Gzip, compatible with Java's `GZIPOutputStream` and `GZIPInputStream`.
 
 use super::{CHUNK_SIZE, Compression, CompressionError, StepError};
 use flate2::{Compress, Crc, Decompress, FlushCompress, FlushDecompress, Status};
 
-/// No flags, no time, "unknown" system: what Java 16 and later write.
+/// The header that Java 16 and later write: no flags, no modification time, unknown operating system.
 const HEADER: [u8; 10] = [0x1f, 0x8b, 8, 0, 0, 0, 0, 0, 0, 0xff];
 const TRAILER_SIZE: usize = 8;
-/// The shortest member is a header, an empty stream and a trailer. Fewer bytes than this (the stream's two counted out)
-/// behind a member are not looked at by Java.
+/// Size of a member's header and trailer in bytes. Java does not look for another member unless more bytes
+/// than this remain.
 const MEMBER_SIZE_MIN: usize = HEADER.len() + TRAILER_SIZE;
 
 const FLAG_HEADER_CRC: u8 = 0x02;
@@ -25,11 +25,11 @@ pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&HEADER);
     let mut deflate = Compress::new(level, false);
     loop {
-        let consumed = usize::try_from(deflate.total_in()).expect("no more than there is");
+        let consumed = usize::try_from(deflate.total_in()).expect("consumed bytes fit the input");
         out.reserve((bytes.len() - consumed) / 4 + 256);
         let status = deflate
             .compress_vec(&bytes[consumed..], out, FlushCompress::Finish)
-            .expect("deflate takes any bytes");
+            .expect("deflate accepts any input");
         if status == Status::StreamEnd {
             break;
         }
@@ -54,22 +54,23 @@ impl<'a> GzipReader<'a> {
         Ok(Self { input, inflate: Decompress::new(false), crc: Crc::new(), ended: false })
     }
 
-    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
         while !self.ended && out.len() == start {
-            out.reserve(room.min(CHUNK_SIZE));
+            out.reserve(remaining.min(CHUNK_SIZE));
             let consumed_before = self.inflate.total_in();
             let status = self
                 .inflate
                 .decompress_vec(self.input, out, FlushDecompress::None)
                 .map_err(|_| corrupt("the deflate stream is broken"))?;
-            let consumed =
-                usize::try_from(self.inflate.total_in() - consumed_before).expect("no more than there is");
+            let consumed = usize::try_from(self.inflate.total_in() - consumed_before)
+                .expect("consumed bytes fit the input");
             self.input = &self.input[consumed..];
             self.crc.update(&out[start..]);
             match status {
                 Status::StreamEnd => self.end_member()?,
-                // Neither input nor output moved although there is room for output: the input is cut.
+                // No input was consumed and no output produced although there is output space, so the input
+                // is truncated.
                 _ if consumed == 0 && out.len() == start => return Err(corrupt("the stream is cut").into()),
                 _ => {}
             }
@@ -84,7 +85,7 @@ impl<'a> GzipReader<'a> {
         if trailer[..] != expected {
             return Err(corrupt("the checksum differs"));
         }
-        // Behind a member Java looks for another one, and takes whatever else there is for rubbish.
+        // After a member Java looks for another one, and ignores anything else as trailing garbage.
         match skip_header(rest) {
             Ok(input) if rest.len() > MEMBER_SIZE_MIN => {
                 self.input = input;
@@ -97,26 +98,26 @@ impl<'a> GzipReader<'a> {
     }
 }
 
-/// What follows the member header at the beginning of `bytes`.
+/// Skips the member header at the start of `bytes` and returns the remainder.
 fn skip_header(bytes: &[u8]) -> Result<&[u8], CompressionError> {
-    const CUT: CompressionError = corrupt("the header is cut");
-    let (fixed, mut rest) = bytes.split_first_chunk::<10>().ok_or(CUT)?;
+    const TRUNCATED: CompressionError = corrupt("the header is cut");
+    let (fixed, mut rest) = bytes.split_first_chunk::<10>().ok_or(TRUNCATED)?;
     if fixed[..3] != HEADER[..3] {
         return Err(corrupt("it does not begin like gzip"));
     }
     let flags = fixed[3];
     if flags & FLAG_EXTRA != 0 {
-        let (size, after) = rest.split_first_chunk::<2>().ok_or(CUT)?;
-        rest = after.get(usize::from(u16::from_le_bytes(*size))..).ok_or(CUT)?;
+        let (size, after) = rest.split_first_chunk::<2>().ok_or(TRUNCATED)?;
+        rest = after.get(usize::from(u16::from_le_bytes(*size))..).ok_or(TRUNCATED)?;
     }
     for flag in [FLAG_NAME, FLAG_COMMENT] {
         if flags & flag != 0 {
-            let end = rest.iter().position(|&byte| byte == 0).ok_or(CUT)?;
+            let end = rest.iter().position(|&byte| byte == 0).ok_or(TRUNCATED)?;
             rest = &rest[end + 1..];
         }
     }
     if flags & FLAG_HEADER_CRC != 0 {
-        let (stored, after) = rest.split_first_chunk::<2>().ok_or(CUT)?;
+        let (stored, after) = rest.split_first_chunk::<2>().ok_or(TRUNCATED)?;
         let mut crc = Crc::new();
         crc.update(&bytes[..bytes.len() - rest.len()]);
         if u32::from(u16::from_le_bytes(*stored)) != crc.sum() & 0xffff {
@@ -147,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn every_optional_part_of_the_header_is_skipped() {
+    fn optional_header_fields_are_skipped() {
         let plain = member(b"text");
         let flags = FLAG_EXTRA | FLAG_NAME | FLAG_COMMENT | FLAG_HEADER_CRC;
         let mut header =
@@ -157,8 +158,8 @@ mod tests {
         header.extend_from_slice(&crc.sum().to_le_bytes()[..2]);
         let whole = [&header, &plain[HEADER.len()..]].concat();
         assert_eq!(read(&whole), Ok(b"text".to_vec()));
-        for cut in 0..header.len() {
-            assert_eq!(read(&header[..cut]), Err(corrupt("the header is cut")), "{cut}");
+        for end in 0..header.len() {
+            assert_eq!(read(&header[..end]), Err(corrupt("the header is cut")), "{end}");
         }
         let mut flipped = whole;
         flipped[header.len() - 1] ^= 1;
@@ -166,11 +167,11 @@ mod tests {
     }
 
     #[test]
-    fn members_follow_each_other_and_rubbish_ends_them() {
+    fn members_are_concatenated_and_trailing_garbage_is_ignored() {
         let joined = [member(b"one "), member(b""), member(b"two")].concat();
         assert_eq!(read(&joined), Ok(b"one two".to_vec()));
-        for rubbish in [&b"rubbish that is longer than a member"[..], b"\x1f", &HEADER, &[0; 18]] {
-            assert_eq!(read(&[&joined, rubbish].concat()), Ok(b"one two".to_vec()));
+        for garbage in [&b"garbage that is longer than a member"[..], b"\x1f", &HEADER, &[0; 18]] {
+            assert_eq!(read(&[&joined, garbage].concat()), Ok(b"one two".to_vec()));
         }
         assert_eq!(
             read(&[&joined, &HEADER[..], &[0xff; 9]].concat()),
@@ -179,7 +180,7 @@ mod tests {
     }
 
     #[test]
-    fn the_trailer_must_agree() {
+    fn corrupt_trailer_is_rejected() {
         let good = member(b"some text");
         for at in good.len() - TRAILER_SIZE..good.len() {
             let mut flipped = good.clone();

@@ -1,11 +1,12 @@
-//! The LZ4 frame format (v1), as Kafka's `Lz4BlockOutputStream` writes and its input stream reads it.
+//! The LZ4 frame format (v1), compatible with Kafka's `Lz4BlockOutputStream` and `Lz4BlockInputStream`.
 //!
 //! ```text
 //! u32 magic | flags | block size code << 4 | [u64 content size] | header checksum
 //! { u32 size (top bit: stored as it is) | block | [u32 block checksum] }* | u32 0 | [u32 content checksum]
 //! ```
 //!
-//! The frame is read here, and not by a library, because a library sizes its buffers by the header alone.
+//! This module parses the frame itself, because a library would size its buffers by the untrusted header
+//! alone.
 
 use super::xxh32::xxh32;
 use super::{Compression, CompressionError, StepError};
@@ -27,9 +28,9 @@ const VERSION: u8 = 0x40;
 const BLOCK_SIZE_CODE_64_KIB: u8 = 4;
 const BLOCK_SIZE: usize = block_size(BLOCK_SIZE_CODE_64_KIB);
 const STORED: u32 = 1 << 31;
-/// How far back a match may reach.
+/// Maximum distance of a match, in bytes.
 const WINDOW_SIZE: usize = 64 << 10;
-/// The best that LZ4 can do is 255 bytes a byte.
+/// Maximum compression ratio of LZ4.
 const RATIO_MAX: usize = 255;
 
 const fn block_size(code: u8) -> usize {
@@ -46,7 +47,7 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
         let start = out.len();
         out.resize(start + 4 + get_maximum_output_size(block.len()), 0);
         let size = compress_into_with_table(block, &mut out[start + 4..], &mut table)
-            .expect("room for the longest form");
+            .expect("buffer has the maximum compressed size");
         let word = if size < block.len() {
             out.truncate(start + 4 + size);
             u32::try_from(size).expect("a block is small")
@@ -60,11 +61,11 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
     out.extend_from_slice(&0u32.to_le_bytes());
 }
 
-/// What is done about the checksum of a frame's header.
+/// The handling of the frame header's checksum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum HeaderChecksum {
     Checked,
-    /// In magic 0, clients computed it over the wrong bytes.
+    /// For magic 0, where clients computed the checksum over the wrong bytes.
     Ignored,
 }
 
@@ -73,16 +74,16 @@ pub(super) struct Lz4Reader<'a> {
     input: &'a [u8],
     flags: u8,
     block_size_max: usize,
-    /// The last bytes produced, 64 KiB or more of them, kept only if blocks are linked.
+    /// The most recent output (64 KiB or more of it). Kept only if blocks are linked.
     window: Vec<u8>,
     ended: bool,
 }
 
 impl<'a> Lz4Reader<'a> {
     pub(super) fn new(bytes: &'a [u8], header_checksum: HeaderChecksum) -> Result<Self, CompressionError> {
-        const CUT: CompressionError = corrupt("the header is cut");
+        const TRUNCATED: CompressionError = corrupt("the header is cut");
         let rest = bytes.strip_prefix(&MAGIC).ok_or(corrupt("it does not begin like lz4"))?;
-        let &[flags, size, ..] = rest else { return Err(CUT) };
+        let &[flags, size, ..] = rest else { return Err(TRUNCATED) };
         if flags & VERSION_MASK != VERSION || flags & (FLAG_RESERVED | FLAG_DICTIONARY) != 0 {
             return Err(unsupported("a flag that no client of Kafka sets"));
         }
@@ -91,28 +92,28 @@ impl<'a> Lz4Reader<'a> {
             return Err(unsupported("a block size that is none"));
         }
         let descriptor_size = if flags & FLAG_CONTENT_SIZE == 0 { 2 } else { 10 };
-        let (descriptor, rest) = rest.split_at_checked(descriptor_size).ok_or(CUT)?;
-        let (&checksum, input) = rest.split_first().ok_or(CUT)?;
+        let (descriptor, rest) = rest.split_at_checked(descriptor_size).ok_or(TRUNCATED)?;
+        let (&checksum, input) = rest.split_first().ok_or(TRUNCATED)?;
         if header_checksum == HeaderChecksum::Checked && checksum != checksum_of(descriptor) {
             return Err(corrupt("the header's checksum differs"));
         }
         Ok(Self { input, flags, block_size_max: block_size(code), window: Vec::new(), ended: false })
     }
 
-    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
         while !self.ended && out.len() == start {
-            self.read_block(out, room)?;
+            self.read_block(out, remaining)?;
         }
         Ok(())
     }
 
-    fn read_block(&mut self, out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+    fn read_block(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let word = u32::from_le_bytes(*self.take::<4>()?);
         let size = (word & !STORED) as usize;
         if size == 0 {
-            // As in Kafka, a content checksum is read over, and so is whatever follows the frame: the batch's CRC has
-            // covered these bytes already.
+            // As in Kafka, the content checksum and any bytes after the frame are ignored: the batch CRC
+            // already covers them.
             if self.flags & FLAG_CONTENT_CHECKSUM != 0 {
                 self.take::<4>()?;
             }
@@ -129,12 +130,12 @@ impl<'a> Lz4Reader<'a> {
         }
         let start = out.len();
         if word & STORED != 0 {
-            if size > room {
-                return Err(StepError::NoRoom);
+            if size > remaining {
+                return Err(StepError::LimitExceeded);
             }
             out.extend_from_slice(block);
         } else {
-            self.decompress_block(block, out, room)?;
+            self.decompress_block(block, out, remaining)?;
         }
         if self.flags & FLAG_INDEPENDENT == 0 {
             self.keep_window(start, out);
@@ -142,23 +143,25 @@ impl<'a> Lz4Reader<'a> {
         Ok(())
     }
 
-    fn decompress_block(&self, block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+    fn decompress_block(&self, block: &[u8], out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
         let size_max = self.block_size_max.min(block.len().saturating_mul(RATIO_MAX));
-        out.resize(start + size_max.min(room), 0);
+        out.resize(start + size_max.min(remaining), 0);
         match decompress_into_with_dict(block, &mut out[start..], &self.window) {
             Ok(size) => {
                 out.truncate(start + size);
                 Ok(())
             }
-            Err(DecompressError::OutputTooSmall { .. }) if room < size_max => Err(StepError::NoRoom),
+            Err(DecompressError::OutputTooSmall { .. }) if remaining < size_max => {
+                Err(StepError::LimitExceeded)
+            }
             Err(_) => Err(corrupt("a block is broken").into()),
         }
     }
 
     fn keep_window(&mut self, start: usize, out: &[u8]) {
         self.window.extend_from_slice(&out[start.max(out.len().saturating_sub(WINDOW_SIZE))..]);
-        // Only now and then: a frame of a hundred thousand tiny blocks must not move 64 KiB for each.
+        // Trim only occasionally, so that a frame of 100,000 tiny blocks does not move 64 KiB for each one.
         if self.window.len() > 2 * WINDOW_SIZE {
             let surplus = self.window.len() - WINDOW_SIZE;
             self.window.drain(..surplus);
@@ -189,7 +192,7 @@ mod tests {
     use super::*;
     use crate::record::compression::decompress;
 
-    /// A frame of these flags and this size code with blocks as they are given.
+    /// Builds a frame from flags, a block size code and raw block bytes.
     fn frame(flags: u8, code: u8, blocks: &[u8]) -> Vec<u8> {
         let descriptor = [flags, code << 4];
         [&MAGIC[..], &descriptor, &[checksum_of(&descriptor)], blocks].concat()
@@ -204,7 +207,7 @@ mod tests {
     const END: [u8; 4] = [0; 4];
 
     #[test]
-    fn the_header_is_the_one_that_kafka_writes() {
+    fn frame_header_matches_kafka() {
         assert_eq!(compress_all(b""), [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82, 0, 0, 0, 0]);
         assert_eq!(read(&frame(INDEPENDENT, 4, &[&STORED_ABC[..], &END].concat())), Ok(b"abc".to_vec()));
     }
@@ -216,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn flags_and_sizes_that_no_client_sets_are_refused() {
+    fn unsupported_flags_and_block_sizes_are_rejected() {
         let blocks = [&STORED_ABC[..], &END].concat();
         for flags in [0x20, 0xa0, INDEPENDENT | FLAG_DICTIONARY, INDEPENDENT | FLAG_RESERVED] {
             assert_eq!(
@@ -248,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn a_block_takes_no_more_room_than_it_can_fill() {
+    fn block_allocation_is_bounded_by_compression_ratio() {
         let literal_a = [2, 0, 0, 0, 0x10, b'a'];
         let bytes = frame(INDEPENDENT, 7, &[&literal_a[..], &END].concat());
         let mut reader = Lz4Reader::new(&bytes, HeaderChecksum::Checked).unwrap();
@@ -259,8 +262,8 @@ mod tests {
     }
 
     #[test]
-    fn matches_reach_into_the_block_before_only_if_blocks_are_linked() {
-        // The second block copies four bytes from eight back, and ends with literals.
+    fn matches_reach_previous_block_only_if_blocks_are_linked() {
+        // The second block copies four bytes from a distance of eight, and ends with literals.
         let first = [8, 0, 0, 0x80, b'0', b'1', b'2', b'3', b'4', b'5', b'6', b'7'];
         let second = [9, 0, 0, 0, 0x00, 8, 0, 0x50, b'v', b'w', b'x', b'y', b'z'];
         let blocks = [&first[..], &second, &END].concat();

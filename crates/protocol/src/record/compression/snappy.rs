@@ -1,4 +1,4 @@
-//! Snappy in the framing of snappy-java: a header, then blocks, each behind its size.
+//! Snappy in the framing of snappy-java: a header followed by size-prefixed blocks.
 //!
 //! ```text
 //! 82 'S' 'N' 'A' 'P' 'P' 'Y' 00 | i32 version 1 | i32 least version of readers 1 | { i32 size, raw snappy block }*
@@ -9,9 +9,9 @@ use super::{Compression, CompressionError, StepError};
 const MAGIC: [u8; 8] = *b"\x82SNAPPY\0";
 const HEADER_SIZE: usize = MAGIC.len() + 8;
 const VERSION: i32 = 1;
-/// Uncompressed bytes of a block that snappy-java writes.
+/// Uncompressed size in bytes of the blocks that snappy-java writes.
 const BLOCK_SIZE: usize = 32 << 10;
-/// The best that snappy can do is a copy of 64 bytes in 3.
+/// Maximum compression ratio of snappy: a 3-byte copy produces 64 bytes.
 const RATIO_MAX: usize = 64 / 3 + 1;
 
 pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
@@ -22,7 +22,8 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
     for block in bytes.chunks(BLOCK_SIZE) {
         let start = out.len();
         out.resize(start + 4 + snap::raw::max_compress_len(block.len()), 0);
-        let size = encoder.compress(block, &mut out[start + 4..]).expect("room for the longest form");
+        let size =
+            encoder.compress(block, &mut out[start + 4..]).expect("buffer has the maximum compressed size");
         out[start..start + 4].copy_from_slice(&u32::try_from(size).expect("a block is small").to_be_bytes());
         out.truncate(start + 4 + size);
     }
@@ -30,9 +31,9 @@ pub(super) fn compress(bytes: &[u8], out: &mut Vec<u8>) {
 
 #[derive(Debug)]
 pub(super) enum SnappyReader<'a> {
-    /// What is left of a stream of blocks.
+    /// The unread part of a framed stream.
     Blocks(&'a [u8]),
-    /// One block without any framing, or nothing once it has been read.
+    /// A single unframed block. Empty once it has been read.
     Raw(&'a [u8]),
 }
 
@@ -47,11 +48,11 @@ impl<'a> SnappyReader<'a> {
         }
     }
 
-    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
         while out.len() == start {
             let Some(block) = self.next_block()? else { break };
-            decompress_block(block, out, room)?;
+            decompress_block(block, out, remaining)?;
         }
         Ok(())
     }
@@ -61,12 +62,12 @@ impl<'a> SnappyReader<'a> {
             Self::Raw([]) => Ok(None),
             Self::Raw(block) => Ok(Some(std::mem::take(block))),
             Self::Blocks(rest) => {
-                // Another stream may follow, beginning where a block's size would be. The first byte of its magic would
-                // make that size negative.
+                // A concatenated stream may start where a block size is expected. This is unambiguous,
+                // because the first byte of its magic would make the size negative.
                 while let Some(blocks) = skip_header(rest)? {
                     *rest = blocks;
                 }
-                // Fewer than four bytes are the end for snappy-java.
+                // snappy-java treats fewer than four remaining bytes as the end of the stream.
                 let Some((size, after)) = rest.split_first_chunk::<4>() else { return Ok(None) };
                 let size = usize::try_from(i32::from_be_bytes(*size))
                     .map_err(|_| corrupt("a block size is negative"))?;
@@ -78,13 +79,13 @@ impl<'a> SnappyReader<'a> {
     }
 }
 
-fn decompress_block(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+fn decompress_block(block: &[u8], out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
     let size = snap::raw::decompress_len(block).map_err(|_| corrupt("a block has no size"))?;
     if size > block.len().saturating_mul(RATIO_MAX) {
         return Err(corrupt("a block declares more than it can hold").into());
     }
-    if size > room {
-        return Err(StepError::NoRoom);
+    if size > remaining {
+        return Err(StepError::LimitExceeded);
     }
     let start = out.len();
     out.resize(start + size, 0);
@@ -95,12 +96,13 @@ fn decompress_block(block: &[u8], out: &mut Vec<u8>, room: usize) -> Result<(), 
     Ok(())
 }
 
-/// What follows the stream header at the beginning of `bytes`, or `None` if there is no such header.
+/// Skips the stream header at the start of `bytes` and returns the remainder, or `None` if there is no
+/// header.
 fn skip_header(bytes: &[u8]) -> Result<Option<&[u8]>, CompressionError> {
     if !bytes.starts_with(&MAGIC) {
         return Ok(None);
     }
-    // snappy-java takes any version in the header.
+    // snappy-java accepts any version in the header.
     bytes.get(HEADER_SIZE..).map(Some).ok_or(corrupt("the header is cut"))
 }
 
@@ -122,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn blocks_are_of_32_kib() {
+    fn blocks_are_32_kib() {
         let mut out = Vec::new();
         compress(&[b'a'; 70_000], &mut out);
         let mut rest = &out[HEADER_SIZE..];
@@ -140,7 +142,7 @@ mod tests {
         for size in [-1, i32::MIN, 5, i32::MAX] {
             assert!(read(&stream(&[&size.to_be_bytes()[..], b"abc"].concat())).is_err(), "{size}");
         }
-        // A raw block that claims 4 GiB, and one that claims more than its three bytes can hold.
+        // A raw block that declares 4 GiB, and one that declares more than its three bytes can encode.
         assert_eq!(
             read(&[0xff, 0xff, 0xff, 0xff, 0x0f, 0]),
             Err(corrupt("a block declares more than it can hold"))
@@ -151,14 +153,14 @@ mod tests {
     }
 
     #[test]
-    fn empty_blocks_are_no_end() {
+    fn empty_blocks_do_not_end_stream() {
         let block = [0, 0, 0, 5, 3, 8, b'a', b'b', b'c'];
         let empty = [0, 0, 0, 1, 0];
         assert_eq!(read(&stream(&[&empty[..], &block, &empty, &block].concat())), Ok(b"abcabc".to_vec()));
         assert_eq!(
             read(&stream(&[&block[..], b"\0\0"].concat())),
             Ok(b"abc".to_vec()),
-            "less than a size is the end"
+            "a partial size field ends the stream"
         );
     }
 }

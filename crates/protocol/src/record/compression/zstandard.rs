@@ -1,8 +1,9 @@
-//! Zstandard: plain frames, one behind the other.
+//! Zstandard: a sequence of plain frames.
 //!
-//! A decoder keeps a window as large as the frame's header asks for, up to 128 MiB (which is what the highest levels of
-//! Java's producer ask for, however little they compress). No match reaches behind the first byte, so that a window
-//! beyond the output's cap has no use: the header is handed to the decoder with the window cut to the cap.
+//! A decoder allocates the window size that the frame header declares, up to 128 MiB. The Java producer
+//! declares that much at its highest levels, however small the input. A match cannot reach before the start
+//! of the output, so a window larger than the output limit is useless. The header is therefore passed to the
+//! decoder with the window reduced to the limit.
 
 mod context;
 
@@ -11,16 +12,17 @@ use zstd::stream::raw::{Decoder, InBuffer, Operation, OutBuffer};
 
 const MAGIC: [u8; 4] = 0xfd2f_b528u32.to_le_bytes();
 const SKIPPABLE_MAGIC: u32 = 0x184d_2a50;
-/// Magic, frame descriptor and window descriptor.
+/// Size in bytes of the magic, the frame descriptor and the window descriptor.
 const HEAD_SIZE: usize = 6;
 const FLAG_SINGLE_SEGMENT: u8 = 0x20;
-/// The largest window that a decoder takes unless told otherwise, Java's included, in bytes.
+/// Maximum window size in bytes that a decoder accepts by default, including Java's.
 const WINDOW_SIZE_MAX: u64 = (1 << 27) + 1;
 const WINDOW_LOG_MIN: u32 = 10;
-/// Window of level 3, the default of Kafka's producers. A decoder that has had a larger one is not kept.
+/// Window size of level 3, the default of Kafka's producers. A decoder that used a larger window is not
+/// cached.
 const WINDOW_SIZE_KEPT: u64 = 2 << 20;
-/// Above this size in bytes, an input is compressed at [`LARGE_INPUT_LEVEL_MAX`] at most. The compressor's tables
-/// grow with the input, to 700 MB at the highest level.
+/// Above this size in bytes, an input is compressed at [`LARGE_INPUT_LEVEL_MAX`] at most. The compressor's
+/// tables grow with the input, to 700 MB at the highest level.
 const LARGE_INPUT_SIZE: usize = 4 << 20;
 const LARGE_INPUT_LEVEL_MAX: i32 = 9;
 
@@ -32,11 +34,11 @@ pub(super) fn compress(level: i32, bytes: &[u8], out: &mut Vec<u8>) {
 
 pub(super) struct ZstdReader<'a> {
     input: &'a [u8],
-    /// Beginning of the current frame, until the decoder has taken it.
+    /// The rewritten start of the current frame, until the decoder has consumed it.
     head: Vec<u8>,
-    /// There until the reader is dropped.
+    /// Always `Some` until the reader is dropped, unless allocating the decoder failed.
     decoder: Option<Decoder<'static>>,
-    /// Whether the decoder holds no more memory than one of the usual level.
+    /// Whether the decoder's window is at most [`WINDOW_SIZE_KEPT`], so that it can be cached.
     is_decoder_small: bool,
     in_frame: bool,
     limit: usize,
@@ -57,19 +59,19 @@ impl<'a> ZstdReader<'a> {
         Self { input: bytes, head: Vec::new(), decoder, is_decoder_small: true, in_frame: false, limit }
     }
 
-    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, room: usize) -> Result<(), StepError> {
+    pub(super) fn read_onto(&mut self, out: &mut Vec<u8>, remaining: usize) -> Result<(), StepError> {
         let start = out.len();
         while out.len() == start {
             if !self.in_frame && !self.begin_frame()? {
                 break;
             }
-            out.reserve(room.min(CHUNK_SIZE));
+            out.reserve(remaining.min(CHUNK_SIZE));
             self.step(out)?;
         }
         Ok(())
     }
 
-    /// Moves to the next frame that holds data; false if there is none.
+    /// Advances to the next data frame, past any skippable frames. Returns `false` at the end of the input.
     fn begin_frame(&mut self) -> Result<bool, StepError> {
         while let Some((magic, rest)) = self.input.split_first_chunk::<4>() {
             if u32::from_le_bytes(*magic) & !0x0f == SKIPPABLE_MAGIC {
@@ -88,16 +90,16 @@ impl<'a> ZstdReader<'a> {
         if self.input.is_empty() { Ok(false) } else { Err(corrupt("a frame is cut").into()) }
     }
 
-    /// Checks the window, and cuts it to what can be used.
+    /// Validates the window size, and reduces it to what the output limit can use.
     fn prepare_head(&mut self) -> Result<(), StepError> {
         let (head, rest) = self.input.split_first_chunk::<HEAD_SIZE>().ok_or(corrupt("a frame is cut"))?;
         let [.., descriptor, window] = *head;
         if descriptor & FLAG_SINGLE_SEGMENT != 0 {
             let size =
                 content_size(descriptor, &self.input[HEAD_SIZE - 1..]).ok_or(corrupt("a frame is cut"))?;
-            // The window is the content: there is nothing to cut.
+            // The window of a single-segment frame is its content size, so it cannot be reduced.
             self.is_decoder_small &= size <= WINDOW_SIZE_KEPT;
-            return if size > self.limit as u64 { Err(StepError::NoRoom) } else { Ok(()) };
+            return if size > self.limit as u64 { Err(StepError::LimitExceeded) } else { Ok(()) };
         }
         let base = 1u64 << (WINDOW_LOG_MIN + u32::from(window >> 3));
         if base + base / 8 * u64::from(window & 7) > WINDOW_SIZE_MAX {
@@ -154,7 +156,7 @@ impl Drop for ZstdReader<'_> {
     }
 }
 
-/// The content size of a single-segment frame. `rest` is what follows the descriptor.
+/// Returns the content size of a single-segment frame. `rest` holds the bytes after the descriptor.
 fn content_size(descriptor: u8, rest: &[u8]) -> Option<u64> {
     let dictionary_id_size = [0, 1, 2, 4][usize::from(descriptor & 3)];
     let rest = rest.get(dictionary_id_size..)?;
@@ -179,7 +181,7 @@ mod tests {
     use super::*;
     use crate::record::compression::decompress;
 
-    /// A frame of this descriptor, these header fields, and one last block of the bytes 1, 2, 3 as they are.
+    /// Builds a frame from a descriptor, header fields, and one final raw block with the bytes 1, 2, 3.
     fn frame(descriptor: u8, fields: &[u8]) -> Vec<u8> {
         [&MAGIC, &[descriptor][..], fields, &[0x19, 0, 0, 1, 2, 3]].concat()
     }
@@ -189,7 +191,7 @@ mod tests {
     }
 
     #[test]
-    fn a_window_up_to_128_mib_is_taken_and_cut_to_the_cap() {
+    fn window_up_to_128_mib_is_accepted_and_reduced_to_limit() {
         let window = |log: u8| frame(0, &[(log - 10) << 3]);
         for log in [10, 11, 21, 23, 27] {
             for limit in [3, 1 << 10, 1 << 20] {
@@ -217,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_content_size_beyond_the_cap_is_refused_at_once() {
+    fn content_size_above_limit_is_rejected_early() {
         let limit = 1 << 20;
         for size in [limit as u64 + 1, 1 << 40, u64::MAX] {
             let frame = frame(0xe0, &size.to_le_bytes());
@@ -229,18 +231,18 @@ mod tests {
     }
 
     #[test]
-    fn a_decoder_starts_afresh_after_a_stream_that_broke() {
+    fn cached_decoder_is_reset_after_corrupt_stream() {
         let good = frame(0x20, &[3]);
-        for cut in 0..good.len() {
-            let _ = read(&good[..cut], 3);
+        for end in 0..good.len() {
+            let _ = read(&good[..end], 3);
             assert_eq!(read(&good, 3), Ok(vec![1, 2, 3]));
         }
     }
 
     #[test]
-    fn bytes_behind_a_frame_must_be_frames() {
-        let rubbish = [frame(0x20, &[3]), vec![7; 5]].concat();
-        assert_eq!(read(&rubbish, 9), Err(corrupt("it does not begin like zstd")));
+    fn trailing_bytes_must_be_frames() {
+        let garbage = [frame(0x20, &[3]), vec![7; 5]].concat();
+        assert_eq!(read(&garbage, 9), Err(corrupt("it does not begin like zstd")));
         let skippable = [&SKIPPABLE_MAGIC.to_le_bytes(), &u32::MAX.to_le_bytes(), &[0; 9][..]].concat();
         assert_eq!(read(&skippable, 9), Err(corrupt("a frame is cut")));
     }

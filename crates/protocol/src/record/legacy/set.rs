@@ -1,4 +1,4 @@
-//! The records of an old message: itself, or those of the compressed set that it wraps.
+//! The records of a legacy message: the message itself, or the inner messages of a compressed set.
 
 use super::{LegacyHeader, LegacyView};
 use crate::record::batch::BatchError;
@@ -7,10 +7,10 @@ use crate::record::header::TimestampType;
 use crate::time::Timestamp;
 use crate::types::Offset;
 
-/// An old message whose inside cannot be read.
+/// Error for a legacy message whose contents cannot be decoded.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LegacyError {
-    /// Key or value end beyond the message.
+    /// The key or value extends beyond the message.
     #[error("key or value end beyond the message")]
     FieldTooLong,
     /// A compressed set without a value.
@@ -22,21 +22,21 @@ pub enum LegacyError {
     /// A compressed set inside a compressed set.
     #[error("a compressed set holds a compressed set")]
     Nested,
-    /// Zstd came with magic 2.
+    /// Zstd requires magic 2.
     #[error("a message of magic {magic} is compressed with zstd")]
     Zstd {
         /// 0 or 1.
         magic: i8,
     },
-    /// The set's offset is below the last offset inside.
+    /// The wrapper's offset is below the last inner offset.
     #[error("offset {outer} of a compressed set is below the last offset {inner} inside")]
     Offset {
-        /// Offset of the set.
+        /// Offset of the wrapper message.
         outer: Offset,
-        /// Offset of its last message, as it stands there.
+        /// Offset stored in the last inner message.
         inner: Offset,
     },
-    /// What is inside is no message of magic 0 or 1.
+    /// An inner message is not a valid message of magic 0 or 1.
     #[error(transparent)]
     NotAMessage(#[from] BatchError),
     /// The set cannot be decompressed.
@@ -47,9 +47,9 @@ pub enum LegacyError {
 /// A record of magic 0 or 1. It has no headers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LegacyRecord<'a> {
-    /// Its offset.
+    /// The absolute offset.
     pub offset: Offset,
-    /// Its timestamp; `NONE` in magic 0.
+    /// The timestamp, or `NONE` for magic 0.
     pub timestamp: Timestamp,
     /// The key, or null.
     pub key: Option<&'a [u8]>,
@@ -57,13 +57,13 @@ pub struct LegacyRecord<'a> {
     pub value: Option<&'a [u8]>,
 }
 
-/// The records of an old message.
+/// The records of a legacy message.
 #[derive(Clone, Debug)]
 pub struct LegacyRecords<'a> {
     source: Source<'a>,
-    /// What is added to the offsets inside: they count from 0 in magic 1.
+    /// The value added to inner offsets, which are relative in magic 1.
     offset_base: i64,
-    /// The one timestamp of all records, if the broker gave it.
+    /// The timestamp of all records under `LogAppendTime`.
     log_append_time: Option<Timestamp>,
 }
 
@@ -103,14 +103,14 @@ impl<'a> LegacyRecords<'a> {
         Ok(Self { source: Source::Set(bytes), offset_base, log_append_time })
     }
 
-    /// The records, in order.
+    /// Iterates over the records in order.
     pub fn iter(&self) -> impl Iterator<Item = LegacyRecord<'_>> {
         let mut rest = match &self.source {
             Source::Single(view) => view.bytes(),
             Source::Set(bytes) => bytes,
         };
         std::iter::from_fn(move || {
-            // The rest of a message that is cut at the end of the set is no record.
+            // A truncated message at the end of the set is ignored.
             let view = LegacyView::first_of(rest).ok()?;
             rest = &rest[view.bytes().len()..];
             let [key, value] = view.key_and_value().ok()?;
@@ -128,20 +128,20 @@ impl<'a> LegacyRecords<'a> {
         })
     }
 
-    /// Offset of the first record.
+    /// Returns the offset of the first record.
     #[must_use]
     pub fn base_offset(&self) -> Offset {
         self.iter().next().map_or(Offset::UNKNOWN, |record| record.offset)
     }
 }
 
-/// Checks every whole message of a decompressed set, and returns the header of the last one.
+/// Validates every complete message of a decompressed set, and returns the header of the last one.
 fn check_set(mut rest: &[u8]) -> Result<Option<LegacyHeader>, LegacyError> {
     let mut last = None;
     while !rest.is_empty() {
         let view = match LegacyView::first_of(rest) {
             Ok(view) => view,
-            // Kafka takes a cut message at the end for the end.
+            // Kafka treats a truncated last message as the end of the set.
             Err(BatchError::Incomplete { .. }) => break,
             Err(error) => return Err(error.into()),
         };

@@ -1,4 +1,4 @@
-//! Why a batch is refused, and with which code.
+//! Validation errors and their Kafka error codes.
 
 use crate::error::ErrorCode;
 use crate::record::batch::{BatchError, CrcMismatch};
@@ -7,28 +7,28 @@ use crate::record::compression::CompressionError;
 use crate::record::records::RecordError;
 use crate::types::Offset;
 
-/// A record on account of which its batch is refused (`RecordErrors` of the Produce response).
+/// A record that caused its batch to be rejected (`RecordErrors` in the Produce response).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RejectedRecord {
     /// Index of the record in the batch (`BatchIndex`).
     pub batch_index: i32,
-    /// What is wrong, for people (`BatchIndexErrorMessage`).
+    /// Human-readable reason (`BatchIndexErrorMessage`).
     pub message: String,
 }
 
-/// Why a batch is refused. Nothing of it may be appended.
+/// The reason for rejecting a batch. No part of a rejected batch may be appended.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ValidationError {
-    /// There is no whole batch.
+    /// There is no complete batch.
     #[error("there is no whole batch for the partition")]
     NoBatch,
     /// There is a second batch.
     #[error("there is more than one batch for the partition")]
     MoreThanOneBatch,
-    /// The bytes are no batch, or one of an old magic.
+    /// The bytes are not a batch, or use a legacy magic.
     #[error(transparent)]
     NotABatch(#[from] BatchError),
-    /// The codec is newer than the request.
+    /// The request version predates zstd support.
     #[error("zstd in a Produce of version {produce_version}, before 7")]
     ZstdNotAllowed {
         /// Version of the request.
@@ -48,10 +48,10 @@ pub enum ValidationError {
         /// `max.message.bytes`.
         size_max: usize,
     },
-    /// The bytes are not those over which the CRC was computed.
+    /// The CRC does not match.
     #[error(transparent)]
     Crc(#[from] CrcMismatch),
-    /// Count and offsets contradict each other, or there is no record.
+    /// The record count does not match the offset range, or the batch is empty.
     #[error("{record_count} records do not fill the offsets 0 to {last_offset_delta}")]
     OffsetRange {
         /// Last offset delta in the header.
@@ -59,7 +59,7 @@ pub enum ValidationError {
         /// Record count in the header.
         record_count: i32,
     },
-    /// Control records are not a client's to write.
+    /// A client sent control records.
     #[error("a client must not write control records")]
     ControlBatch,
     /// An idempotent producer's batch without a sequence.
@@ -71,23 +71,23 @@ pub enum ValidationError {
     /// The records cannot be decompressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
-    /// The records are broken, fewer or more than the header says.
+    /// A record is malformed, or the number of records differs from the header's count.
     #[error(transparent)]
     Malformed(RecordError),
-    /// Records that the topic does not allow.
+    /// Some records violate the topic's config.
     #[error("{count} records are refused, the first because: {}", .rejected[0].message)]
     Records {
-        /// `INVALID_TIMESTAMP` if a timestamp of any is at fault, else `INVALID_RECORD`.
+        /// `INVALID_TIMESTAMP` if any record has an invalid timestamp, otherwise `INVALID_RECORD`.
         error: ErrorCode,
-        /// How many.
+        /// Total number of rejected records.
         count: usize,
-        /// The first of them, one at least.
+        /// The first rejected records. Never empty.
         rejected: Vec<RejectedRecord>,
     },
-    /// The header cannot be written anew.
+    /// The batch cannot be rebuilt because its header fields are inconsistent.
     #[error("the batch cannot be written anew: {0}")]
     Options(#[from] BatchOptionsError),
-    /// The records cannot be written anew.
+    /// A record cannot be appended to the rebuilt batch.
     #[error("a record cannot be written anew: {0}")]
     Rebuild(#[from] AppendRecordError),
 }
@@ -102,7 +102,7 @@ impl From<RecordError> for ValidationError {
 }
 
 impl ValidationError {
-    /// The records that the response names.
+    /// Returns the rejected records to report in the response.
     #[must_use]
     pub fn rejected_records(&self) -> &[RejectedRecord] {
         match self {
@@ -112,7 +112,8 @@ impl ValidationError {
     }
 }
 
-/// What the client is told. `UNKNOWN_SERVER_ERROR` is Kafka's answer where its code throws what it did not foresee.
+/// Maps the error to the code sent to the client. Kafka returns `UNKNOWN_SERVER_ERROR` where it throws an
+/// unexpected exception.
 impl From<&ValidationError> for ErrorCode {
     fn from(error: &ValidationError) -> Self {
         match error {

@@ -1,4 +1,4 @@
-//! Writes the records of a batch anew, in the topic's codec and with offsets that have no gaps.
+//! Re-encoding of a batch in the topic's codec, with consecutive offsets.
 
 use super::{TargetCompression, ValidBatch, ValidationError, ValidationPolicy, check_size};
 use crate::record::builder::{BatchBuilder, BatchOptions};
@@ -9,10 +9,12 @@ use crate::time::Timestamp;
 use crate::types::Offset;
 use std::borrow::Cow;
 
-/// The same batch in the topic's codec, with base offset 0 and offset deltas 0, 1, 2 and so on.
+/// Re-encodes `batch` in the topic's codec, with base offset 0 and consecutive offset deltas.
 ///
-/// Decompresses and compresses the whole batch: for a worker, not for a thread that others wait for. Errors: a result
-/// larger than the topic allows, or a timestamp that cannot be written.
+/// This decompresses and compresses the whole batch, so run it in a job pool, not on a latency-sensitive
+/// thread.
+///
+/// Errors: the result is larger than the topic allows, or a timestamp cannot be encoded.
 /// Source: Kafka `LogValidator.buildRecordsAndAssignOffsets`.
 pub fn rebuild(
     batch: &ValidBatch<'_>,

@@ -1,4 +1,4 @@
-//! What a topic asks of each record: a key, a timestamp in range.
+//! Per-record validation: keys on compacted topics, and timestamp ranges.
 
 use super::{RejectedRecord, ValidationError, ValidationPolicy};
 use crate::error::ErrorCode;
@@ -8,30 +8,30 @@ use crate::record::scan::{RecordShape, scan_records};
 use crate::time::Timestamp;
 use std::ops::RangeInclusive;
 
-/// What the walk over the records found out.
-pub(super) struct Findings {
+/// Summary of a scan over the records of a batch.
+pub(super) struct RecordsSummary {
     /// Largest timestamp, or `NONE`.
     pub(super) max_timestamp: Timestamp,
-    /// Offset delta of the first record that has it.
+    /// Offset delta of the first record with the largest timestamp.
     pub(super) offset_delta_of_max_timestamp: i32,
     /// Whether the offset deltas are 0, 1, 2 and so on.
     pub(super) offsets_are_sequential: bool,
 }
 
-/// So many rejected records are named. Kafka names all of them, which lets a request of small records have a response
-/// many times its size.
+/// Maximum number of rejected records that are reported. Kafka reports all of them, so a request with small
+/// records can cause a response many times its size.
 const REJECTED_RECORDS_MAX: usize = 1_000;
 
-/// Reads every record, and holds it against the policy. About 10 ns a record if it is not compressed.
+/// Checks every record against `policy`. Takes about 10 ns per uncompressed record.
 pub(super) fn check_records(
     batch: &BatchView<'_>,
     policy: &ValidationPolicy,
     now: Timestamp,
-) -> Result<Findings, ValidationError> {
+) -> Result<RecordsSummary, ValidationError> {
     let header = batch.header();
     let shared_timestamp = header.log_append_time();
     let base_timestamp = header.base_timestamp.0;
-    let plainly_good = plainly_good_timestamps(header, policy, now);
+    let fast_range = certainly_valid_timestamps(header, policy, now);
     let mut max_timestamp = Timestamp::NONE;
     let mut offset_delta_of_max_timestamp = header.last_offset_delta;
     let mut offsets_are_sequential = true;
@@ -39,9 +39,11 @@ pub(super) fn check_records(
     scan_records(header, batch.records_bytes(), policy.decompressed_size_max, |index, record| {
         let own_timestamp = Timestamp(base_timestamp.wrapping_add(record.timestamp_delta));
         let timestamp = shared_timestamp.unwrap_or(own_timestamp);
-        let is_plainly_good = plainly_good.contains(&timestamp.0) && (record.has_key || !policy.compacted);
-        if !is_plainly_good && let Some(flaw) = flaw_of(header, &record, timestamp, policy, now) {
-            rejections.add(index, flaw, timestamp, policy, now);
+        let is_certainly_valid = fast_range.contains(&timestamp.0) && (record.has_key || !policy.compacted);
+        if !is_certainly_valid
+            && let Some(violation) = find_violation(header, &record, timestamp, policy, now)
+        {
+            rejections.add(index, violation, timestamp, policy, now);
         }
         if timestamp > max_timestamp {
             max_timestamp = timestamp;
@@ -50,10 +52,10 @@ pub(super) fn check_records(
         offsets_are_sequential &= record.offset_delta == index;
     })?;
     rejections.into_result()?;
-    Ok(Findings { max_timestamp, offset_delta_of_max_timestamp, offsets_are_sequential })
+    Ok(RecordsSummary { max_timestamp, offset_delta_of_max_timestamp, offsets_are_sequential })
 }
 
-/// Whether a `CreateTime` is too old or too new. Differences wrap, as in Kafka.
+/// Returns `true` if a `CreateTime` is too old or too new. Differences wrap, as in Kafka.
 pub(super) fn timestamp_is_out_of_range(
     timestamp: Timestamp,
     policy: &ValidationPolicy,
@@ -63,15 +65,16 @@ pub(super) fn timestamp_is_out_of_range(
     age > policy.timestamp_before_max_ms || age.wrapping_neg() > policy.timestamp_after_max_ms
 }
 
-/// Timestamps, in ms, that need no closer look: two comparisons instead of the rules. Maybe none.
-fn plainly_good_timestamps(
+/// Returns a range of timestamps, in milliseconds, that are certainly valid, so that most records need only
+/// two comparisons. The range may be empty.
+fn certainly_valid_timestamps(
     header: &BatchHeader,
     policy: &ValidationPolicy,
     now: Timestamp,
 ) -> RangeInclusive<i64> {
     match (policy.timestamp_type, header.attributes.timestamp_type()) {
         (TimestampType::LogAppendTime, TimestampType::CreateTime) => i64::MIN..=i64::MAX,
-        // From 0 on, no difference to the present wraps.
+        // For non-negative timestamps, the difference to `now` cannot wrap.
         (TimestampType::CreateTime, _) if now.0 >= 0 => {
             let oldest = now.0.saturating_sub(policy.timestamp_before_max_ms).max(0);
             oldest..=now.0.saturating_add(policy.timestamp_after_max_ms)
@@ -80,32 +83,34 @@ fn plainly_good_timestamps(
     }
 }
 
-/// What a topic may have against a record.
+/// A violation of the topic's config by one record.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum RecordFlaw {
+enum RecordViolation {
     NoKey,
     TimestampOutOfRange,
     LogAppendTime,
 }
 
-/// The rules in Kafka's order: the first one that is broken counts.
-fn flaw_of(
+/// Applies the rules in Kafka's order and returns the first violation.
+fn find_violation(
     header: &BatchHeader,
     record: &RecordShape,
     timestamp: Timestamp,
     policy: &ValidationPolicy,
     now: Timestamp,
-) -> Option<RecordFlaw> {
+) -> Option<RecordViolation> {
     if policy.compacted && !record.has_key {
-        return Some(RecordFlaw::NoKey);
+        return Some(RecordViolation::NoKey);
     }
     if policy.timestamp_type == TimestampType::CreateTime && timestamp != Timestamp::NONE {
-        return timestamp_is_out_of_range(timestamp, policy, now).then_some(RecordFlaw::TimestampOutOfRange);
+        return timestamp_is_out_of_range(timestamp, policy, now)
+            .then_some(RecordViolation::TimestampOutOfRange);
     }
-    (header.attributes.timestamp_type() == TimestampType::LogAppendTime).then_some(RecordFlaw::LogAppendTime)
+    (header.attributes.timestamp_type() == TimestampType::LogAppendTime)
+        .then_some(RecordViolation::LogAppendTime)
 }
 
-impl RecordFlaw {
+impl RecordViolation {
     fn message(self, timestamp: Timestamp, policy: &ValidationPolicy, now: Timestamp) -> String {
         match self {
             Self::NoKey => "a record of a compacted topic must have a key".to_owned(),
@@ -119,7 +124,7 @@ impl RecordFlaw {
     }
 }
 
-/// The records that are rejected so far.
+/// The records rejected so far.
 #[derive(Default)]
 struct Rejections {
     count: usize,
@@ -132,15 +137,15 @@ impl Rejections {
     fn add(
         &mut self,
         index: i32,
-        flaw: RecordFlaw,
+        violation: RecordViolation,
         timestamp: Timestamp,
         policy: &ValidationPolicy,
         now: Timestamp,
     ) {
         self.count += 1;
-        self.any_timestamp |= flaw != RecordFlaw::NoKey;
+        self.any_timestamp |= violation != RecordViolation::NoKey;
         if self.first.len() < REJECTED_RECORDS_MAX {
-            let message = flaw.message(timestamp, policy, now);
+            let message = violation.message(timestamp, policy, now);
             self.first.push(RejectedRecord { batch_index: index, message });
         }
     }
@@ -149,7 +154,7 @@ impl Rejections {
         if self.count == 0 {
             return Ok(());
         }
-        // One bad timestamp decides for the batch.
+        // One invalid timestamp determines the error code for the whole batch.
         let error = if self.any_timestamp { ErrorCode::INVALID_TIMESTAMP } else { ErrorCode::INVALID_RECORD };
         Err(ValidationError::Records { error, count: self.count, rejected: self.first })
     }

@@ -1,4 +1,4 @@
-//! Is what came for a partition exactly one batch?
+//! The check that a Produce request holds exactly one batch for a partition.
 
 use super::ValidationError;
 use crate::record::batch::{BatchError, BatchView};
@@ -9,8 +9,8 @@ use crate::record::legacy::RECORD_OVERHEAD_V0;
 /// First version of Produce that may carry zstd.
 const PRODUCE_VERSION_ZSTD: i16 = 7;
 
-/// The one batch of magic 2 that a Produce of this version may carry for a partition. An incomplete batch behind it is
-/// ignored, as in Kafka.
+/// Returns the single magic 2 batch in a partition's Produce data. As in Kafka, an incomplete batch after it
+/// is ignored.
 ///
 /// Source: Kafka `ProduceRequest.validateRecords`, `ByteBufferLogInputStream`, `UnifiedLog.trimInvalidBytes`.
 pub fn single_batch(bytes: &[u8], produce_version: i16) -> Result<BatchView<'_>, ValidationError> {
@@ -32,11 +32,11 @@ pub fn single_batch(bytes: &[u8], produce_version: i16) -> Result<BatchView<'_>,
     Ok(batch)
 }
 
-/// Size of the batch at the beginning of `bytes`, of any magic; `None` if it is not whole.
+/// Returns the size of the batch (of any magic) at the start of `bytes`, or `None` if it is incomplete.
 fn whole_batch_size(bytes: &[u8]) -> Result<Option<usize>, BatchError> {
     if let Some(length) = bytes.get(LOG_OVERHEAD - 4..).and_then(|length| length.first_chunk()) {
         let length = i32::from_be_bytes(*length);
-        // A length that no format allows is found before it is clear which format it would be.
+        // A length that is too small for every format is rejected before the magic is read.
         if length < RECORD_OVERHEAD_V0 as i32 {
             return Err(BatchError::LengthTooSmall { length, minimum: RECORD_OVERHEAD_V0 });
         }

@@ -1,4 +1,4 @@
-//! The rules of Produce, one by one, and Kafka's own answers to batches of every kind.
+//! Tests of each Produce validation rule.
 
 use super::*;
 use crate::error::ErrorCode;
@@ -42,12 +42,12 @@ fn batch_at(options: BatchOptions, timestamps: &[i64]) -> Vec<u8> {
     builder.build()
 }
 
-/// Two records of the present.
+/// Builds a batch of two records with current timestamps.
 fn batch(options: BatchOptions) -> Vec<u8> {
     batch_at(options, &[NOW.0 - 5, NOW.0 - 7])
 }
 
-/// The same batch with another header, under a good CRC.
+/// Returns the batch with a modified header and a valid CRC.
 fn with_header(bytes: &[u8], change: impl FnOnce(&mut BatchHeader)) -> Vec<u8> {
     let view = BatchView::first_of(bytes).unwrap();
     let mut header = *view.header();
@@ -61,14 +61,14 @@ fn check<'a>(bytes: &'a [u8], policy: &ValidationPolicy) -> Result<ValidBatch<'a
 }
 
 #[track_caller]
-fn refused(bytes: &[u8], policy: &ValidationPolicy, code: ErrorCode) -> ValidationError {
-    let error = check(bytes, policy).expect_err("it is refused");
+fn rejected(bytes: &[u8], policy: &ValidationPolicy, code: ErrorCode) -> ValidationError {
+    let error = check(bytes, policy).expect_err("the batch must be rejected");
     assert_eq!(ErrorCode::from(&error), code, "{error}");
     error
 }
 
 #[test]
-fn a_good_batch_is_appended_as_it_came() {
+fn valid_batch_is_unchanged() {
     for compression in Compression::ALL {
         for depth in [ValidationDepth::Thorough, ValidationDepth::HeaderOnly] {
             let bytes = batch(BatchOptions { compression, ..PRODUCER });
@@ -87,7 +87,7 @@ fn a_good_batch_is_appended_as_it_came() {
 }
 
 #[test]
-fn one_batch_of_magic_2_is_asked_for() {
+fn exactly_one_magic_2_batch_is_required() {
     let bytes = batch(PRODUCER);
     assert_eq!(single_batch(&[], 12), Err(ValidationError::NoBatch));
     assert_eq!(single_batch(&bytes[..bytes.len() - 1], 12), Err(ValidationError::NoBatch));
@@ -96,18 +96,18 @@ fn one_batch_of_magic_2_is_asked_for() {
     assert_eq!(
         single_batch(&[&bytes, &bytes[..50]].concat(), 12),
         Ok(whole),
-        "a cut batch behind it is ignored"
+        "a truncated trailing batch is ignored"
     );
 
     let mut old = bytes.clone();
     old[16] = 1;
-    refused(&old, &POLICY, ErrorCode::INVALID_RECORD);
+    rejected(&old, &POLICY, ErrorCode::INVALID_RECORD);
     old[16] = 7;
-    let unknown = refused(&old, &POLICY, ErrorCode::CORRUPT_MESSAGE);
+    let unknown = rejected(&old, &POLICY, ErrorCode::CORRUPT_MESSAGE);
     assert_eq!(unknown, ValidationError::NotABatch(BatchError::UnknownMagic { magic: 7 }));
     let mut short = bytes;
     short[8..12].copy_from_slice(&[0; 4]);
-    refused(&short, &POLICY, ErrorCode::CORRUPT_MESSAGE);
+    rejected(&short, &POLICY, ErrorCode::CORRUPT_MESSAGE);
 }
 
 #[test]
@@ -119,37 +119,37 @@ fn zstd_needs_produce_7() {
 }
 
 #[test]
-fn headers_that_contradict_themselves_are_refused() {
+fn inconsistent_headers_are_rejected() {
     let bytes = batch(PRODUCER);
-    let refused_with =
-        |code, change: &dyn Fn(&mut BatchHeader)| refused(&with_header(&bytes, change), &POLICY, code);
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.base_offset = Offset(1));
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.record_count = 0);
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.record_count = 3);
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.last_offset_delta = i32::MAX);
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.last_offset_delta = -1);
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.attributes = header.attributes.with_control());
-    refused_with(ErrorCode::INVALID_RECORD, &|header| header.producer_id = ProducerId(1));
-    refused_with(ErrorCode::UNKNOWN_SERVER_ERROR, &|header| header.attributes = Attributes(5));
-    // One record less than there are.
-    refused_with(ErrorCode::INVALID_RECORD, &|header| {
+    let rejected_with =
+        |code, change: &dyn Fn(&mut BatchHeader)| rejected(&with_header(&bytes, change), &POLICY, code);
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.base_offset = Offset(1));
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.record_count = 0);
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.record_count = 3);
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.last_offset_delta = i32::MAX);
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.last_offset_delta = -1);
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.attributes = header.attributes.with_control());
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| header.producer_id = ProducerId(1));
+    rejected_with(ErrorCode::UNKNOWN_SERVER_ERROR, &|header| header.attributes = Attributes(5));
+    // The header declares one record fewer than the batch holds.
+    rejected_with(ErrorCode::INVALID_RECORD, &|header| {
         header.record_count = 1;
         header.last_offset_delta = 0;
     });
     let mut flipped = bytes.clone();
     *flipped.last_mut().unwrap() ^= 1;
-    refused(&flipped, &POLICY, ErrorCode::CORRUPT_MESSAGE);
+    rejected(&flipped, &POLICY, ErrorCode::CORRUPT_MESSAGE);
 }
 
 #[test]
-fn a_batch_over_the_limit_is_refused_before_it_is_read() {
+fn oversized_batch_is_rejected_before_crc_check() {
     let mut bytes = batch(PRODUCER);
     let fits = ValidationPolicy { batch_size_max: bytes.len(), ..POLICY };
     assert!(check(&bytes, &fits).is_ok());
     let error = ValidationError::TooLarge { size: bytes.len(), size_max: bytes.len() - 1 };
     let policy = ValidationPolicy { batch_size_max: bytes.len() - 1, ..POLICY };
     *bytes.last_mut().unwrap() ^= 1;
-    assert_eq!(refused(&bytes, &policy, ErrorCode::MESSAGE_TOO_LARGE), error);
+    assert_eq!(rejected(&bytes, &policy, ErrorCode::MESSAGE_TOO_LARGE), error);
 }
 
 #[test]
@@ -160,7 +160,7 @@ fn compacted_topics_need_keys() {
         for key in [Some(&b"k"[..]), None, Some(b""), None] {
             builder.append(NOW, key, Some(b"v"), &[]).unwrap();
         }
-        let error = refused(&builder.build(), &policy, ErrorCode::INVALID_RECORD);
+        let error = rejected(&builder.build(), &policy, ErrorCode::INVALID_RECORD);
         let indexes: Vec<_> = error.rejected_records().iter().map(|record| record.batch_index).collect();
         assert_eq!(indexes, [1, 3], "an empty key is a key");
     }
@@ -173,26 +173,26 @@ fn timestamps_must_be_in_range() {
     for depth in [ValidationDepth::Thorough, ValidationDepth::HeaderOnly] {
         let policy = ValidationPolicy { depth, ..bounds };
         let bytes = batch_at(PRODUCER, &timestamps);
-        let error = refused(&bytes, &policy, ErrorCode::INVALID_TIMESTAMP);
+        let error = rejected(&bytes, &policy, ErrorCode::INVALID_TIMESTAMP);
         let indexes: Vec<_> = error.rejected_records().iter().map(|record| record.batch_index).collect();
         assert_eq!(indexes, [1, 4]);
         let append_time = ValidationPolicy { timestamp_type: TimestampType::LogAppendTime, ..policy };
-        assert!(check(&bytes, &append_time).is_ok(), "the broker's time counts");
+        assert!(check(&bytes, &append_time).is_ok(), "the broker's clock is used");
     }
 }
 
 #[test]
-fn header_only_believes_a_max_timestamp_in_range() {
+fn header_only_trusts_max_timestamp_in_range() {
     let bytes = with_header(&batch_at(PRODUCER, &[NOW.0 + 9_000_000]), |header| header.max_timestamp = NOW);
-    refused(&bytes, &POLICY, ErrorCode::INVALID_TIMESTAMP);
+    rejected(&bytes, &POLICY, ErrorCode::INVALID_TIMESTAMP);
     let policy = ValidationPolicy { depth: ValidationDepth::HeaderOnly, ..POLICY };
     assert_eq!(check(&bytes, &policy).map(|valid| valid.header.max_timestamp), Ok(NOW));
     let open = with_header(&bytes, |header| header.max_timestamp = Timestamp(i64::MAX));
-    refused(&open, &policy, ErrorCode::INVALID_TIMESTAMP);
+    rejected(&open, &policy, ErrorCode::INVALID_TIMESTAMP);
 }
 
 #[test]
-fn the_max_timestamp_is_that_of_the_records() {
+fn max_timestamp_is_recomputed_from_records() {
     let bytes = with_header(&batch_at(PRODUCER, &[5, 9, 9, 7]), |header| header.max_timestamp = Timestamp(1));
     let valid = check(&bytes, &POLICY).unwrap();
     assert_eq!(valid.header.max_timestamp, Timestamp(9));
@@ -203,7 +203,7 @@ fn the_max_timestamp_is_that_of_the_records() {
 }
 
 #[test]
-fn log_append_time_is_stamped_by_the_broker_only() {
+fn only_broker_sets_log_append_time() {
     let policy = ValidationPolicy { timestamp_type: TimestampType::LogAppendTime, ..POLICY };
     let bytes = batch(PRODUCER);
     let valid = check(&bytes, &policy).unwrap();
@@ -213,14 +213,14 @@ fn log_append_time_is_stamped_by_the_broker_only() {
 
     let claimed = batch(BatchOptions { log_append_time: Some(NOW), ..PRODUCER });
     for depth in [ValidationDepth::Thorough, ValidationDepth::HeaderOnly] {
-        refused(&claimed, &ValidationPolicy { depth, ..policy }, ErrorCode::INVALID_TIMESTAMP);
+        rejected(&claimed, &ValidationPolicy { depth, ..policy }, ErrorCode::INVALID_TIMESTAMP);
         let valid = check(&claimed, &ValidationPolicy { depth, ..POLICY }).unwrap();
         assert_eq!(valid.header.attributes.timestamp_type(), TimestampType::CreateTime, "as in Kafka");
     }
 }
 
 #[test]
-fn another_codec_means_a_rebuild() {
+fn codec_change_requires_rebuild() {
     for source in Compression::ALL {
         for target in Compression::ALL {
             let options = BatchOptions {
@@ -246,7 +246,7 @@ fn another_codec_means_a_rebuild() {
 }
 
 #[test]
-fn a_rebuilt_batch_must_fit_too() {
+fn rebuilt_batch_must_fit_size_limit() {
     let bytes = batch(BatchOptions { compression: Compression::Gzip, ..PRODUCER });
     let compression = TargetCompression::Fixed { compression: Compression::Zstd, level: None };
     let policy = ValidationPolicy { compression, ..POLICY };
@@ -257,7 +257,7 @@ fn a_rebuilt_batch_must_fit_too() {
 }
 
 #[test]
-fn a_producer_epoch_that_is_missing_stops_a_rebuild() {
+fn missing_producer_epoch_fails_rebuild() {
     let bytes = with_header(&batch(PRODUCER), |header| {
         header.producer_id = ProducerId(1);
         header.base_sequence = 0;
@@ -270,7 +270,7 @@ fn a_producer_epoch_that_is_missing_stops_a_rebuild() {
 }
 
 #[test]
-fn offsets_with_gaps_in_a_compressed_batch_mean_a_rebuild() {
+fn offset_gaps_in_compressed_batch_require_rebuild() {
     for compression in Compression::ALL {
         let mut builder = BatchBuilder::new(BatchOptions { compression, ..PRODUCER });
         builder.append_at(Offset(0), NOW, None, Some(b"a"), &[]).unwrap();
@@ -280,7 +280,7 @@ fn offsets_with_gaps_in_a_compressed_batch_mean_a_rebuild() {
         assert_eq!(
             valid.needs_rebuild,
             compression != Compression::None,
-            "Kafka does not look at plain ones"
+            "Kafka does not check uncompressed batches"
         );
         if valid.needs_rebuild {
             let rebuilt = rebuild(&valid, &POLICY).unwrap();
@@ -296,7 +296,7 @@ fn offsets_with_gaps_in_a_compressed_batch_mean_a_rebuild() {
 }
 
 #[test]
-fn what_decompresses_to_too_much_is_refused() {
+fn batch_above_decompression_limit_is_rejected() {
     let value = vec![0; 600_000];
     for compression in Compression::ALL.into_iter().skip(1) {
         let mut builder = BatchBuilder::new(BatchOptions { compression, ..PRODUCER });
@@ -304,13 +304,13 @@ fn what_decompresses_to_too_much_is_refused() {
             builder.append(NOW, None, Some(&value), &[]).unwrap();
         }
         let bytes = builder.build();
-        let error = refused(&bytes, &POLICY, ErrorCode::MESSAGE_TOO_LARGE);
+        let error = rejected(&bytes, &POLICY, ErrorCode::MESSAGE_TOO_LARGE);
         assert!(
             matches!(error, ValidationError::Compression(CompressionError::LimitExceeded { .. })),
             "{error}"
         );
         let passed_through = ValidationPolicy { depth: ValidationDepth::HeaderOnly, ..POLICY };
-        assert!(check(&bytes, &passed_through).is_ok(), "nobody unpacks it");
+        assert!(check(&bytes, &passed_through).is_ok(), "the batch is not decompressed");
         assert!(check(&bytes, &ValidationPolicy { decompressed_size_max: 1 << 21, ..POLICY }).is_ok());
     }
 }
@@ -319,7 +319,7 @@ fn what_decompresses_to_too_much_is_refused() {
 fn coordinators_write_control_records_and_any_base_offset() {
     let policy = ValidationPolicy { origin: BatchOrigin::Coordinator, ..POLICY };
     let bytes = batch(BatchOptions { is_control: true, base_offset: Offset(77), ..PRODUCER });
-    refused(&bytes, &POLICY, ErrorCode::INVALID_RECORD);
+    rejected(&bytes, &POLICY, ErrorCode::INVALID_RECORD);
     let compression = TargetCompression::Fixed { compression: Compression::Zstd, level: None };
     let valid =
         validate(BatchView::first_of(&bytes).unwrap(), &ValidationPolicy { compression, ..policy }, NOW)
@@ -327,30 +327,31 @@ fn coordinators_write_control_records_and_any_base_offset() {
     assert!(!valid.needs_rebuild, "control records stay uncompressed");
 }
 
-/// Kafka's answers, see `golden/Oracle.java`. A rebuilt batch is compared by its records: two writers of one codec differ.
+/// Replays the results that `Oracle.java` recorded from Kafka. A rebuilt batch is compared by its records,
+/// because two implementations of one codec produce different bytes.
 #[test]
-fn the_answers_are_kafkas() {
+fn validation_results_match_kafka() {
     let mut lines = include_str!("../golden/validation.txt").lines().filter(|line| !line.starts_with('#'));
     let mut count = 0;
-    while let (Some(question), Some(answer)) = (lines.next(), lines.next()) {
-        let fields: Vec<_> = question.split(' ').collect();
+    while let (Some(input), Some(kafka_result)) = (lines.next(), lines.next()) {
+        let fields: Vec<_> = input.split(' ').collect();
         let bytes = unhex(fields[9]);
-        let outcome = ask(&fields, &bytes);
-        match (answer.strip_prefix("> ok "), &outcome) {
+        let outcome = run_case(&fields, &bytes);
+        match (kafka_result.strip_prefix("> ok "), &outcome) {
             (Some(expected), Ok((bytes, was_rebuilt))) => {
                 let &[max_timestamp, rebuilt, expected] = &expected.split(' ').collect::<Vec<_>>()[..] else {
-                    panic!("{answer}")
+                    panic!("{kafka_result}")
                 };
                 let expected = unhex(expected);
-                assert_eq!(rebuilt.parse(), Ok(*was_rebuilt), "{question}");
+                assert_eq!(rebuilt.parse(), Ok(*was_rebuilt), "{input}");
                 assert_eq!(
                     BatchView::first_of(bytes).unwrap().header().max_timestamp.to_string(),
                     max_timestamp
                 );
                 if *was_rebuilt {
-                    assert_eq!(plain(bytes), plain(&expected), "{question}");
+                    assert_eq!(plain(bytes), plain(&expected), "{input}");
                 } else {
-                    assert_eq!(*bytes, expected, "{question}");
+                    assert_eq!(*bytes, expected, "{input}");
                 }
             }
             (None, Err(error)) => {
@@ -360,16 +361,16 @@ fn the_answers_are_kafkas() {
                 if !indexes.is_empty() {
                     ours += &format!(" records {}", indexes.join(","));
                 }
-                assert_eq!(ours, answer, "{error}: {question}");
+                assert_eq!(ours, kafka_result, "{error}: {input}");
             }
-            _ => panic!("Kafka: {answer}, we: {outcome:?}: {question}"),
+            _ => panic!("Kafka: {kafka_result}, Ottla: {outcome:?}: {input}"),
         }
         count += 1;
     }
     assert!(count > 90);
 }
 
-fn ask(fields: &[&str], bytes: &[u8]) -> Result<(Vec<u8>, bool), ValidationError> {
+fn run_case(fields: &[&str], bytes: &[u8]) -> Result<(Vec<u8>, bool), ValidationError> {
     let compression = match Compression::from_name(fields[1]) {
         Some(compression) => TargetCompression::Fixed { compression, level: None },
         None => TargetCompression::Producer,
@@ -397,7 +398,7 @@ fn ask(fields: &[&str], bytes: &[u8]) -> Result<(Vec<u8>, bool), ValidationError
     Ok(([&header.to_bytes(), &*valid.records].concat(), was_rebuilt))
 }
 
-/// Header without what the codec's writer decides, and the decompressed records.
+/// Returns the header without the fields that depend on the compressor, and the decompressed records.
 fn plain(bytes: &[u8]) -> (BatchHeader, Vec<u8>) {
     let view = BatchView::first_of(bytes).unwrap();
     view.verify_crc().unwrap();

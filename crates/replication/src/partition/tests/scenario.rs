@@ -1,16 +1,16 @@
-//! A leader and its followers, driven by lines of text.
+//! Text-driven scenarios for a partition leader and its followers.
 //!
-//! Each line is `command; command => what is different afterwards`; `#` begins a comment. Broker 1 leads, with an empty log
-//! unless it says otherwise, and every broker is registered in epoch 100 + its id.
+//! Each line is `command; command => expected changes`, and `#` starts a comment. Broker 1 is the leader,
+//! with an empty log by default. Every broker is registered with epoch 100 + its id.
 //!
 //! ```text
-//! replicas 1,2,3 isr=1,2 min=2 end=5 hw=3 lag=30s      begins a reign; first of all
+//! replicas 1,2,3 isr=1,2 min=2 end=5 hw=3 lag=30s      starts a leader epoch; must come first
 //! append 5                  fetch 2 @5 [start=2] [epoch=102]
-//! after 11s                 time passes, and the followers' lag is looked at
-//! gone 2                    its connection has closed
+//! after 11s                 advances time and checks the followers' lag
+//! disconnected 2            closes the follower's connection
 //! fenced 2    registered 2 [epoch=205]
-//! accepted    refused INELIGIBLE_REPLICA                the controller's answer to the last change asked for
-//! assigned replicas=1,2 isr=1,2                         the controller decides by itself
+//! accepted    rejected INELIGIBLE_REPLICA               the controller's response to the last proposal
+//! assigned replicas=1,2 isr=1,2                         a change that the controller initiates
 //! ```
 
 use std::time::Duration;
@@ -22,18 +22,18 @@ use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 use crate::partition::leader::{FollowerFetch, Leader, LeaderSetup};
 use crate::partition::{Assignment, IsrChange};
 
-struct World {
+struct Scenario {
     leader: Leader,
     assignment: Assignment,
-    asked: Option<IsrChange>,
+    in_flight: Option<IsrChange>,
     log_end: Offset,
     now: Monotonic,
 }
 
-/// Runs the scenario, and compares what is different after every line.
+/// Runs the scenario and compares the changes after every line with the expected ones.
 #[track_caller]
 pub fn check(scenario: &str) {
-    let mut world = None;
+    let mut state = None;
     let mut transcript = String::new();
     let mut is_as_expected = true;
     for line in scenario.lines() {
@@ -41,32 +41,32 @@ pub fn check(scenario: &str) {
         if line.is_empty() {
             continue;
         }
-        let (commands, wanted) = line.split_once("=>").unwrap_or((line, ""));
-        let before = world.as_ref().map(World::show).unwrap_or_default();
-        let mut asked = Vec::new();
+        let (commands, expected) = line.split_once("=>").unwrap_or((line, ""));
+        let before = state.as_ref().map(Scenario::show).unwrap_or_default();
+        let mut outputs = Vec::new();
         for command in commands.split(';') {
             let words: Vec<&str> = command.split_whitespace().collect();
-            match &mut world {
-                None => world = Some(World::new(&words)),
-                Some(world) => asked.extend(world.run(&words)),
+            match &mut state {
+                None => state = Some(Scenario::new(&words)),
+                Some(state) => outputs.extend(state.run(&words)),
             }
         }
-        let after = world.as_ref().map(World::show).unwrap_or_default();
+        let after = state.as_ref().map(Scenario::show).unwrap_or_default();
         let changed = after.iter().filter(|shown| !before.contains(shown)).cloned();
-        let got = changed.chain(asked).collect::<Vec<_>>().join(" ");
-        let wanted = wanted.split_whitespace().collect::<Vec<_>>().join(" ");
+        let got = changed.chain(outputs).collect::<Vec<_>>().join(" ");
+        let expected = expected.split_whitespace().collect::<Vec<_>>().join(" ");
         transcript += &format!("{} => {got}\n", commands.trim());
-        if got != wanted {
+        if got != expected {
             is_as_expected = false;
-            transcript += &format!("    EXPECTED {wanted}\n");
+            transcript += &format!("    EXPECTED {expected}\n");
         }
     }
     assert!(is_as_expected, "\n{transcript}");
 }
 
-impl World {
+impl Scenario {
     fn new(words: &[&str]) -> Self {
-        assert_eq!(words[0], "replicas", "a reign begins with its replicas");
+        assert_eq!(words[0], "replicas", "a scenario must start with `replicas`");
         let replicas = ids(words[1]);
         let number = |key, otherwise| get(words, key).map_or(otherwise, |value| value.parse().unwrap());
         let assignment = Assignment {
@@ -87,9 +87,9 @@ impl World {
         };
         let mut leader = Leader::new(setup, now);
         for id in &assignment.replicas {
-            leader.registered(*id, Some(registration(*id)));
+            leader.set_active_epoch(*id, Some(registration(*id)));
         }
-        Self { leader, assignment, asked: None, log_end, now }
+        Self { leader, assignment, in_flight: None, log_end, now }
     }
 
     fn run(&mut self, words: &[&str]) -> Option<String> {
@@ -99,7 +99,7 @@ impl World {
         match words[0] {
             "append" => {
                 self.log_end = self.log_end.plus(words[1].parse().unwrap());
-                self.leader.appended(self.log_end, now);
+                self.leader.on_append(self.log_end, now);
             }
             "fetch" => {
                 let fetch = FollowerFetch {
@@ -108,32 +108,33 @@ impl World {
                     offset: Offset(words[2].trim_start_matches('@').parse().unwrap()),
                     log_start: Offset(get(words, "start").map_or(0, |start| start.parse().unwrap())),
                 };
-                if let Err(error) = self.leader.fetched(&fetch, now) {
+                if let Err(error) = self.leader.on_follower_fetch(&fetch, now) {
                     return Some(error.to_string());
                 }
             }
             "after" => {
                 self.now = now + seconds(words[1]);
-                self.leader.check_lag(self.now);
+                self.leader.maybe_shrink_isr(self.now);
             }
-            "gone" => self.leader.disconnected(id(), now),
-            "fenced" => self.leader.registered(id(), None),
+            "disconnected" => self.leader.on_follower_disconnected(id(), now),
+            "fenced" => self.leader.set_active_epoch(id(), None),
             "registered" => {
-                self.leader.registered(id(), Some(epoch().unwrap_or_else(|| registration(id()))));
+                self.leader.set_active_epoch(id(), Some(epoch().unwrap_or_else(|| registration(id()))));
             }
             "accepted" => {
-                let change = self.asked.take().expect("nothing was asked");
+                let change = self.in_flight.take().expect("no ISR change is in flight");
                 assert_eq!(change.partition_epoch, self.assignment.partition_epoch);
                 self.assignment.isr = change.isr.into_iter().map(|(id, _)| id).collect();
                 self.assignment.partition_epoch += 1;
                 let (epoch, isr) = (self.assignment.partition_epoch, self.assignment.isr.clone());
-                self.leader.accepted(epoch, isr, now);
+                self.leader.on_alter_partition_success(epoch, isr, now);
             }
-            "refused" => {
-                self.asked.take().expect("nothing was asked");
+            "rejected" => {
+                self.in_flight.take().expect("no ISR change is in flight");
                 let errors = (0..200).map(ErrorCode::from);
-                let error = errors.into_iter().find(|error| error.name() == words[1]).expect("an error");
-                self.leader.refused(error, now);
+                let error =
+                    errors.into_iter().find(|error| error.name() == words[1]).expect("unknown error name");
+                self.leader.on_alter_partition_error(error, now);
             }
             "assigned" => {
                 if let Some(replicas) = get(words, "replicas") {
@@ -142,21 +143,21 @@ impl World {
                 self.assignment.isr = ids(get(words, "isr").unwrap());
                 self.assign();
             }
-            other => panic!("what is {other}?"),
+            other => panic!("unknown command {other}"),
         }
-        let change = self.leader.poll_change()?;
+        let change = self.leader.poll_isr_change()?;
         let show = |(id, epoch): &(BrokerId, BrokerEpoch)| {
             let is_usual = *epoch == BrokerEpoch::UNKNOWN || *epoch == registration(*id);
             if is_usual { id.to_string() } else { format!("{id}@{epoch}") }
         };
         let isr: Vec<String> = change.isr.iter().map(show).collect();
-        self.asked = Some(change);
-        Some(format!("asks isr={}", isr.join(",")))
+        self.in_flight = Some(change);
+        Some(format!("proposes isr={}", isr.join(",")))
     }
 
     fn assign(&mut self) {
         self.assignment.partition_epoch += 1;
-        self.leader.assigned(self.assignment.clone(), self.now);
+        self.leader.on_assignment(self.assignment.clone(), self.now);
     }
 
     fn show(&self) -> Vec<String> {

@@ -1,6 +1,6 @@
-//! Contexts of zstd that outlive a batch: making one costs 8 us, more than decompressing a batch of 10 KB.
+//! Thread-local cache of zstd contexts. Creating one costs 8 µs, more than decompressing a 10 KB batch.
 //!
-//! Each thread keeps one of each kind at rest. What a context did before does not show in what it does next.
+//! Each thread caches one decoder and one compressor. Earlier use of a context does not affect its output.
 
 use std::cell::Cell;
 use std::thread::LocalKey;
@@ -12,10 +12,10 @@ thread_local! {
     static COMPRESSOR: Cell<Option<Compressor<'static>>> = const { Cell::new(None) };
 }
 
-/// Levels above this one take tens of MiB, which nobody keeps for later.
+/// Highest level whose compressor is cached. Higher levels need tens of MiB.
 const LEVEL_KEPT_MAX: i32 = 6;
 
-/// A decoder in its first state; `None` if there is no memory for one.
+/// Returns a decoder in its initial state, or `None` if it cannot be allocated.
 pub(super) fn take_decoder() -> Option<Decoder<'static>> {
     match take(&DECODER) {
         Some(mut decoder) => decoder.reinit().ok().map(|()| decoder),
@@ -23,14 +23,14 @@ pub(super) fn take_decoder() -> Option<Decoder<'static>> {
     }
 }
 
-/// Gives a decoder back, whatever state it is in.
+/// Returns a decoder to the cache, in any state.
 pub(super) fn keep_decoder(decoder: Decoder<'static>) {
     keep(&DECODER, decoder);
 }
 
-/// Compresses `bytes` to one frame at this level, which zstd has.
+/// Compresses `bytes` into one frame. `level` must be a valid zstd level.
 pub(super) fn compress(level: i32, bytes: &[u8]) -> Vec<u8> {
-    const ANY: &str = "zstd takes any bytes, at any of its levels, while there is memory";
+    const ANY: &str = "zstd compression fails only when out of memory";
     let mut compressor = take(&COMPRESSOR).unwrap_or_else(|| Compressor::new(level).expect(ANY));
     compressor.set_compression_level(level).expect(ANY);
     let frame = compressor.compress(bytes).expect(ANY);
@@ -40,11 +40,11 @@ pub(super) fn compress(level: i32, bytes: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// A thread that is ending has nothing at rest any more, and keeps nothing.
-fn take<T>(place: &'static LocalKey<Cell<Option<T>>>) -> Option<T> {
-    place.try_with(Cell::take).ok().flatten()
+/// Takes the cached context. While a thread is exiting, its cache is empty and stores nothing.
+fn take<T>(slot: &'static LocalKey<Cell<Option<T>>>) -> Option<T> {
+    slot.try_with(Cell::take).ok().flatten()
 }
 
-fn keep<T>(place: &'static LocalKey<Cell<Option<T>>>, context: T) {
-    let _ = place.try_with(|at_rest| at_rest.set(Some(context)));
+fn keep<T>(slot: &'static LocalKey<Cell<Option<T>>>, context: T) {
+    let _ = slot.try_with(|cached| cached.set(Some(context)));
 }

@@ -1,9 +1,9 @@
-//! What a leader counts as committed, and whom it holds in sync.
+//! The leader's high watermark and ISR changes.
 
 use super::scenario::check;
 
 #[test]
-fn a_record_is_committed_when_every_in_sync_replica_has_it() {
+fn record_is_committed_when_whole_isr_has_it() {
     check(
         r"
         replicas 1,2,3            => isr=1,2,3 high_watermark=0
@@ -17,43 +17,44 @@ fn a_record_is_committed_when_every_in_sync_replica_has_it() {
 }
 
 #[test]
-fn a_lagging_follower_counts_until_the_controller_agrees() {
+fn lagging_follower_counts_until_controller_commits_shrink() {
     check(
         r"
         replicas 1,2,3 lag=10s    => isr=1,2,3 high_watermark=0
         append 5; fetch 2 @5; fetch 3 @0  =>
         after 9s; fetch 2 @5      =>
-        after 2s                  => asks isr=1,2
-        append 1; fetch 2 @6      =>                       # 3 may still be in sync for all that is known
+        after 2s                  => proposes isr=1,2
+        append 1; fetch 2 @6      =>                       # 3 is still in the maximal ISR
         accepted                  => isr=1,2 high_watermark=6
     ",
     );
 }
 
 #[test]
-fn a_follower_that_keeps_up_with_a_busy_leader_stays_in_sync() {
+fn follower_keeping_up_with_busy_leader_stays_in_sync() {
     check(
         r"
         replicas 1,2 lag=10s      => isr=1,2 high_watermark=0
         append 5; fetch 2 @0      =>
-        after 4s; append 5; fetch 2 @5     => high_watermark=5     # had what there was when it fetched last
+        after 4s; append 5; fetch 2 @5     => high_watermark=5     # caught up as of its previous fetch
         after 4s; append 5; fetch 2 @10    => high_watermark=10
         after 6s                  =>
-        after 1s                  => asks isr=1
+        after 1s                  => proposes isr=1
     ",
     );
 }
 
 #[test]
-fn nothing_is_committed_below_the_least_number_of_in_sync_replicas() {
-    // KIP-966, the last replica standing: what only one replica had was acknowledged, and lost with it.
+fn nothing_is_committed_below_min_isr() {
+    // KIP-966, "last replica standing": records that only one replica had were acknowledged, and lost with
+    // it.
     check(
         r"
         replicas 1,2,3 isr=1,2 min=2 lag=10s  => isr=1,2 high_watermark=0
         append 3; fetch 2 @3      => high_watermark=3
         assigned isr=1            => isr=1
         append 4                  =>
-        fetch 2 @5                => asks isr=1,2
+        fetch 2 @5                => proposes isr=1,2
         accepted                  => isr=1,2 high_watermark=5
         fetch 2 @7                => high_watermark=7
     ",
@@ -61,7 +62,7 @@ fn nothing_is_committed_below_the_least_number_of_in_sync_replicas() {
 }
 
 #[test]
-fn the_least_number_is_never_more_than_there_are_replicas() {
+fn min_isr_is_capped_at_replica_count() {
     check(
         r"
         replicas 1,2 min=3        => isr=1,2 high_watermark=0
@@ -71,11 +72,11 @@ fn the_least_number_is_never_more_than_there_are_replicas() {
 }
 
 #[test]
-fn a_new_leader_keeps_its_high_watermark_until_followers_have_fetched() {
+fn new_leader_keeps_high_watermark_until_followers_fetch() {
     check(
         r"
         replicas 1,2 end=10 hw=6  => isr=1,2 high_watermark=6
-        fetch 2 @4                =>                       # it never goes back
+        fetch 2 @4                =>                       # it never decreases
         fetch 2 @8                => high_watermark=8
         fetch 2 @10               => high_watermark=10
     ",
@@ -83,14 +84,14 @@ fn a_new_leader_keeps_its_high_watermark_until_followers_have_fetched() {
 }
 
 #[test]
-fn a_follower_joins_when_it_has_what_is_committed_and_this_reign_s_beginning() {
+fn follower_joins_isr_at_high_watermark_and_epoch_start() {
     check(
         r"
         replicas 1,2,3 isr=1,2 end=10 hw=6    => isr=1,2 high_watermark=6
-        fetch 3 @8                =>                       # the reign begins at 10
+        fetch 3 @8                =>                       # the leader epoch starts at 10
         fetch 2 @10               => high_watermark=10
         fetch 3 @9                =>
-        fetch 3 @10               => asks isr=1,2,3
+        fetch 3 @10               => proposes isr=1,2,3
         append 5; fetch 2 @15     =>                       # 3 may be in sync by now
         accepted                  => isr=1,2,3
         fetch 3 @15               => high_watermark=15
@@ -99,25 +100,26 @@ fn a_follower_joins_when_it_has_what_is_committed_and_this_reign_s_beginning() {
 }
 
 #[test]
-fn a_follower_that_is_fenced_or_fetches_in_a_former_life_does_not_join() {
-    // KIP-903: a broker that restarted uncleanly came back into the ISR by a fetch of its former life.
+fn fenced_follower_or_stale_broker_epoch_does_not_join_isr() {
+    // KIP-903: after an unclean restart, a broker rejoined the ISR through a fetch from its previous
+    // incarnation.
     check(
         r"
         replicas 1,2,3 isr=1      => isr=1 high_watermark=0
         fenced 2; fetch 2 @0      =>
         registered 2 epoch=200    =>
         fetch 2 @0                =>                       # in epoch 102
-        fetch 2 @0 epoch=200      => asks isr=1,2@200
+        fetch 2 @0 epoch=200      => proposes isr=1,2@200
         fetch 2 @0                => NOT_LEADER_OR_FOLLOWER
         accepted                  => isr=1,2
-        fetch 3 @0 epoch=-1       => asks isr=1,2@200,3    # older brokers do not say
+        fetch 3 @0 epoch=-1       => proposes isr=1,2@200,3    # older brokers send no epoch
     ",
     );
 }
 
 #[test]
-fn who_is_no_replica_moves_nothing() {
-    // CVE-2018-1288: a client that called itself a replica moved the high watermark.
+fn fetch_from_non_replica_is_rejected() {
+    // CVE-2018-1288: a client that posed as a replica moved the high watermark.
     check(
         r"
         replicas 1,2              => isr=1,2 high_watermark=0
@@ -127,38 +129,38 @@ fn who_is_no_replica_moves_nothing() {
 }
 
 #[test]
-fn a_refused_change_is_as_if_it_had_never_been_asked_for() {
+fn rejected_isr_change_is_rolled_back() {
     check(
         r"
         replicas 1,2,3 isr=1,2    => isr=1,2 high_watermark=0
-        fetch 3 @0                => asks isr=1,2,3
+        fetch 3 @0                => proposes isr=1,2,3
         append 5; fetch 2 @5; fenced 3     =>
-        refused INELIGIBLE_REPLICA         => high_watermark=5
-        registered 3; fetch 3 @5  => asks isr=1,2,3
+        rejected INELIGIBLE_REPLICA        => high_watermark=5
+        registered 3; fetch 3 @5  => proposes isr=1,2,3
     ",
     );
 }
 
 #[test]
-fn a_change_of_which_nobody_knows_is_asked_for_again_and_counts_meanwhile() {
+fn isr_change_with_unknown_outcome_is_retried_and_stays_pending() {
     check(
         r"
         replicas 1,2 lag=10s      => isr=1,2 high_watermark=0
-        append 5; after 11s       => asks isr=1
-        refused REQUEST_TIMED_OUT => asks isr=1
-        append 1                  =>                       # it may be refused yet
+        append 5; after 11s       => proposes isr=1
+        rejected REQUEST_TIMED_OUT => proposes isr=1
+        append 1                  =>                       # the change may still be rejected
         accepted                  => isr=1 high_watermark=6
     ",
     );
 }
 
 #[test]
-fn a_change_that_builds_on_an_old_state_waits_for_the_new_one() {
+fn isr_change_with_stale_partition_epoch_waits_for_metadata() {
     check(
         r"
         replicas 1,2,3 lag=10s    => isr=1,2,3 high_watermark=0
-        append 5; fetch 2 @5; after 11s; fetch 2 @5    => asks isr=1,2
-        refused INVALID_UPDATE_VERSION     =>
+        append 5; fetch 2 @5; after 11s; fetch 2 @5    => proposes isr=1,2
+        rejected INVALID_UPDATE_VERSION    =>
         after 11s                 =>
         assigned isr=1,2          => isr=1,2 high_watermark=5
     ",
@@ -166,41 +168,41 @@ fn a_change_that_builds_on_an_old_state_waits_for_the_new_one() {
 }
 
 #[test]
-fn a_follower_whose_connection_closed_is_not_waited_for_long() {
+fn disconnected_follower_is_removed_after_reconnect_timeout() {
     check(
         r"
         replicas 1,2,3 min=2      => isr=1,2,3 high_watermark=0
         append 5; fetch 2 @5; fetch 3 @5   => high_watermark=5
-        gone 3; append 1; fetch 2 @6       =>
+        disconnected 3; append 1; fetch 2 @6  =>
         after 0.2s                =>
-        after 0.1s                => asks isr=1,2
+        after 0.1s                => proposes isr=1,2
         accepted                  => isr=1,2 high_watermark=6
     ",
     );
 }
 
 #[test]
-fn a_closed_connection_costs_no_write_that_would_have_been_taken() {
+fn disconnect_does_not_shrink_isr_below_minimum() {
     check(
         r"
         replicas 1,2,3 isr=1,2 min=2 lag=10s  => isr=1,2 high_watermark=0
-        gone 2; after 1s          =>                       # without it there would be too few
+        disconnected 2; after 1s  =>                       # the ISR would fall below the minimum
         fetch 2 @0; append 1; after 1s     =>
-        after 11s                 => asks isr=1
+        after 11s                 => proposes isr=1
     ",
     );
 }
 
 #[test]
-fn a_reassignment_brings_replicas_that_must_catch_up_and_lets_others_go() {
+fn reassignment_adds_and_removes_replicas() {
     check(
         r"
         replicas 1,2              => isr=1,2 high_watermark=0
         append 5; fetch 2 @5      => high_watermark=5
         assigned replicas=1,2,3 isr=1,2; registered 3  =>
         fetch 3 @0                =>
-        append 1; fetch 2 @6      => high_watermark=6      # 3 has never caught up: nobody waits for it
-        fetch 3 @6                => asks isr=1,2,3
+        append 1; fetch 2 @6      => high_watermark=6      # 3 has never caught up: the leader does not wait
+        fetch 3 @6                => proposes isr=1,2,3
         accepted                  => isr=1,2,3
         assigned replicas=1,3 isr=1,3      => isr=1,3
         fetch 2 @6                => NOT_LEADER_OR_FOLLOWER
@@ -210,17 +212,17 @@ fn a_reassignment_brings_replicas_that_must_catch_up_and_lets_others_go() {
 }
 
 #[test]
-fn a_change_that_is_asked_again_vouches_for_no_later_life_of_a_follower() {
+fn retried_isr_change_keeps_original_broker_epoch() {
     check(
         r"
         replicas 1,2,3 isr=1,2 end=5      => isr=1,2 high_watermark=0
         fetch 2 @5                        => high_watermark=5
-        fetch 3 @5                        => asks isr=1,2,3
-        # It has lost its power, and what it had not synced.
+        fetch 3 @5                        => proposes isr=1,2,3
+        # Broker 3 loses power, and its unsynced records.
         registered 3 epoch=203; fetch 3 @0 epoch=203 =>
-        refused REQUEST_TIMED_OUT         => asks isr=1,2,3
-        refused INELIGIBLE_REPLICA        =>
-        fetch 3 @5 epoch=203              => asks isr=1,2,3@203
+        rejected REQUEST_TIMED_OUT         => proposes isr=1,2,3
+        rejected INELIGIBLE_REPLICA       =>
+        fetch 3 @5 epoch=203              => proposes isr=1,2,3@203
     ",
     );
 }

@@ -1,7 +1,7 @@
-//! Batches that a follower fetched: which of them it may append, and what they say of the quorum itself.
+//! Validation of the batches that a follower has fetched, and extraction of their control records.
 //!
-//! Nothing is believed: each batch must follow the one before it, be whole, have its checksum right, and be of an epoch
-//! that is neither below the log's nor above the leader's. What does not pass is left out with all that follows it, and
+//! Each batch must be contiguous with the previous one, be complete, have a valid CRC, and have an epoch
+//! between the log's last epoch and the leader's. The first invalid batch and all later ones are dropped and
 //! fetched again. Source: Kafka `KafkaRaftClient.appendAsFollower`, `UnifiedLog.appendAsFollower`.
 
 use ottla_protocol::record::batches;
@@ -10,7 +10,7 @@ use ottla_protocol::types::{LeaderEpoch, Offset};
 use super::control::{self, ControlRecord};
 use super::log_state::OffsetAndEpoch;
 
-/// A batch that may be appended.
+/// A validated batch that can be appended.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) struct FetchedBatch {
     pub(super) base_offset: Offset,
@@ -19,8 +19,9 @@ pub(super) struct FetchedBatch {
     pub(super) control: Vec<(Offset, ControlRecord)>,
 }
 
-/// The batches at the beginning of `bytes` that may follow `end`, and their size. `leader_epoch` is the leader's.
-pub(super) fn acceptable(
+/// Returns the valid batches at the start of `bytes` that continue a log ending at `end`, and their total
+/// size in bytes.
+pub(super) fn validate_batches(
     bytes: &[u8],
     end: OffsetAndEpoch,
     leader_epoch: LeaderEpoch,
@@ -30,9 +31,9 @@ pub(super) fn acceptable(
     let mut accepted = Vec::new();
     for batch in batches(bytes).map_while(Result::ok) {
         let header = batch.header();
-        let follows = header.base_offset == end.offset && header.last_offset_delta >= 0;
-        let is_of_time = (end.epoch..=leader_epoch).contains(&header.leader_epoch);
-        if !follows || !is_of_time || batch.verify_crc().is_err() {
+        let is_contiguous = header.base_offset == end.offset && header.last_offset_delta >= 0;
+        let is_epoch_valid = (end.epoch..=leader_epoch).contains(&header.leader_epoch);
+        if !is_contiguous || !is_epoch_valid || batch.verify_crc().is_err() {
             break;
         }
         let Ok(control) = control::records_of(&batch) else { break };
@@ -68,25 +69,25 @@ mod tests {
     fn accepted(batches: &[Vec<u8>]) -> usize {
         let end = OffsetAndEpoch { epoch: LeaderEpoch(3), offset: Offset(10) };
         let bytes = batches.concat();
-        let (accepted, size) = acceptable(&bytes, end, LeaderEpoch(5));
+        let (accepted, size) = validate_batches(&bytes, end, LeaderEpoch(5));
         assert_eq!(size, batches[..accepted.len()].iter().map(Vec::len).sum::<usize>());
         accepted.len()
     }
 
     #[test]
-    fn only_what_follows_the_log_and_is_whole_and_of_its_time_is_taken() {
+    fn only_contiguous_intact_batches_with_valid_epochs_are_accepted() {
         let good = [batch(10, 3, 2), batch(12, 5, 1)];
         assert_eq!(accepted(&good), 2);
         assert_eq!(accepted(&[batch(11, 3, 1)]), 0, "a gap");
         assert_eq!(accepted(&[batch(9, 3, 2)]), 0, "an overlap");
         assert_eq!(accepted(&[batch(10, 2, 1)]), 0, "an epoch below the log's");
         assert_eq!(accepted(&[batch(10, 6, 1)]), 0, "an epoch above the leader's");
-        assert_eq!(accepted(&[batch(10, 5, 1), batch(11, 4, 1)]), 1, "an epoch that goes back");
-        let mut damaged = good.to_vec();
-        *damaged[1].last_mut().unwrap() ^= 1;
-        assert_eq!(accepted(&damaged), 1, "a wrong checksum");
-        let mut cut = good.to_vec();
-        cut[1].pop();
-        assert_eq!(accepted(&cut), 1, "cut in the middle, as a fetch may be");
+        assert_eq!(accepted(&[batch(10, 5, 1), batch(11, 4, 1)]), 1, "a decreasing epoch");
+        let mut corrupt = good.to_vec();
+        *corrupt[1].last_mut().unwrap() ^= 1;
+        assert_eq!(accepted(&corrupt), 1, "a wrong checksum");
+        let mut truncated = good.to_vec();
+        truncated[1].pop();
+        assert_eq!(accepted(&truncated), 1, "a partial last batch, as a fetch may return");
     }
 }

@@ -1,4 +1,4 @@
-//! Requests and responses on their way.
+//! Delivery of requests and responses between simulated nodes.
 
 use ottla_protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFeatureKey};
 use ottla_protocol::messages::vote_request::VoteRequest;
@@ -15,72 +15,80 @@ use super::world::{Awake, Event, World};
 
 impl World {
     pub fn send(&mut self, from: usize, to: usize, correlation_id: CorrelationId, request: Request) {
-        let life = self.nodes[from].life;
+        let incarnation = self.nodes[from].incarnation;
         let is_old = self.nodes[from].is_old || self.nodes[to].is_old;
         let version = max_version(request.api_key(), is_old);
-        let asks_for_more = matches!(&request, Request::Vote(vote) if is_pre_vote(vote)) && version < Some(2);
-        let Some(version) = version.filter(|_| !asks_for_more) else {
+        let needs_newer_version =
+            matches!(&request, Request::Vote(vote) if is_pre_vote(vote)) && version < Some(2);
+        let Some(version) = version.filter(|_| !needs_newer_version) else {
             let result = Err(RequestFailure::UnsupportedVersion);
-            return self.at(MS, Event::Response { to: from, life, correlation_id, result });
+            return self.at(MS, Event::Response { to: from, incarnation, correlation_id, result });
         };
         let request = match self.options.over_the_wire {
             true => request_over_wire(&request, version),
             false => request,
         };
         if self.nodes[to].machine.is_none() && !self.network.is_blocked(from, to) {
-            return self.refuse((from, life), to, correlation_id);
+            return self.fail_connection((from, incarnation), to, correlation_id);
         }
         for delay in self.network.arrivals((from, to), &self.options, &mut self.random) {
             let request = request.clone();
-            self.at(delay, Event::Request { from, life, to, correlation_id, request, version });
+            self.at(delay, Event::Request { from, incarnation, to, correlation_id, request, version });
         }
     }
 
-    /// Nobody listens at `to`: whoever asked learns that, if the network lets it.
-    pub fn refuse(&mut self, (from, life): (usize, u64), to: usize, correlation_id: CorrelationId) {
+    /// Fails a request because node `to` is down. The sender sees the failure unless the network blocks it.
+    pub fn fail_connection(
+        &mut self,
+        (from, incarnation): (usize, u64),
+        to: usize,
+        correlation_id: CorrelationId,
+    ) {
         if !self.network.is_blocked(to, from) {
             let result = Err(RequestFailure::Disconnected);
-            self.at(2 * MS, Event::Response { to: from, life, correlation_id, result });
+            self.at(2 * MS, Event::Response { to: from, incarnation, correlation_id, result });
         }
     }
 
     pub fn deliver_request(
         &mut self,
-        (from, life): (usize, u64),
+        (from, incarnation): (usize, u64),
         to: usize,
         correlation_id: CorrelationId,
         request: Request,
         version: i16,
     ) {
-        match self.awake(to, self.nodes[to].life) {
-            Awake::Gone => return self.refuse((from, life), to, correlation_id),
+        match self.awake(to, self.nodes[to].incarnation) {
+            Awake::Gone => return self.fail_connection((from, incarnation), to, correlation_id),
             Awake::Later(delay) => {
-                return self.at(delay, Event::Request { from, life, to, correlation_id, request, version });
+                return self
+                    .at(delay, Event::Request { from, incarnation, to, correlation_id, request, version });
             }
             Awake::Yes => {}
         }
-        let origin = Origin { from: Some((from, life)), correlation_id, version, vote: vote_of(&request) };
-        self.ask(to, origin, request);
+        let origin =
+            Origin { from: Some((from, incarnation)), correlation_id, version, vote: vote_of(&request) };
+        self.handle_request(to, origin, request);
     }
 
-    /// A request arrives at a node.
-    pub fn ask(&mut self, to: usize, origin: Origin, request: Request) {
+    /// Hands a request to node `to`.
+    pub fn handle_request(&mut self, to: usize, origin: Origin, request: Request) {
         let node = &mut self.nodes[to];
         node.last_request += 1;
         let id = RequestId(node.last_request);
         node.requests.insert(id, origin);
         if let Request::ApiVersions(_) = request {
-            // The host's own API.
+            // The host serves ApiVersions itself.
             let name = "kraft.version".into();
             let feature = SupportedFeatureKey { name, min_version: 0, max_version: 1 };
             let response = ApiVersionsResponse { supported_features: vec![feature], ..Default::default() };
-            return self.answer(to, id, response.into(), None);
+            return self.respond(to, id, response.into(), None);
         }
         let context = RequestContext { id, listener: LISTENER.into() };
-        self.tell(to, Input::Request { context, request });
+        self.deliver_input(to, Input::Request { context, request });
     }
 
-    pub fn answer(
+    pub fn respond(
         &mut self,
         index: usize,
         id: RequestId,
@@ -101,30 +109,30 @@ impl World {
         }
         let Some(origin) = self.nodes[index].requests.remove(&id) else { return };
         self.check_vote(index, &origin, &response);
-        let Some((from, life)) = origin.from else { return };
+        let Some((from, incarnation)) = origin.from else { return };
         if self.options.over_the_wire {
             response = response_over_wire(&response, origin.version);
         }
         for delay in self.network.arrivals((index, from), &self.options, &mut self.random) {
             let result = Ok(response.clone());
             let correlation_id = origin.correlation_id;
-            self.at(delay, Event::Response { to: from, life, correlation_id, result });
+            self.at(delay, Event::Response { to: from, incarnation, correlation_id, result });
         }
     }
 
-    /// A vote that is given is on the disk.
+    /// Checks that a granted vote is durable.
     pub fn check_vote(&mut self, index: usize, origin: &Origin, response: &Response) {
         let (Response::Vote(vote), Some((epoch, candidate))) = (response, origin.vote) else { return };
         let is_granted = vote.topics.iter().flat_map(|topic| &topic.partitions).any(|it| it.vote_granted);
         let durable = self.nodes[index].disk.election.as_ref();
-        let is_remembered = durable.is_some_and(|state| {
+        let is_durable = durable.is_some_and(|state| {
             state.epoch > epoch
-                || state.epoch == epoch && state.voted.is_some_and(|voted| voted.names(candidate))
+                || state.epoch == epoch && state.voted.is_some_and(|voted| voted.matches(candidate))
         });
-        if is_granted && !is_remembered {
+        if is_granted && !is_durable {
             let detail =
                 format!("{} votes for {candidate:?} in {epoch}: {durable:?}", self.nodes[index].id());
-            self.checker.fail("a vote is on the disk before it is given", detail);
+            self.checker.fail("a vote is durable before it is granted", detail);
         }
     }
 }
@@ -135,7 +143,7 @@ fn is_pre_vote(vote: &VoteRequest) -> bool {
 
 fn vote_of(request: &Request) -> Option<(LeaderEpoch, ReplicaKey)> {
     let Request::Vote(vote) = request else { return None };
-    let asked = vote.topics.first()?.partitions.first().filter(|asked| !asked.pre_vote)?;
-    let candidate = ReplicaKey::from_wire(asked.replica_id, asked.replica_directory_id);
-    Some((LeaderEpoch(asked.replica_epoch), candidate))
+    let partition = vote.topics.first()?.partitions.first().filter(|partition| !partition.pre_vote)?;
+    let candidate = ReplicaKey::from_wire(partition.replica_id, partition.replica_directory_id);
+    Some((LeaderEpoch(partition.replica_epoch), candidate))
 }

@@ -1,4 +1,4 @@
-//! Leading: commitment, divergence, patience, and voters that change.
+//! Tests of the Leader role: commitment, divergence, check-quorum and voter changes.
 
 use ottla_protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use ottla_protocol::messages::api_versions_response::{ApiVersionsResponse, SupportedFeatureKey};
@@ -9,82 +9,82 @@ use ottla_protocol::messages::update_raft_voter_request as update;
 use super::*;
 
 #[test]
-fn a_record_is_committed_when_a_majority_has_it_and_a_record_of_the_epoch() {
+fn commit_requires_majority_and_record_of_current_epoch() {
     // Ten records of epoch 4; the leader of epoch 5 has its own first record at 10.
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(10, 4)));
+    leader.call(fetch_request(2, 5, log_position(10, 4)));
     assert_eq!(leader.committed(), None, "a majority has the records of epoch 4: that is not enough");
-    leader.ask(fetch_request(2, 5, place(11, 5)));
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
     assert_eq!(leader.committed(), Some(11));
     leader.append(5);
     assert_eq!(leader.committed(), Some(11), "the leader alone is no majority");
-    leader.ask(fetch_request(4, 5, place(16, 5)));
+    leader.call(fetch_request(4, 5, log_position(16, 5)));
     assert_eq!(leader.committed(), Some(11), "an observer does not count");
-    leader.ask(fetch_request(3, 5, place(13, 5)));
+    leader.call(fetch_request(3, 5, log_position(13, 5)));
     assert_eq!(leader.committed(), Some(13));
 }
 
 #[test]
-fn what_the_leader_has_not_synced_does_not_count_for_it() {
+fn unsynced_leader_records_do_not_count_toward_commit() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
     let (epoch, base_offset, last_offset) = (LeaderEpoch(5), Offset(11), Offset(20));
-    leader.tell(Input::Appended { epoch, base_offset, last_offset, control: Vec::new() });
-    leader.ask(fetch_request(2, 5, place(21, 5)));
+    leader.handle(Input::Appended { epoch, base_offset, last_offset, control: Vec::new() });
+    leader.call(fetch_request(2, 5, log_position(21, 5)));
     assert_eq!(leader.committed(), Some(11));
     leader.sync();
     assert_eq!(leader.committed(), Some(21));
 }
 
 #[test]
-fn a_fetch_is_answered_with_what_follows_or_where_the_logs_part() {
+fn fetch_returns_records_or_diverging_epoch() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(2, 5), (4, 5)]);
-    let partition = fetched_partition(leader.ask(fetch_request(2, 5, place(9, 4))));
+    let partition = fetched_partition(leader.call(fetch_request(2, 5, log_position(9, 4))));
     assert_eq!((partition.error_code, partition.diverging_epoch.epoch), (0, -1));
-    let partition = fetched_partition(leader.ask(fetch_request(2, 5, place(8, 3))));
+    let partition = fetched_partition(leader.call(fetch_request(2, 5, log_position(8, 3))));
     assert_eq!(partition.diverging_epoch, fetched::EpochEndOffset { epoch: 2, end_offset: 5 });
     let leaders = partition.current_leader;
     assert_eq!((leaders.leader_id, leaders.leader_epoch), (1, 5));
     for (epoch, error) in [(4, ErrorCode::FENCED_LEADER_EPOCH), (6, ErrorCode::UNKNOWN_LEADER_EPOCH)] {
-        let partition = fetched_partition(leader.ask(fetch_request(2, epoch, place(9, 4))));
+        let partition = fetched_partition(leader.call(fetch_request(2, epoch, log_position(9, 4))));
         assert_eq!(ErrorCode(partition.error_code), error);
     }
-    let ourselves = fetched_partition(leader.ask(fetch_request(1, 5, place(9, 4))));
-    assert_eq!(ErrorCode(ourselves.error_code), ErrorCode::INVALID_REQUEST);
+    let from_self = fetched_partition(leader.call(fetch_request(1, 5, log_position(9, 4))));
+    assert_eq!(ErrorCode(from_self.error_code), ErrorCode::INVALID_REQUEST);
 }
 
 #[test]
-fn a_fetch_without_news_waits_for_some() {
+fn fetch_without_new_data_is_delayed() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    assert_eq!(leader.ask(fetch_request(2, 5, place(11, 5))), None);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    assert_eq!(leader.call(fetch_request(2, 5, log_position(11, 5))), None);
     let id = RequestId(leader.requests);
     leader.after(499);
     assert_eq!(leader.response(id), None);
     leader.after(1);
     assert!(leader.response(id).is_some(), "time is up");
 
-    assert_eq!(leader.ask(fetch_request(2, 5, place(11, 5))), None);
+    assert_eq!(leader.call(fetch_request(2, 5, log_position(11, 5))), None);
     let id = RequestId(leader.requests);
     leader.append(1);
     assert!(leader.response(id).is_some(), "the log has grown");
 }
 
 #[test]
-fn an_empty_replica_is_given_a_snapshot_if_there_is_one() {
+fn empty_replica_gets_latest_snapshot() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.tell(Input::SnapshotTaken { name: place(8, 4), size: 5 });
-    let partition = fetched_partition(leader.ask(fetch_request(2, 5, OffsetAndEpoch::ZERO)));
+    leader.handle(Input::SnapshotTaken { name: log_position(8, 4), size: 5 });
+    let partition = fetched_partition(leader.call(fetch_request(2, 5, OffsetAndEpoch::ZERO)));
     assert_eq!(partition.snapshot_id, fetched::SnapshotId { end_offset: 8, epoch: 4 });
 }
 
 #[test]
-fn a_leader_without_a_majority_resigns() {
+fn leader_without_majority_resigns() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
     leader.after(2000);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
     leader.after(2999);
     assert!(leader.quorum.is_leader());
-    leader.ask(fetch_request(4, 5, place(11, 5)));
+    leader.call(fetch_request(4, 5, log_position(11, 5)));
     leader.after(1);
     assert_eq!(leader.quorum.role(), Role::Resigned, "an observer is no majority");
     let sent = leader.sent();
@@ -93,12 +93,12 @@ fn a_leader_without_a_majority_resigns() {
 }
 
 #[test]
-fn a_leader_that_learns_of_a_higher_epoch_dismisses_who_waits() {
+fn higher_epoch_fails_delayed_fetches() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    assert_eq!(leader.ask(fetch_request(2, 5, place(11, 5))), None);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    assert_eq!(leader.call(fetch_request(2, 5, log_position(11, 5))), None);
     let waiting = RequestId(leader.requests);
-    leader.begin(begin_request(3, 6));
+    leader.deliver(begin_request(3, 6));
     let partition = fetched_partition(leader.response(waiting));
     assert_eq!(ErrorCode(partition.error_code), ErrorCode::NOT_LEADER_OR_FOLLOWER);
     assert_eq!(partition.current_leader.leader_id, 3);
@@ -140,87 +140,88 @@ fn error_of(response: Option<Response>) -> ErrorCode {
     }
 }
 
-/// Asks to add node 4, and answers for it. The id of the request.
+/// Sends AddRaftVoter for node 4 and responds to the leader's ApiVersions request. Returns the id of the
+/// AddRaftVoter request.
 fn begin_adding(leader: &mut Replica, max_version: i16) -> RequestId {
-    let id = leader.begin(add_request(4));
+    let id = leader.deliver(add_request(4));
     let sent = leader.sent();
-    let asked = sent.iter().find(|(_, _, request)| matches!(request, Request::ApiVersions(_)));
-    let (to, correlation_id, _) = asked.unwrap();
+    let api_versions = sent.iter().find(|(_, _, request)| matches!(request, Request::ApiVersions(_)));
+    let (to, correlation_id, _) = api_versions.unwrap();
     assert_eq!(*to, 4);
-    leader.answer(*correlation_id, versions(max_version));
+    leader.deliver_response(*correlation_id, versions(max_version));
     id
 }
 
 #[test]
-fn a_voter_is_added_when_it_has_caught_up_and_the_new_majority_has_committed_it() {
+fn add_voter_requires_catch_up_and_commit_by_new_majority() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
     assert_eq!(
-        error_of(leader.ask(add_request(4))),
+        error_of(leader.call(add_request(4))),
         ErrorCode::REQUEST_TIMED_OUT,
         "nothing is committed yet"
     );
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    assert_eq!(error_of(leader.ask(add_request(3))), ErrorCode::DUPLICATE_VOTER);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    assert_eq!(error_of(leader.call(add_request(3))), ErrorCode::DUPLICATE_VOTER);
     let id = begin_adding(&mut leader, 1);
     assert_eq!(error_of(leader.response(id)), ErrorCode::REQUEST_TIMED_OUT, "it has not caught up");
-    leader.ask(fetch_request(4, 5, place(11, 5)));
+    leader.call(fetch_request(4, 5, log_position(11, 5)));
     let id = begin_adding(&mut leader, 0);
     assert_eq!(error_of(leader.response(id)), ErrorCode::INVALID_REQUEST, "it knows version 0 only");
 
     let id = begin_adding(&mut leader, 1);
     assert_eq!(leader.write_control(), [vec![ControlRecord::Voters(voters(&[1, 2, 3, 4]).to_record())]]);
     assert_eq!(leader.quorum.membership().voters().count(), 4, "it counts at once");
-    assert_eq!(error_of(leader.ask(remove_request(3))), ErrorCode::REQUEST_TIMED_OUT, "one at a time");
-    leader.ask(fetch_request(2, 5, place(12, 5)));
+    assert_eq!(error_of(leader.call(remove_request(3))), ErrorCode::REQUEST_TIMED_OUT, "one at a time");
+    leader.call(fetch_request(2, 5, log_position(12, 5)));
     assert_eq!(leader.committed(), Some(11), "two of four are no majority");
-    leader.begin(fetch_request(4, 5, place(12, 5)));
+    leader.deliver(fetch_request(4, 5, log_position(12, 5)));
     assert_eq!(error_of(leader.response(id)), ErrorCode::NONE);
     assert_eq!(leader.committed(), Some(12));
 }
 
 #[test]
-fn a_change_that_takes_too_long_is_answered_and_still_in_the_way() {
+fn timed_out_voter_change_blocks_next_change_until_committed() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    let id = leader.begin(remove_request(3));
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    let id = leader.deliver(remove_request(3));
     leader.write_control();
     leader.after(1000);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
     leader.after(1000);
     assert_eq!(error_of(leader.response(id)), ErrorCode::REQUEST_TIMED_OUT);
-    assert_eq!(error_of(leader.ask(remove_request(2))), ErrorCode::REQUEST_TIMED_OUT, "not committed yet");
-    leader.ask(fetch_request(2, 5, place(12, 5)));
-    assert_eq!(leader.ask(remove_request(2)), None, "committed, so the next one may come");
+    assert_eq!(error_of(leader.call(remove_request(2))), ErrorCode::REQUEST_TIMED_OUT, "not committed yet");
+    leader.call(fetch_request(2, 5, log_position(12, 5)));
+    assert_eq!(leader.call(remove_request(2)), None, "committed, so the next one may come");
 }
 
 #[test]
-fn a_leader_that_removes_itself_leads_until_that_is_committed_without_it() {
+fn removed_leader_resigns_once_removal_is_committed() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    leader.begin(remove_request(1));
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    leader.deliver(remove_request(1));
     leader.write_control();
-    leader.ask(fetch_request(2, 5, place(12, 5)));
+    leader.call(fetch_request(2, 5, log_position(12, 5)));
     assert_eq!((leader.committed(), leader.quorum.is_leader()), (Some(11), true), "one of two");
-    leader.ask(fetch_request(3, 5, place(12, 5)));
+    leader.call(fetch_request(3, 5, log_position(12, 5)));
     assert_eq!((leader.committed(), leader.quorum.role()), (Some(12), Role::Resigned));
 }
 
 #[test]
-fn changes_that_cannot_be_are_refused() {
+fn invalid_voter_changes_are_rejected() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    assert_eq!(error_of(leader.ask(remove_request(4))), ErrorCode::VOTER_NOT_FOUND);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    assert_eq!(error_of(leader.call(remove_request(4))), ErrorCode::VOTER_NOT_FOUND);
     let mut other_directory = remove_request(3);
     other_directory.voter_directory_id = Uuid::from_u128(7);
-    assert_eq!(error_of(leader.ask(other_directory)), ErrorCode::VOTER_NOT_FOUND);
-    let nowhere = AddRaftVoterRequest { listeners: Vec::new(), ..add_request(4) };
-    assert_eq!(error_of(leader.ask(nowhere)), ErrorCode::INVALID_REQUEST);
-    let nobody = AddRaftVoterRequest { voter_id: -1, ..add_request(4) };
-    assert_eq!(error_of(leader.ask(nobody)), ErrorCode::INVALID_REQUEST);
-    let elsewhere = AddRaftVoterRequest { cluster_id: Some("another".into()), ..add_request(4) };
-    assert_eq!(error_of(leader.ask(elsewhere)), ErrorCode::INCONSISTENT_CLUSTER_ID);
+    assert_eq!(error_of(leader.call(other_directory)), ErrorCode::VOTER_NOT_FOUND);
+    let no_listeners = AddRaftVoterRequest { listeners: Vec::new(), ..add_request(4) };
+    assert_eq!(error_of(leader.call(no_listeners)), ErrorCode::INVALID_REQUEST);
+    let invalid_id = AddRaftVoterRequest { voter_id: -1, ..add_request(4) };
+    assert_eq!(error_of(leader.call(invalid_id)), ErrorCode::INVALID_REQUEST);
+    let other_cluster = AddRaftVoterRequest { cluster_id: Some("another".into()), ..add_request(4) };
+    assert_eq!(error_of(leader.call(other_cluster)), ErrorCode::INCONSISTENT_CLUSTER_ID);
     let mut follower = Replica::dynamic(2, &[1, 2, 3], Some(state(5, Some(1), None)), log(&[(4, 10)]));
-    assert_eq!(error_of(follower.ask(add_request(4))), ErrorCode::NOT_LEADER_OR_FOLLOWER);
+    assert_eq!(error_of(follower.call(add_request(4))), ErrorCode::NOT_LEADER_OR_FOLLOWER);
 }
 
 fn update_request(id: i32, epoch: i32, port: u16) -> update::UpdateRaftVoterRequest {
@@ -240,41 +241,41 @@ fn update_request(id: i32, epoch: i32, port: u16) -> update::UpdateRaftVoterRequ
 }
 
 #[test]
-fn a_voter_that_moved_is_updated_in_the_log() {
+fn changed_voter_endpoint_is_appended_to_log() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    assert_eq!(error_of(leader.ask(update_request(2, 5, 9002))), ErrorCode::NONE);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    assert_eq!(error_of(leader.call(update_request(2, 5, 9002))), ErrorCode::NONE);
     assert_eq!(leader.write_control().len(), 0, "nothing is new");
-    leader.begin(update_request(2, 5, 9999));
+    leader.deliver(update_request(2, 5, 9999));
     assert_eq!(leader.write_control().len(), 1);
     let moved = leader.quorum.membership().voters().voter(BrokerId(2)).unwrap().endpoints[0].port;
     assert_eq!(moved, 9999);
-    assert_eq!(error_of(leader.ask(update_request(4, 5, 9004))), ErrorCode::REQUEST_TIMED_OUT);
-    leader.ask(fetch_request(2, 5, place(12, 5)));
-    assert_eq!(error_of(leader.ask(update_request(4, 5, 9004))), ErrorCode::VOTER_NOT_FOUND);
-    assert_eq!(error_of(leader.ask(update_request(2, 4, 9002))), ErrorCode::FENCED_LEADER_EPOCH);
+    assert_eq!(error_of(leader.call(update_request(4, 5, 9004))), ErrorCode::REQUEST_TIMED_OUT);
+    leader.call(fetch_request(2, 5, log_position(12, 5)));
+    assert_eq!(error_of(leader.call(update_request(4, 5, 9004))), ErrorCode::VOTER_NOT_FOUND);
+    assert_eq!(error_of(leader.call(update_request(2, 4, 9002))), ErrorCode::FENCED_LEADER_EPOCH);
 }
 
 #[test]
-fn static_voters_are_upgraded_once_all_have_told_of_themselves() {
+fn upgrade_requires_update_from_every_static_voter() {
     let mut leader = Replica::fixed(1, &[1, 2], Some(state(4, None, None)), log(&[(4, 10)]));
     leader.after(2000);
     for _ in 0..2 {
         for (_, correlation_id, request) in leader.sent() {
-            if let Request::Vote(asked) = request {
-                let epoch = asked.topics[0].partitions[0].replica_epoch;
-                leader.answer(correlation_id, vote_response(epoch, true));
+            if let Request::Vote(vote) = request {
+                let epoch = vote.topics[0].partitions[0].replica_epoch;
+                leader.deliver_response(correlation_id, vote_response(epoch, true));
             }
         }
     }
     leader.write_control();
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    assert_eq!(error_of(leader.ask(remove_request(2))), ErrorCode::UNSUPPORTED_VERSION);
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    assert_eq!(error_of(leader.call(remove_request(2))), ErrorCode::UNSUPPORTED_VERSION);
     let upgrade = |leader: &mut Replica| {
         leader.quorum.upgrade_kraft_version(LeaderEpoch(5), KRaftVersion::Reconfigurable, false)
     };
     assert_eq!(upgrade(&mut leader), Err(UpgradeError::Unsupported { voter: 2, to: 1 }));
-    assert_eq!(error_of(leader.ask(update_request(2, 5, 9002))), ErrorCode::NONE);
+    assert_eq!(error_of(leader.call(update_request(2, 5, 9002))), ErrorCode::NONE);
     assert_eq!(upgrade(&mut leader), Ok(true));
     let expected = ControlRecord::membership(KRaftVersion::Reconfigurable, &voters(&[1, 2])).to_vec();
     assert_eq!(leader.write_control(), [expected]);
@@ -283,11 +284,11 @@ fn static_voters_are_upgraded_once_all_have_told_of_themselves() {
 }
 
 #[test]
-fn the_quorum_is_described_with_every_replica() {
+fn describe_quorum_lists_every_replica() {
     let mut leader = Replica::leader(&[1, 2, 3], &[(4, 10)]);
     leader.after(100);
-    leader.ask(fetch_request(2, 5, place(11, 5)));
-    leader.ask(fetch_request(4, 5, place(10, 4)));
+    leader.call(fetch_request(2, 5, log_position(11, 5)));
+    leader.call(fetch_request(4, 5, log_position(10, 4)));
     let request = describe::DescribeQuorumRequest {
         topics: vec![describe::TopicData {
             topic_name: METADATA_TOPIC.into(),
