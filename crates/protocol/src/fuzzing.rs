@@ -7,6 +7,7 @@ mod arbitrary;
 mod catalog;
 mod mutate;
 mod random;
+pub mod records;
 mod targets;
 
 pub use catalog::CATALOG;

@@ -13,9 +13,6 @@ pub mod builder;
 pub mod checksum;
 pub mod compression;
 pub mod control;
-pub mod fuzz;
-#[cfg(test)]
-mod golden;
 pub mod header;
 pub mod legacy;
 pub mod records;

@@ -6,7 +6,7 @@ use crate::types::Uuid;
 
 /// Wrapper around [`crate::random::Random`] that generates values of the wire types.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct Random(crate::random::Random);
 
 /// Characters that take one to four bytes in UTF-8.
 const CHARACTERS: [char; 12] = ['a', 'b', 'z', '0', '-', '.', '_', ' ', 'é', 'ß', '漢', '😀'];
@@ -15,20 +15,17 @@ impl Random {
     /// Creates a generator from `seed`.
     #[must_use]
     pub fn new(seed: u64) -> Self {
-        Self(seed)
+        Self(crate::random::Random::new(seed))
     }
 
     /// Returns 64 random bits.
     pub fn bits(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a number in `0..end`. Panics if `end` is 0.
     pub fn below(&mut self, end: usize) -> usize {
-        (self.bits() % end as u64) as usize
+        self.0.below(end)
     }
 
     /// Returns a random element.

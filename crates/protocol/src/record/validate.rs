@@ -3,7 +3,7 @@
 //!
 //! ```text
 //! bytes ── single_batch: one batch of magic 2 ── header: base offset, size, crc, counts, flags
-//!       ── records: keys, timestamps, offset deltas ── [rebuild: another codec] ── header and records to append
+//!       ── records: keys, timestamps, offset deltas ── [rebuild: another codec] ── batch to append
 //! ```
 //!
 //! Offsets and sequences are not checked against the log's state here; the log does that.

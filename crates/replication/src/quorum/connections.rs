@@ -7,10 +7,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ottla_protocol::random::Random;
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::BrokerId;
 
-use super::random::Random;
 use super::rpc::CorrelationId;
 
 /// The recipient of a request.
@@ -144,7 +144,7 @@ impl Connections {
             return Err(until);
         }
         let count = self.bootstrap.len();
-        let first = random.below(count as u64) as usize;
+        let first = random.below(count.max(1));
         let mut soonest = Monotonic::NEVER;
         for step in 0..count {
             let server = &self.bootstrap[(first + step) % count];

@@ -15,7 +15,7 @@ use super::follower::Follower;
 use super::leader::Leader;
 use super::resign::Resigned;
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint};
-use super::{Bug, Effect, Quorum};
+use super::{Bug, Effect, Quorum, jitter};
 
 /// A replica's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -271,7 +271,7 @@ impl Quorum {
     }
 
     fn random_election_deadline(&mut self, now: Now) -> Monotonic {
-        now.mono + self.random.between_once_and_twice(self.config.limits.election_timeout)
+        now.mono + jitter::between_once_and_twice(&mut self.random, self.config.limits.election_timeout)
     }
 
     /// Restarts the election timeout after granting a vote, to give that candidate time to win.
@@ -308,6 +308,6 @@ impl Quorum {
 
     /// Returns a random duration below `max`, for jitter.
     pub(super) fn random_wait(&mut self, max: Duration) -> Duration {
-        Duration::from_nanos(self.random.below(u64::try_from(max.as_nanos()).unwrap_or(u64::MAX)))
+        jitter::below(&mut self.random, max)
     }
 }

@@ -2,19 +2,15 @@
 
 /// Wrapper around the shared seeded generator that adds sampling helpers.
 #[derive(Clone, Debug)]
-pub struct Random(u64);
+pub struct Random(ottla_protocol::random::Random);
 
 impl Random {
     pub fn new(seed: u64) -> Self {
-        Self(seed.wrapping_mul(0x2545_f491_4f6c_dd1d))
+        Self(ottla_protocol::random::Random::new(seed.wrapping_mul(0x2545_f491_4f6c_dd1d)))
     }
 
     pub fn next_u64(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.0;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.0.next_u64()
     }
 
     /// Returns a number in `low..high`.

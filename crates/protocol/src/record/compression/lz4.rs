@@ -8,12 +8,12 @@
 //! This module parses the frame itself, because a library would size its buffers by the untrusted header
 //! alone.
 
-use super::xxh32::xxh32;
 use super::{Compression, CompressionError, StepError};
 use lz4_flex::block::{
     CompressTable, DecompressError, compress_into_with_table, decompress_into_with_dict,
     get_maximum_output_size,
 };
+use twox_hash::XxHash32;
 
 const MAGIC: [u8; 4] = 0x184d_2204u32.to_le_bytes();
 const FLAG_DICTIONARY: u8 = 0x01;
@@ -175,6 +175,11 @@ impl<'a> Lz4Reader<'a> {
     }
 }
 
+/// Returns the xxHash32 (seed 0) that protects the frame header and, optionally, each block.
+fn xxh32(bytes: &[u8]) -> u32 {
+    XxHash32::oneshot(0, bytes)
+}
+
 fn checksum_of(descriptor: &[u8]) -> u8 {
     (xxh32(descriptor) >> 8) as u8
 }
@@ -210,6 +215,18 @@ mod tests {
     fn frame_header_matches_kafka() {
         assert_eq!(compress_all(b""), [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82, 0, 0, 0, 0]);
         assert_eq!(read(&frame(INDEPENDENT, 4, &[&STORED_ABC[..], &END].concat())), Ok(b"abc".to_vec()));
+    }
+
+    #[test]
+    fn xxh32_matches_reference_hashes() {
+        for (text, hash) in [
+            ("", 0x02cc_5d05),
+            ("a", 0x550d_7456),
+            ("abc", 0x32d1_53ff),
+            ("abcdefghijklmnopqrstuvwxyz", 0x63a1_4d5f),
+        ] {
+            assert_eq!(xxh32(text.as_bytes()), hash, "{text}");
+        }
     }
 
     fn compress_all(bytes: &[u8]) -> Vec<u8> {

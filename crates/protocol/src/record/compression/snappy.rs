@@ -1,7 +1,7 @@
 //! Snappy in the framing of snappy-java: a header followed by size-prefixed blocks.
 //!
 //! ```text
-//! 82 'S' 'N' 'A' 'P' 'P' 'Y' 00 | i32 version 1 | i32 least version of readers 1 | { i32 size, raw snappy block }*
+//! 82 'S' 'N' 'A' 'P' 'P' 'Y' 00 | i32 version 1 | i32 compatible version 1 | { i32 size, raw snappy block }*
 //! ```
 
 use super::{Compression, CompressionError, StepError};

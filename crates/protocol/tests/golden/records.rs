@@ -1,22 +1,24 @@
 //! Encoding and decoding of record batches, compared with bytes written by Kafka and by other clients.
 
-use super::batch::{BatchView, batches};
-use super::builder::{BatchBuilder, BatchOptions};
-use super::compression::{Compression, decompress};
-use super::control::{ControlRecordType, EndTransactionMarker, TransactionResult, quorum_batch};
-use super::header::{Attributes, BatchHeader, MAGIC_V2, TimestampType};
-use super::legacy::{AnyHeader, LegacyRecord, LegacyView};
-use super::records::{OwnedRecord, RecordHeader, records};
-use super::scan::scan_records;
-use crate::time::Timestamp;
-use crate::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
+use ottla_protocol::record::batch::{BatchView, batches};
+use ottla_protocol::record::builder::{BatchBuilder, BatchOptions};
+use ottla_protocol::record::compression::{Compression, decompress};
+use ottla_protocol::record::control::{
+    ControlRecordType, EndTransactionMarker, TransactionResult, quorum_batch,
+};
+use ottla_protocol::record::header::{Attributes, BatchHeader, MAGIC_V2, TimestampType};
+use ottla_protocol::record::legacy::{AnyHeader, LegacyRecord, LegacyView};
+use ottla_protocol::record::records::{OwnedRecord, RecordHeader, records};
+use ottla_protocol::record::scan::scan_records;
+use ottla_protocol::time::Timestamp;
+use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
-const UNCOMPRESSED: &str = include_str!("golden/uncompressed.hex");
-const CONTROL: &str = include_str!("golden/control.hex");
-const CODECS: &str = include_str!("golden/codecs.hex");
-const STREAMS: &str = include_str!("golden/streams.hex");
-const CLIENTS: &str = include_str!("golden/clients.hex");
-const LEGACY: &str = include_str!("golden/legacy.hex");
+const UNCOMPRESSED: &str = include_str!("uncompressed.hex");
+const CONTROL: &str = include_str!("control.hex");
+const CODECS: &str = include_str!("codecs.hex");
+const STREAMS: &str = include_str!("streams.hex");
+const CLIENTS: &str = include_str!("clients.hex");
+const LEGACY: &str = include_str!("legacy.hex");
 
 /// Parses a golden file. Each case is a line `= name` followed by lines of hexadecimal.
 fn cases(file: &str) -> Vec<(&str, Vec<u8>)> {

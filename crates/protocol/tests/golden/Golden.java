@@ -1,4 +1,4 @@
-// Writes the golden files of record/golden with the classes of Apache Kafka 4.3.1 (kafka-clients, lz4-java, snappy-java,
+// Writes the golden files of tests/golden with the classes of Apache Kafka 4.3.1 (kafka-clients, lz4-java, snappy-java,
 // zstd-jni): java -cp "$KAFKA_HOME/libs/*" Golden.java OUT_DIR
 // The inputs are repeated in the Rust tests that read the files.
 import java.io.ByteArrayOutputStream;

@@ -1,14 +1,14 @@
 //! Fuzz entry points for record batches. They must not panic, run for long, or allocate much more than the
 //! input plus the output limit, and they check that their results are self-consistent.
 
-use super::batch::{BatchMut, BatchView, batches};
-use super::compression::{Compression, compress, decompress, decompress_magic_0};
-use super::control::{ControlRecordType, EndTransactionMarker};
-use super::header::{ATTRIBUTES_OFFSET, BatchHeader, CRC_OFFSET, TimestampType};
-use super::legacy::{AnyHeader, LegacyView};
-use super::records::{OwnedRecord, records};
-use super::scan::scan_records;
-use super::validate::{
+use crate::record::batch::{BatchMut, BatchView, batches};
+use crate::record::compression::{Compression, compress, decompress, decompress_magic_0};
+use crate::record::control::{ControlRecordType, EndTransactionMarker};
+use crate::record::header::{ATTRIBUTES_OFFSET, BatchHeader, CRC_OFFSET, TimestampType};
+use crate::record::legacy::{AnyHeader, LegacyView};
+use crate::record::records::{OwnedRecord, records};
+use crate::record::scan::scan_records;
+use crate::record::validate::{
     BatchOrigin, TargetCompression, ValidationDepth, ValidationPolicy, rebuild, single_batch, validate,
 };
 use crate::time::Timestamp;
@@ -22,7 +22,7 @@ pub fn fuzz_batches(data: &[u8]) {
     let mut walk = batches(data);
     for batch in walk.by_ref().flatten() {
         let header = *batch.header();
-        assert_eq!(batch.bytes()[..super::header::RECORD_BATCH_OVERHEAD], header.to_bytes());
+        assert_eq!(batch.bytes()[..crate::record::header::RECORD_BATCH_OVERHEAD], header.to_bytes());
         assert_eq!(AnyHeader::parse(batch.bytes()), Ok(AnyHeader::Current(header)));
         assert!(header.next_offset() != header.last_offset());
         let _ = (batch.verify_crc(), header.last_sequence(), header.delete_horizon(), header.emptied());
@@ -87,7 +87,7 @@ pub fn fuzz_validate(data: &[u8]) {
     if let Ok(header) = BatchHeader::parse(&bytes)
         && let Some(covered) = bytes.get(ATTRIBUTES_OFFSET..header.size_bytes)
     {
-        let crc = super::checksum::crc32c(covered);
+        let crc = crate::record::checksum::crc32c(covered);
         bytes[CRC_OFFSET..ATTRIBUTES_OFFSET].copy_from_slice(&crc.to_be_bytes());
     }
     let flag = |bit: u32| choice >> bit & 1 == 1;
