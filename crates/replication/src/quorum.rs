@@ -5,17 +5,17 @@
 //! that it is given.
 //!
 //! ```text
-//!                       a request or response names the leader of an epoch that is not stale
-//!            ┌────────────────────────────────────────────────────────────────────────────────────┐
-//!            │                                                                                    ▼
-//!       Unattached ──election timeout──► Prospective ──majority of pre-votes──► Candidate      Follower
-//!            ▲                             │  ▲  ▲                                │  │            │  ▲
-//!            │        lost, leader unknown │  │  └──────── election timeout ──────┘  │            │  │ lost, leader
-//!            ├─────────────────────────────┘  └──────────────── fetch timeout ───────┼────────────┘  │ known
-//!            │                                └───────────────────────────────────────┼──────────────┘
-//!            │ a higher epoch without a known leader                 majority of votes│
-//!            │                                                                        ▼
-//!       any other role        Resigned ◄── check-quorum, shutdown or removal ─────── Leader
+//!                    a request or response names the leader of an epoch that is not stale
+//!         ┌────────────────────────────────────────────────────────────────────────────────────┐
+//!         │                                                                                    ▼
+//!    Unattached ──election timeout──► Prospective ──majority of pre-votes──► Candidate      Follower
+//!         ▲                             │  ▲  ▲                                │  │            │  ▲
+//!         │        lost, leader unknown │  │  └──────── election timeout ──────┘  │            │  │ lost,
+//!         ├─────────────────────────────┘  └──────────────── fetch timeout ───────┼────────────┘  │ leader
+//!         │                                └───────────────────────────────────────┼──────────────┘ known
+//!         │ a higher epoch without a known leader                 majority of votes│
+//!         │                                                                        ▼
+//!    any other role        Resigned ◄── check-quorum, shutdown or removal ─────── Leader
 //! ```
 //! Observers, which do not vote, are Unattached or Follower.
 //!
@@ -347,9 +347,7 @@ impl Quorum {
         now: Now,
     ) {
         let Some(source) = self.connections.expects(correlation_id) else {
-            if let (true, Ok(response)) = (self.has_bug(Bug::AcceptLateResponses), result) {
-                self.on_expected_response(BrokerId::NONE, response, now);
-            }
+            planted_bug_hook!(self.faulty_on_unexpected_response(result, now));
             return;
         };
         let is_success = match result {
@@ -422,11 +420,8 @@ impl Quorum {
 
     fn respond(&mut self, id: RequestId, response: Response, attachment: Option<Attachment>) {
         let effect = Effect::Respond { id, response, attachment };
-        if self.has_bug(Bug::RespondBeforePersisting) {
-            self.outbox.push(effect);
-        } else {
-            self.outbox.send(effect);
-        }
+        planted_bug_hook!(self.faulty_respond(&effect));
+        self.outbox.send(effect);
     }
 
     /// Updates the election state and has it persisted if it changed.
@@ -503,9 +498,10 @@ impl Quorum {
     /// Rejects a request for the leader of `epoch` unless this replica is that leader. Source: Kafka
     /// `validateLeaderOnlyRequest`.
     fn check_is_leader(&self, epoch: LeaderEpoch) -> Result<(), ErrorCode> {
-        if epoch < self.election.epoch && !self.has_bug(Bug::IgnoreFencing) {
+        planted_bug_hook!(self.faulty_check_is_leader(epoch));
+        if epoch < self.election.epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
-        } else if epoch > self.election.epoch && !self.has_bug(Bug::IgnoreFencing) {
+        } else if epoch > self.election.epoch {
             Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
         } else if !self.is_leader() {
             Err(ErrorCode::NOT_LEADER_OR_FOLLOWER)
@@ -518,10 +514,14 @@ impl Quorum {
 
     /// Returns `true` if the voter key in a request is absent or identifies this replica.
     fn is_local_voter_key(&self, voter_id: i32, voter: ReplicaKey) -> bool {
-        let local = self.config.local.key;
-        voter_id < 0
-            || voter.matches(local)
-            || voter_id == local.id.0 && self.has_bug(Bug::AnyDirectoryCounts)
+        planted_bug_hook!(self.faulty_is_local_voter_key(voter_id));
+        voter_id < 0 || voter.matches(self.config.local.key)
+    }
+
+    /// Returns `true` if a response is from an earlier epoch, and must be ignored.
+    fn is_stale_response(&self, epoch: LeaderEpoch) -> bool {
+        planted_bug_hook!(self.faulty_is_stale_response());
+        epoch < self.election.epoch
     }
 
     /// Handles the leader and epoch that every response carries.
@@ -539,8 +539,7 @@ impl Quorum {
         if let (Some(leader), true) = (leader, endpoints.is_empty()) {
             endpoints = self.known_endpoints(leader);
         }
-        let hears_all = self.has_bug(Bug::AcceptLateResponses) || self.has_bug(Bug::IgnoreFencing);
-        if epoch < self.election.epoch && !hears_all || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
+        if self.is_stale_response(epoch) || error == ErrorCode::UNKNOWN_LEADER_EPOCH {
             Some(false)
         } else if epoch > self.election.epoch
             || error == ErrorCode::FENCED_LEADER_EPOCH
@@ -589,13 +588,7 @@ impl Quorum {
             return epoch == self.election.epoch && self.is_leader();
         }
         if epoch > self.election.epoch {
-            if self.is_leader() && self.has_bug(Bug::IgnoreFencing) {
-                return true;
-            }
-            match leader {
-                Some(leader) => self.become_follower(epoch, leader, endpoints, now),
-                None => self.become_unattached(epoch, None, now),
-            }
+            self.enter_higher_epoch(epoch, leader, endpoints, now);
             return true;
         }
         match (leader, known) {

@@ -4,10 +4,11 @@
 //! `min.insync.replicas`, nothing is committed (KIP-966).
 //! Source: Kafka `Partition`, `Replica`.
 
+mod planted;
+
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
-use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset};
 
@@ -96,9 +97,7 @@ impl Follower {
     /// Returns `true` if the controller would admit the follower to the ISR: it fetches with its current
     /// broker epoch (KIP-903).
     fn is_eligible(&self) -> bool {
-        if has_bug(Bug::ForgetFence) {
-            return self.fetch_broker_epoch.is_some();
-        }
+        planted_bug_hook!(self.faulty_is_eligible());
         let (Some(fetch_broker_epoch), Some(active)) = (self.fetch_broker_epoch, self.active_epoch) else {
             return false;
         };
@@ -430,9 +429,7 @@ impl Leader {
                 committed = follower.log_end;
             }
         }
-        if has_bug(Bug::HighWatermarkTooFar) {
-            committed = Offset(committed.0 + 1).min(self.log_end);
-        }
+        planted_bug_hook!(self.faulty_commit(committed));
         self.high_watermark = self.high_watermark.max(committed);
     }
 }

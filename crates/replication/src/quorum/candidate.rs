@@ -11,10 +11,10 @@ use ottla_protocol::messages::vote_response::VoteResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::BrokerId;
 
+use super::Quorum;
 use super::role::State;
 use super::rpc::{LeaderHint, METADATA_PARTITION, METADATA_TOPIC, singleton};
 use super::voters::{ReplicaKey, VoterEndpoint, VoterSet};
-use super::{Bug, Quorum};
 
 /// The votes of one election, among the voter set at its start.
 #[derive(Debug)]
@@ -37,7 +37,7 @@ impl Tally {
         }
     }
 
-    fn majority(&self) -> usize {
+    pub(super) fn majority(&self) -> usize {
         self.votes.len() / 2 + 1
     }
 
@@ -118,16 +118,11 @@ impl Quorum {
 
     /// Moves to the next role if a majority has granted its vote, and abandons a pre-vote that is lost.
     pub(super) fn maybe_win(&mut self, now: Now) {
-        let bold = self.has_bug(Bug::MinorityElects);
+        planted_bug_hook!(self.faulty_maybe_win(now));
         match &self.state {
             State::Prospective(nominee) if nominee.tally.is_won() => self.become_candidate(now),
             State::Prospective(nominee) if nominee.tally.is_lost() => self.abandon_pre_vote(now),
             State::Candidate(nominee) if nominee.tally.is_won() => self.become_leader(now),
-            State::Candidate(nominee)
-                if bold && nominee.tally.granting_voters().count() >= nominee.tally.majority() - 1 =>
-            {
-                self.become_leader(now);
-            }
             // A candidate that has lost waits for the rest of its timeout, which serves as its backoff.
             _ => {}
         }

@@ -21,12 +21,12 @@ use ottla_protocol::messages::fetch_response::{
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
+use super::Quorum;
 use super::leader::Leader;
 use super::log_state::{OffsetAndEpoch, Validity};
 use super::role::State;
 use super::rpc::{Attachment, METADATA_PARTITION, METADATA_TOPIC, RequestContext, leader_endpoint};
 use super::voters::ReplicaKey;
-use super::{Bug, Quorum};
 
 /// Maximum number of delayed fetches. Each replica normally has one.
 const DELAYED_FETCHES_MAX: usize = 10_000;
@@ -121,9 +121,7 @@ impl Quorum {
     /// Validates a fetch position against the log. An empty replica gets the latest snapshot, if there is
     /// one.
     fn validate_fetch_position(&self, position: OffsetAndEpoch) -> Validity {
-        if self.has_bug(Bug::SkipDivergenceCheck) && position.offset >= self.log.start_offset() {
-            return Validity::Valid;
-        }
+        planted_bug_hook!(self.faulty_validate_fetch_position(position));
         match self.log.latest_snapshot() {
             Some(latest) if position.offset == Offset::ZERO && latest != OffsetAndEpoch::ZERO => {
                 Validity::Snapshot(latest)

@@ -24,7 +24,7 @@ use super::role::State;
 use super::rpc::{LeaderHint, METADATA_PARTITION, METADATA_TOPIC, Request};
 use super::snapshot::FetchingSnapshot;
 use super::voters::VoterEndpoint;
-use super::{Bug, Effect, Fault, Quorum};
+use super::{Effect, Fault, Quorum};
 use crate::divergence::EpochEnd;
 
 /// Number of consecutive connection failures after which the leader is presumed down.
@@ -155,9 +155,8 @@ impl Quorum {
 
     /// Returns `true` if the log must be synced first, because a fetch would acknowledge unsynced records.
     fn must_sync_first(&self) -> bool {
-        (self.config.can_become_voter || self.is_voter())
-            && !self.log.is_synced()
-            && !self.has_bug(Bug::FetchBeforeSync)
+        planted_bug_hook!(self.faulty_must_sync_first());
+        (self.config.can_become_voter || self.is_voter()) && !self.log.is_synced()
     }
 
     /// Sends a fetch to any bootstrap server. Its response identifies the leader.
@@ -261,10 +260,14 @@ impl Quorum {
 
     /// Truncates the log to the point at which it diverges from the leader's.
     fn truncate_to_leader(&mut self, leader_end: EpochEnd) {
-        let mut offset = self.log.truncation_offset(leader_end);
-        if self.has_bug(Bug::TruncateTooLittle) {
-            offset = offset.next().min(self.log.end_offset());
-        }
+        let offset = self.log.truncation_offset(leader_end);
+        planted_bug_hook!(self.faulty_truncate(offset));
+        self.truncate(offset);
+    }
+
+    /// Truncates the log and the voter history to `offset`. Halts instead if that would remove committed
+    /// records.
+    pub(super) fn truncate(&mut self, offset: Offset) {
         // Offsets below the log start are in a snapshot, which holds only committed records.
         let committed = self.high_watermark.unwrap_or(Offset::ZERO).max(self.log.start_offset());
         if offset < committed {
@@ -275,9 +278,7 @@ impl Quorum {
             }));
         }
         self.log.truncate(offset);
-        if !self.has_bug(Bug::VotersSurviveTruncation) {
-            self.membership.truncate_to(offset);
-        }
+        self.membership.truncate_to(offset);
         self.outbox.push(Effect::Truncate(offset));
     }
 

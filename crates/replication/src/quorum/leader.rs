@@ -26,7 +26,7 @@ use super::role::State;
 use super::rpc::{METADATA_PARTITION, METADATA_TOPIC};
 use super::voter_change::VoterChange;
 use super::voters::{ReplicaKey, VoterEndpoint, VoterSet};
-use super::{Bug, Effect, Fault, Quorum};
+use super::{Effect, Fault, Quorum};
 
 /// Time without a fetch after which the leader forgets an observer. Source: Kafka
 /// `LeaderState.OBSERVER_SESSION_TIMEOUT_MS`.
@@ -84,7 +84,7 @@ pub(super) struct Leader {
     /// Sequence number of the election state that records this leadership.
     pub(super) election_sequence: u64,
     voters: BTreeMap<BrokerId, Progress>,
-    observers: BTreeMap<ReplicaKey, Progress>,
+    pub(super) observers: BTreeMap<ReplicaKey, Progress>,
     /// The high watermark that this leader reports. `None` until it has committed a record of its own epoch.
     high_watermark: Option<Offset>,
     /// Voters that have fetched since `check_quorum_deadline` was last set.
@@ -154,9 +154,8 @@ impl Leader {
         others.into_iter().map(|voter| voter.key).collect()
     }
 
-    fn progress_mut(&mut self, key: ReplicaKey, any_directory: bool) -> Option<&mut Progress> {
-        let is_voter = |voter: &Progress| voter.key.matches(key) || any_directory;
-        if self.voters.get(&key.id).is_some_and(is_voter) {
+    fn progress_mut(&mut self, key: ReplicaKey) -> Option<&mut Progress> {
+        if self.voters.get(&key.id).is_some_and(|voter| voter.key.matches(key)) {
             return self.voters.get_mut(&key.id);
         }
         if !self.observers.contains_key(&key) && self.observers.len() >= OBSERVERS_MAX {
@@ -207,13 +206,21 @@ impl Leader {
         }
     }
 
+    /// Records the leader's own synced offset. It counts toward the majority only while the leader is a
+    /// voter.
+    fn set_local_end_offset(&mut self, synced: Offset) {
+        if self.leads_as_voter()
+            && let Some(own) = self.voters.get_mut(&self.local.id)
+        {
+            own.end_offset = own.end_offset.max(Some(synced));
+        }
+    }
+
     /// Returns the highest offset that a majority of the voters has synced.
-    fn majority_offset(&self, tampered: impl Fn(&mut Vec<Option<Offset>>, &mut usize)) -> Option<Offset> {
+    fn majority_offset(&self) -> Option<Offset> {
         let mut ends: Vec<_> = self.voters.values().map(|voter| voter.end_offset).collect();
-        let mut index = ends.len() / 2;
-        tampered(&mut ends, &mut index);
         ends.sort_by_key(|end| Reverse(*end));
-        ends.get(index).copied().flatten()
+        ends.get(ends.len() / 2).copied().flatten()
     }
 }
 
@@ -244,52 +251,37 @@ impl Quorum {
 
     /// Handles a valid fetch at offset `from`, which means that the replica has synced everything before it.
     pub(super) fn on_replica_progress(&mut self, replica: ReplicaKey, from: Offset, now: Now) {
+        planted_bug_hook!(self.faulty_on_replica_progress(replica, from, now));
         let leader_end = self.log.end_offset();
-        let any_directory = self.has_bug(Bug::AnyDirectoryCounts);
         let State::Leader(leader) = &mut self.state else { return };
         leader.expire_observers(now);
-        if let Some(progress) = leader.progress_mut(replica, any_directory) {
+        if let Some(progress) = leader.progress_mut(replica) {
             progress.on_fetch(from, leader_end, now);
         }
         leader.update_check_quorum(replica, &self.config.limits, now);
         self.maybe_advance_high_watermark(now);
     }
 
+    /// The commit rule: returns the offset that a majority has synced, if it includes a record of the
+    /// leader's epoch.
+    fn commit_offset(&self) -> Option<Offset> {
+        let State::Leader(leader) = &self.state else { return None };
+        planted_bug_hook!(self.faulty_commit_offset(leader));
+        leader.majority_offset().filter(|offset| *offset > leader.epoch_start_offset)
+    }
+
     /// Applies the commit rule after one of its inputs has changed. Source: Kafka
     /// `LeaderState.maybeUpdateHighWatermark`.
     pub(super) fn maybe_advance_high_watermark(&mut self, now: Now) {
-        let synced = match self.has_bug(Bug::LeaderCountsUnsynced) {
-            true => self.log.end_offset(),
-            false => self.log.synced_offset(),
-        };
-        let is_durable = |leader: &Leader| leader.election_sequence <= self.outbox.persisted_sequence();
-        let State::Leader(leader) = &self.state else { return };
-        if !is_durable(leader) {
+        let State::Leader(leader) = &mut self.state else { return };
+        let is_leadership_durable = leader.election_sequence <= self.outbox.persisted_sequence();
+        if !is_leadership_durable {
             return;
         }
-        let bugs = [Bug::ObserversCount, Bug::MinorityCommits].map(|bug| self.has_bug(bug));
-        let (older, too_far) =
-            (self.has_bug(Bug::CommitOlderEpoch), self.has_bug(Bug::HighWatermarkOneTooFar));
+        leader.set_local_end_offset(self.log.synced_offset());
+        let Some(offset) = self.commit_offset() else { return };
         let State::Leader(leader) = &mut self.state else { return };
-        if leader.leads_as_voter()
-            && let Some(own) = leader.voters.get_mut(&leader.local.id)
-        {
-            own.end_offset = own.end_offset.max(Some(synced));
-        }
-        let observed: Vec<_> = leader.observers.values().map(|observer| observer.end_offset).collect();
-        let majority = leader.majority_offset(|ends, index| {
-            if bugs[0] {
-                ends.extend(&observed);
-            }
-            if bugs[1] {
-                *index = index.saturating_sub(1);
-            }
-        });
-        let Some(mut offset) = majority else { return };
-        if too_far {
-            offset = offset.next().min(self.log.end_offset());
-        }
-        if (offset <= leader.epoch_start_offset && !older) || leader.high_watermark >= Some(offset) {
+        if leader.high_watermark >= Some(offset) {
             return;
         }
         if let Some(high_watermark) = self.high_watermark.filter(|before| *before > offset) {
@@ -305,15 +297,17 @@ impl Quorum {
         self.on_committed(offset, now);
     }
 
+    /// Returns the time at which the leader resigns unless a majority has fetched. Only a sole voter is
+    /// exempt.
+    fn check_quorum_deadline(&self, leader: &Leader) -> Monotonic {
+        planted_bug_hook!(self.faulty_check_quorum_deadline());
+        let is_sole_voter = leader.voters.len() == 1 && leader.leads_as_voter();
+        if is_sole_voter { Monotonic::NEVER } else { leader.check_quorum_deadline }
+    }
+
     pub(super) fn poll_leader(&mut self, now: Now) -> Monotonic {
         let State::Leader(leader) = &self.state else { return Monotonic::NEVER };
-        // Only a sole voter is exempt. A leader that has been removed from the voter set still depends on the
-        // voters.
-        let is_alone = leader.voters.len() == 1 && leader.leads_as_voter();
-        let check_quorum = match is_alone || self.has_bug(Bug::NoCheckQuorum) {
-            true => Monotonic::NEVER,
-            false => leader.check_quorum_deadline,
-        };
+        let check_quorum = self.check_quorum_deadline(leader);
         if self.is_shutting_down || check_quorum <= now.mono {
             self.resign(now);
             return now.mono;

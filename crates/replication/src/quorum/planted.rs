@@ -1,11 +1,19 @@
-//! Deliberate bugs, which the simulation must find: each breaks one rule of the protocol.
+//! Planted bugs that the quorum simulation must detect. Each one breaks a rule of the protocol.
 //!
-//! They are compiled in by the feature `planted-bugs` only; without it `Quorum::has_bug` is false at compile
-//! time.
+//! A rule calls its `faulty_*` variant through `planted_bug_hook!`. The variant returns `None` unless its bug
+//! is planted, which needs the feature `planted-bugs` of this crate or of `ottla-protocol`.
 
+use std::cmp::Reverse;
+
+use ottla_protocol::error::ErrorCode;
 use ottla_protocol::planted;
+use ottla_protocol::time::{Monotonic, Now};
+use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-use super::Quorum;
+use super::leader::{Leader, Progress};
+use super::role::State;
+use super::voter_change::Rejection;
+use super::{Effect, OffsetAndEpoch, Quorum, ReplicaKey, RequestFailure, Response, Validity};
 
 /// A planted bug in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -87,13 +95,13 @@ impl Quorum {
     }
 
     #[cfg(feature = "planted-bugs")]
-    pub(super) fn has_bug(&self, bug: Bug) -> bool {
+    fn has_bug(&self, bug: Bug) -> bool {
         self.planted == Some(bug) || is_planted_on_thread(bug)
     }
 
     #[cfg(not(feature = "planted-bugs"))]
     #[allow(clippy::unused_self)]
-    pub(super) fn has_bug(&self, bug: Bug) -> bool {
+    fn has_bug(&self, bug: Bug) -> bool {
         is_planted_on_thread(bug)
     }
 }
@@ -106,5 +114,146 @@ fn is_planted_on_thread(bug: Bug) -> bool {
             planted::has_bug(planted::Bug::CommitUnsyncedMetadata)
         }
         _ => false,
+    }
+}
+
+/// Faulty variants of the commit rule and of the leader's other duties.
+impl Quorum {
+    pub(super) fn faulty_commit_offset(&self, leader: &Leader) -> Option<Option<Offset>> {
+        let bug = [
+            Bug::LeaderCountsUnsynced,
+            Bug::ObserversCount,
+            Bug::MinorityCommits,
+            Bug::HighWatermarkOneTooFar,
+            Bug::CommitOlderEpoch,
+        ]
+        .into_iter()
+        .find(|bug| self.has_bug(*bug))?;
+
+        let log_end = self.log.end_offset();
+        let end_of = |voter: &Progress| {
+            let counts_unsynced =
+                bug == Bug::LeaderCountsUnsynced && voter.key.matches(self.config.local.key);
+            if counts_unsynced { Some(log_end) } else { voter.end_offset }
+        };
+        let mut ends: Vec<_> = leader.voters().map(end_of).collect();
+        let index = (ends.len() / 2).saturating_sub(usize::from(bug == Bug::MinorityCommits));
+        if bug == Bug::ObserversCount {
+            ends.extend(leader.observers.values().map(|observer| observer.end_offset));
+        }
+        ends.sort_by_key(|end| Reverse(*end));
+        let mut offset = ends.get(index).copied().flatten();
+        if bug == Bug::HighWatermarkOneTooFar {
+            offset = offset.map(|offset| offset.next().min(log_end));
+        }
+        Some(offset.filter(|offset| *offset > leader.epoch_start_offset || bug == Bug::CommitOlderEpoch))
+    }
+
+    /// Credits the fetch to the voter on the same node, whatever its directory.
+    pub(super) fn faulty_on_replica_progress(
+        &mut self,
+        replica: ReplicaKey,
+        from: Offset,
+        now: Now,
+    ) -> Option<()> {
+        if !self.has_bug(Bug::AnyDirectoryCounts) {
+            return None;
+        }
+        let voter = self.membership.voters().voter(replica.id)?.key;
+        (!voter.matches(replica)).then(|| self.on_replica_progress(voter, from, now))
+    }
+
+    pub(super) fn faulty_check_quorum_deadline(&self) -> Option<Monotonic> {
+        self.has_bug(Bug::NoCheckQuorum).then_some(Monotonic::NEVER)
+    }
+
+    pub(super) fn faulty_validate_fetch_position(&self, position: OffsetAndEpoch) -> Option<Validity> {
+        (self.has_bug(Bug::SkipDivergenceCheck) && position.offset >= self.log.start_offset())
+            .then_some(Validity::Valid)
+    }
+
+    pub(super) fn faulty_check_no_pending_change(&self) -> Option<Result<Offset, Rejection>> {
+        self.has_bug(Bug::ConcurrentVoterChanges).then(|| Ok(self.log.end_offset()))
+    }
+}
+
+/// Faulty variants of the election rules.
+impl Quorum {
+    pub(super) fn faulty_respond(&mut self, effect: &Effect) -> Option<()> {
+        self.has_bug(Bug::RespondBeforePersisting).then(|| self.outbox.push(effect.clone()))
+    }
+
+    pub(super) fn faulty_may_vote(&self, is_up_to_date: bool) -> Option<bool> {
+        self.has_bug(Bug::VoteTwice).then_some(is_up_to_date)
+    }
+
+    pub(super) fn faulty_is_up_to_date(&self) -> Option<bool> {
+        self.has_bug(Bug::VoteForShorterLog).then_some(true)
+    }
+
+    pub(super) fn faulty_is_local_voter_key(&self, voter_id: i32) -> Option<bool> {
+        (self.has_bug(Bug::AnyDirectoryCounts) && voter_id == self.config.local.key.id.0).then_some(true)
+    }
+
+    pub(super) fn faulty_maybe_win(&mut self, now: Now) -> Option<()> {
+        let State::Candidate(nominee) = &self.state else { return None };
+        let wins = self.has_bug(Bug::MinorityElects)
+            && nominee.tally.granting_voters().count() >= nominee.tally.majority() - 1;
+        wins.then(|| self.become_leader(now))
+    }
+
+    pub(super) fn faulty_start_as_former_leader(&mut self, now: Now) -> Option<()> {
+        self.has_bug(Bug::ResumeLeadershipAfterRestart).then(|| self.lead(self.election.clone(), &[], now))
+    }
+}
+
+/// Faulty variants of epoch fencing.
+impl Quorum {
+    pub(super) fn faulty_check_is_leader(&self, epoch: LeaderEpoch) -> Option<Result<(), ErrorCode>> {
+        (self.has_bug(Bug::IgnoreFencing) && epoch != self.election.epoch)
+            .then(|| self.check_is_leader(self.election.epoch))
+    }
+
+    pub(super) fn faulty_enter_higher_epoch(&self) -> Option<()> {
+        (self.has_bug(Bug::IgnoreFencing) && self.is_leader()).then_some(())
+    }
+
+    pub(super) fn faulty_is_stale_response(&self) -> Option<bool> {
+        (self.has_bug(Bug::AcceptLateResponses) || self.has_bug(Bug::IgnoreFencing)).then_some(false)
+    }
+
+    pub(super) fn faulty_on_unexpected_response(
+        &mut self,
+        result: Result<Response, RequestFailure>,
+        now: Now,
+    ) -> Option<()> {
+        let response = result.ok().filter(|_| self.has_bug(Bug::AcceptLateResponses))?;
+        self.on_expected_response(BrokerId::NONE, response, now);
+        Some(())
+    }
+}
+
+/// Faulty variants of the follower's rules.
+impl Quorum {
+    pub(super) fn faulty_must_sync_first(&self) -> Option<bool> {
+        self.has_bug(Bug::FetchBeforeSync).then_some(false)
+    }
+
+    pub(super) fn faulty_truncate(&mut self, offset: Offset) -> Option<()> {
+        if self.has_bug(Bug::TruncateTooLittle) {
+            self.truncate(offset.next().min(self.log.end_offset()));
+        } else if self.has_bug(Bug::VotersSurviveTruncation) {
+            let membership = self.membership.clone();
+            self.truncate(offset);
+            self.membership = membership;
+        } else {
+            return None;
+        }
+        Some(())
+    }
+
+    /// Commits the snapshot without having the host restart the log at it.
+    pub(super) fn faulty_install_snapshot(&mut self, name: OffsetAndEpoch) -> Option<()> {
+        self.has_bug(Bug::SnapshotLeavesGap).then(|| self.advance_high_watermark(name.offset))
     }
 }

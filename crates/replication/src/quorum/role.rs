@@ -15,7 +15,7 @@ use super::follower::Follower;
 use super::leader::Leader;
 use super::resign::Resigned;
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint};
-use super::{Bug, Effect, Quorum, jitter};
+use super::{Effect, Quorum, jitter};
 
 /// A replica's role in the quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,14 +100,7 @@ impl Quorum {
         }
         let timeout = self.election_deadline(now);
         match self.election.leader {
-            // Unsynced records of this epoch may be lost, and their offsets must not be reused in the same
-            // epoch.
-            Some(leader) if leader == local.id && !self.has_bug(Bug::ResumeLeadershipAfterRestart) => {
-                let others = self.membership.voters().ids().filter(|id| *id != local.id).collect();
-                let deadline = self.random_election_deadline(now);
-                self.state = State::Resigned(Resigned::new(others, Vec::new(), deadline));
-            }
-            Some(leader) if leader == local.id => self.lead_on(now),
+            Some(leader) if leader == local.id => self.start_as_former_leader(now),
             Some(leader) => {
                 let endpoints = self.known_endpoints(leader);
                 if self.destination(leader, &endpoints).is_some() {
@@ -123,6 +116,32 @@ impl Quorum {
         // A sole voter need not wait for a timeout, because there can be no other leader.
         if self.membership.voters().is_only_voter(local) && !self.is_leader() {
             self.become_prospective(now);
+        }
+    }
+
+    /// Starts in the Resigned role. Unsynced records of the epoch that this replica led may be lost, and
+    /// their offsets must not be reused in the same epoch.
+    fn start_as_former_leader(&mut self, now: Now) {
+        planted_bug_hook!(self.faulty_start_as_former_leader(now));
+        let local = self.config.local.key.id;
+        let others = self.membership.voters().ids().filter(|id| *id != local).collect();
+        let deadline = self.random_election_deadline(now);
+        self.state = State::Resigned(Resigned::new(others, Vec::new(), deadline));
+    }
+
+    /// Leaves the current role for a higher epoch: as a follower if its leader is known, otherwise
+    /// unattached.
+    pub(super) fn enter_higher_epoch(
+        &mut self,
+        epoch: LeaderEpoch,
+        leader: Option<BrokerId>,
+        endpoints: Vec<VoterEndpoint>,
+        now: Now,
+    ) {
+        planted_bug_hook!(self.faulty_enter_higher_epoch());
+        match leader {
+            Some(leader) => self.become_follower(epoch, leader, endpoints, now),
+            None => self.become_unattached(epoch, None, now),
         }
     }
 
@@ -197,12 +216,7 @@ impl Quorum {
         self.lead(election, &granting, now);
     }
 
-    /// The role of a replica with a planted bug that goes on in the epoch that it led before its restart.
-    fn lead_on(&mut self, now: Now) {
-        self.lead(self.election.clone(), &[], now);
-    }
-
-    fn lead(&mut self, election: ElectionState, granting: &[BrokerId], now: Now) {
+    pub(super) fn lead(&mut self, election: ElectionState, granting: &[BrokerId], now: Now) {
         let local = self.config.local.clone();
         let voters = self.membership.voters();
         let records = self.start_of_epoch(&local, granting);

@@ -21,7 +21,7 @@ use super::rpc::{
     Attachment, LeaderHint, METADATA_PARTITION, METADATA_TOPIC, RequestContext, leader_endpoint,
 };
 use super::voters::ReplicaKey;
-use super::{Bug, Effect, Quorum};
+use super::{Effect, Quorum};
 
 /// The progress of a snapshot that this follower is fetching.
 #[derive(Debug)]
@@ -228,9 +228,8 @@ impl Quorum {
         }
         self.log.start_at(name, fetching.position);
         self.membership.start_at_snapshot(name.offset, control);
-        if !self.has_bug(Bug::SnapshotLeavesGap) {
-            self.outbox.push(Effect::StartLogAt(name));
-        }
+        planted_bug_hook!(self.faulty_install_snapshot(name));
+        self.outbox.push(Effect::StartLogAt(name));
         self.advance_high_watermark(name.offset);
     }
 }

@@ -11,12 +11,12 @@ use ottla_protocol::messages::vote_response::{NodeEndpoint, PartitionData, Topic
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
+use super::Quorum;
 use super::election_state::ElectionState;
 use super::log_state::OffsetAndEpoch;
 use super::role::State;
 use super::rpc::{METADATA_PARTITION, METADATA_TOPIC, RequestContext, leader_endpoint, singleton};
 use super::voters::ReplicaKey;
-use super::{Bug, Quorum};
 
 impl Quorum {
     pub(super) fn on_vote(
@@ -52,15 +52,14 @@ impl Quorum {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         let (_, epoch) = self.check_epoch_claim(request.replica_id, request.replica_epoch)?;
-        let ignores = self.is_leader() && self.has_bug(Bug::IgnoreFencing);
-        if epoch > self.election.epoch && !ignores {
-            self.become_unattached(epoch, None, now);
+        if epoch > self.election.epoch {
+            self.enter_higher_epoch(epoch, None, Vec::new(), now);
         }
         if !self.is_local_voter_key(voter_id, ReplicaKey::from_wire(voter_id, request.voter_directory_id)) {
             return Err(ErrorCode::INVALID_VOTER_KEY);
         }
         let candidate = ReplicaKey::from_wire(request.replica_id, request.replica_directory_id);
-        let is_up_to_date = last >= self.log.end() || self.has_bug(Bug::VoteForShorterLog);
+        let is_up_to_date = self.is_up_to_date(last);
         if request.pre_vote {
             return Ok(is_up_to_date && !self.has_live_leader());
         }
@@ -72,13 +71,19 @@ impl Quorum {
         Ok(is_granted)
     }
 
+    /// Returns `true` if a log that ends at `last` is at least as up to date as the local one.
+    fn is_up_to_date(&self, last: OffsetAndEpoch) -> bool {
+        planted_bug_hook!(self.faulty_is_up_to_date());
+        last >= self.log.end()
+    }
+
     fn may_vote(&self, candidate: ReplicaKey, is_up_to_date: bool) -> bool {
         let is_free = matches!(self.state, State::Unattached(_) | State::Prospective(_));
         if !is_free || candidate.id == self.config.local.key.id {
             return false;
         }
+        planted_bug_hook!(self.faulty_may_vote(is_up_to_date));
         match self.election.voted {
-            _ if self.has_bug(Bug::VoteTwice) => is_up_to_date,
             Some(voted) => voted.matches(candidate),
             None => self.election.leader.is_none() && is_up_to_date,
         }

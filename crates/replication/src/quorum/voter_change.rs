@@ -26,7 +26,7 @@ use super::control::ControlRecord;
 use super::role::State;
 use super::rpc::{RequestContext, RequestId};
 use super::voters::{KRaftVersion, ReplicaKey, Voter, VoterEndpoint, VoterSet};
-use super::{Bug, Effect, Quorum};
+use super::{Effect, Quorum};
 
 /// Name of the feature in ApiVersions.
 const KRAFT_VERSION_FEATURE: &str = "kraft.version";
@@ -262,9 +262,7 @@ impl Quorum {
             return Err((error, error.message().to_string()));
         };
         let wait = |message: &str| Err((ErrorCode::REQUEST_TIMED_OUT, message.to_string()));
-        if self.has_bug(Bug::ConcurrentVoterChanges) {
-            return Ok(self.log.end_offset());
-        }
+        planted_bug_hook!(self.faulty_check_no_pending_change());
         if leader.voter_change.is_some() || leader.is_voters_record_pending {
             return wait("an earlier change of voters is under way");
         }

@@ -220,7 +220,7 @@ fn retried_isr_change_keeps_original_broker_epoch() {
         fetch 3 @5                        => proposes isr=1,2,3
         # Broker 3 loses power, and its unsynced records.
         registered 3 epoch=203; fetch 3 @0 epoch=203 =>
-        rejected REQUEST_TIMED_OUT         => proposes isr=1,2,3
+        rejected REQUEST_TIMED_OUT        => proposes isr=1,2,3
         rejected INELIGIBLE_REPLICA       =>
         fetch 3 @5 epoch=203              => proposes isr=1,2,3@203
     ",
