@@ -8,7 +8,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
 use crate::root;
 
@@ -20,6 +20,7 @@ const READERS: &[&str] = &[
     "crates/metadata/src/controller.rs",
     "crates/coordinator/src",
     "crates/broker/src",
+    "crates/server/src",
     "crates/ottla/src",
 ];
 
@@ -32,15 +33,8 @@ const PARTLY: &[&str] = &[
 ];
 
 /// Errors: a key is marked otherwise than the code treats it.
-pub fn check() -> anyhow::Result<()> {
-    let table = read(&format!("{CONFIG}/table.rs"))?;
-    let sources = Sources::read()?;
-    let wrong = sources.wrong_marks(&table);
-    if !wrong.is_empty() {
-        bail!("the config table is wrong:\n{}", wrong.join("\n"));
-    }
-    println!("{} marks of the config table agree with the code", rows(&table).count());
-    Ok(())
+pub fn check() -> anyhow::Result<Vec<String>> {
+    Ok(Sources::read()?.wrong_marks(&read(&format!("{CONFIG}/table.rs"))?))
 }
 
 /// The code that reads configs.
@@ -55,8 +49,8 @@ struct Sources {
 impl Sources {
     fn read() -> anyhow::Result<Self> {
         let mut readers = Vec::new();
-        for reader in READERS {
-            collect(&root().join(reader), &mut readers)?;
+        for path in READERS.iter().map(|reader| root().join(reader)).filter(|path| path.exists()) {
+            collect(&path, &mut readers)?;
         }
         let broker_fields = broker_fields(&read(&format!("{CONFIG}/broker.rs"))?);
         Ok(Self { readers, broker_fields, synonyms: synonyms(&read(&format!("{CONFIG}/table.rs"))?) })
@@ -67,9 +61,9 @@ impl Sources {
         for row in rows(table) {
             let is_read = self.is_read(row);
             if row.is_implemented && !is_read {
-                wrong.push(format!("{} is marked as implemented, and nothing reads it", row.key));
+                wrong.push(format!("{} is marked as implemented, but no code reads it: fix table.rs", row.key));
             } else if !row.is_implemented && is_read && !PARTLY.contains(&row.key) {
-                wrong.push(format!("{} is marked as without effect, and is read", row.key));
+                wrong.push(format!("{} is marked as not implemented, but the code reads it: fix table.rs", row.key));
             }
         }
         wrong
@@ -241,7 +235,7 @@ mod tests {
 
     #[test]
     fn the_table_says_which_keys_take_effect() {
-        check().unwrap();
+        assert_eq!(check().unwrap(), [""; 0]);
     }
 
     #[test]
@@ -264,8 +258,8 @@ mod tests {
             row("log.topic.key", "Implemented"),
         );
         let expected = [
-            "used.max is marked as without effect, and is read",
-            "unused.max is marked as implemented, and nothing reads it",
+            "used.max is marked as not implemented, but the code reads it: fix table.rs",
+            "unused.max is marked as implemented, but no code reads it: fix table.rs",
         ];
         assert_eq!(sources.wrong_marks(&table), expected);
     }

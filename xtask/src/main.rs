@@ -1,19 +1,22 @@
 //! All chores of the project: `cargo xtask --help`.
 
-mod arrows;
 mod bench;
 mod codegen;
 mod compat;
 mod configs;
 mod crashes;
+mod dependencies;
 mod docs;
 mod full;
 mod fuzz;
+mod lines;
 mod optimised;
 mod oracle;
 mod sim;
+mod source;
 mod suite;
 mod test;
+mod tidy;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -45,14 +48,16 @@ enum Chore {
     Full(full::Options),
     /// Run the fuzz targets.
     Fuzz(fuzz::Options),
+    /// Count the hand-written Rust lines of each crate, without comments, blank lines and tests.
+    Lines(lines::Options),
     /// Compare our codec with Kafka's own classes, byte for byte.
     Oracle(oracle::Options),
     /// Live through seeds of a simulated cluster.
     Sim(sim::Options),
-    /// Check the crates' dependencies and the config table against the code.
-    Tables,
     /// Test tier 1: format, lints, all Rust tests, fixed simulator seeds.
     Test(suite::Selection),
+    /// Check crate dependencies, the config table, the broker's module rules, comments and vocabulary.
+    Tidy,
 }
 
 fn main() -> ExitCode {
@@ -74,10 +79,11 @@ fn run(chore: &Chore) -> anyhow::Result<()> {
         Chore::Docs => docs::run(),
         Chore::Full(options) => full::run(options),
         Chore::Fuzz(options) => fuzz::run(options),
+        Chore::Lines(options) => lines::run(options),
         Chore::Oracle(options) => oracle::run(options),
         Chore::Sim(options) => sim::run(options),
-        Chore::Tables => arrows::check().and_then(|()| configs::check()),
         Chore::Test(selection) => test::run(selection),
+        Chore::Tidy => tidy::run(),
     }
 }
 

@@ -6,10 +6,10 @@ use crate::suite::{self, Selection, Suite};
 const SUITES: &[Suite] = &[
     Suite::new("format", 5, "rustfmt", &["cargo fmt --all --check"]),
     Suite::new(
-        "tables",
+        "tidy",
         5,
-        "crate dependencies and the config table match the code",
-        &["cargo xtask tables"],
+        "dependencies, config table, module rules, comments, vocabulary",
+        &["cargo xtask tidy"],
     ),
     Suite::new("lints", 20, "clippy", &["cargo clippy --workspace --all-targets -- -D warnings"]),
     Suite::new(

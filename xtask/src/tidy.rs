@@ -1,0 +1,33 @@
+//! `cargo xtask tidy`: checks the project's rules that rustfmt and clippy cannot check.
+
+mod comments;
+mod modules;
+mod vocabulary;
+
+use anyhow::ensure;
+
+use crate::{configs, dependencies, source};
+
+/// Runs every check and prints all violations. Errors: there is a violation, or a file is unreadable.
+pub fn run() -> anyhow::Result<()> {
+    let files = source::read_all(&crate::root())?;
+    let rates = comments::Rates::measure(&files);
+    let checks = [
+        ("crate dependencies", dependencies::check()?),
+        ("config table", configs::check()?),
+        ("broker modules", modules::check(&files)),
+        ("comment width", comments::check_width(&files)),
+        ("vocabulary", vocabulary::check(&files)),
+        ("comment style", rates.check()),
+    ];
+    checks.iter().flat_map(|(_, violations)| violations).for_each(|violation| println!("{violation}"));
+    println!("{rates}");
+    for (name, violations) in &checks {
+        match violations.len() {
+            0 => println!("ok   {name}"),
+            count => println!("FAIL {name}: {count} violations"),
+        }
+    }
+    ensure!(checks.iter().all(|(_, violations)| violations.is_empty()), "tidy failed: fix the lines above");
+    Ok(())
+}
