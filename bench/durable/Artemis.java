@@ -20,24 +20,24 @@ public final class Artemis {
     } else {
       String address = "tcp://" + arguments[1] + "?blockOnDurableSend=true&confirmationWindowSize=-1";
       int producers = Integer.parseInt(arguments[2]);
-      int turns = Integer.parseInt(arguments[4]);
-      Senders.run(producers, Double.parseDouble(arguments[3]), turns, Integer.parseInt(arguments[5]), at -> sender(address));
+      int rounds = Integer.parseInt(arguments[4]);
+      Senders.run(producers, Double.parseDouble(arguments[3]), rounds, Integer.parseInt(arguments[5]), at -> sender(address));
     }
   }
 
-  /** As `artemis create` configures it: the journal of the native library where that is there, else of NIO; both synced. */
-  static void serve(File folder, String port) throws Exception {
+  /** Configured as by `artemis create`: the native journal if available, otherwise NIO. Both are synced. */
+  static void serve(File dir, String port) throws Exception {
     ConfigurationImpl configuration = new ConfigurationImpl();
     configuration.setPersistenceEnabled(true).setSecurityEnabled(false);
-    configuration.setJournalDirectory(new File(folder, "journal").getPath());
-    configuration.setBindingsDirectory(new File(folder, "bindings").getPath());
-    configuration.setLargeMessagesDirectory(new File(folder, "large").getPath());
-    configuration.setPagingDirectory(new File(folder, "paging").getPath());
+    configuration.setJournalDirectory(new File(dir, "journal").getPath());
+    configuration.setBindingsDirectory(new File(dir, "bindings").getPath());
+    configuration.setLargeMessagesDirectory(new File(dir, "large").getPath());
+    configuration.setPagingDirectory(new File(dir, "paging").getPath());
     boolean isNative = org.apache.activemq.artemis.core.io.aio.AIOSequentialFileFactory.isSupported();
     configuration.setJournalType(isNative ? JournalType.ASYNCIO : JournalType.NIO);
     configuration.setJournalSyncNonTransactional(true).setJournalSyncTransactional(true).setJournalDatasync(true);
     configuration.setJournalFileSize(10 << 20).setJournalMinFiles(2).setJournalPoolFiles(10);
-    int timeout = nanosOfSyncedWrite(folder);
+    int timeout = nanosOfSyncedWrite(dir);
     configuration.setJournalBufferTimeout_AIO(timeout).setJournalBufferTimeout_NIO(timeout);
     configuration.addAcceptorConfiguration("tcp", "tcp://127.0.0.1:" + port);
     configuration.addQueueConfiguration(
@@ -47,12 +47,12 @@ public final class Artemis {
     Thread.currentThread().join();
   }
 
-  /** How long the journal gathers messages before it writes them: as long as the disk takes for a synced write, which `artemis create` measures. */
-  private static int nanosOfSyncedWrite(File folder) throws Exception {
+  /** Returns the journal buffer timeout: the duration of a synced write, measured as `artemis create` does. */
+  private static int nanosOfSyncedWrite(File dir) throws Exception {
     int writes = 250;
     long best = Long.MAX_VALUE;
-    folder.mkdirs();
-    try (RandomAccessFile file = new RandomAccessFile(new File(folder, "trial"), "rw")) {
+    dir.mkdirs();
+    try (RandomAccessFile file = new RandomAccessFile(new File(dir, "trial"), "rw")) {
       for (int round = 0; round < 5; round++) {
         file.seek(0);
         long began = System.nanoTime();

@@ -14,8 +14,8 @@ public final class Kafka {
     properties.put("value.serializer", ByteArraySerializer.class.getName());
     String topic = arguments[5];
     int producers = Integer.parseInt(arguments[1]);
-    int turns = Integer.parseInt(arguments[3]);
-    Senders.run(producers, Double.parseDouble(arguments[2]), turns, Integer.parseInt(arguments[4]), at -> {
+    int rounds = Integer.parseInt(arguments[3]);
+    Senders.run(producers, Double.parseDouble(arguments[2]), rounds, Integer.parseInt(arguments[4]), at -> {
       KafkaProducer<byte[], byte[]> producer = new KafkaProducer<>(properties);
       return message -> producer.send(new ProducerRecord<>(topic, message)).get();
     });

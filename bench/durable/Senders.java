@@ -3,7 +3,7 @@ import java.util.concurrent.CyclicBarrier;
 
 /** Threads that each send one message, wait until it is acknowledged, and send the next. */
 final class Senders {
-  /** What the virtual machine has not compiled yet is not measured: ten of Kafka's producers on two cores take half a minute for that. */
+  /** JIT warm-up, which is not measured. Ten Kafka producers on two cores need half a minute for it. */
   private static final double WARM_UP_SECONDS = 30;
 
   interface Sender {
@@ -25,8 +25,8 @@ final class Senders {
     end = new CyclicBarrier(count, this::print);
   }
 
-  /** Measures so many times so many seconds, and prints a line of JSON each time: messages a second, percentiles of the time that one took. */
-  static void run(int count, double seconds, int turns, int size, Factory factory) {
+  /** Runs the measured rounds. Each prints a JSON line with messages per second and latency percentiles. */
+  static void run(int count, double seconds, int rounds, int size, Factory factory) {
     Senders senders = new Senders(count);
     for (int at = 0; at < count; at++) {
       int own = at;
@@ -36,7 +36,7 @@ final class Senders {
           Arrays.fill(message, (byte) ('a' + own % 26));
           Sender sender = factory.make(own);
           timesOf(sender, message, WARM_UP_SECONDS);
-          for (int turn = 0; turn < turns; turn++) {
+          for (int round = 0; round < rounds; round++) {
             senders.begin.await();
             senders.took[own] = timesOf(sender, message, seconds);
             senders.end.await();
@@ -50,7 +50,7 @@ final class Senders {
     }
   }
 
-  /** Nanoseconds that each message took. */
+  /** Latency of each message, in nanoseconds. */
   private static long[] timesOf(Sender sender, byte[] message, double seconds) throws Exception {
     long[] times = new long[1 << 20];
     int sent = 0;

@@ -270,19 +270,19 @@ mod tests {
 
     #[test]
     fn no_api_exceeds_its_estimate() {
-        let (mut violations, mut answered, mut sent) = (Vec::new(), 0, 0);
+        let (mut violations, mut responded, mut sent) = (Vec::new(), 0, 0);
         for (api, message) in REQUESTS.iter() {
             let fields = message.structs.iter().flat_map(|it| &it.fields);
             let arrays = fields.filter(|field| matches!(field.shape, Shape::Array(_))).count();
             for seed in 103..=103 + 2 * arrays as u64 {
                 sent += 1;
                 match check(*api, message, seed) {
-                    Ok(is_answered) => answered += usize::from(is_answered),
+                    Ok(has_response) => responded += usize::from(has_response),
                     Err(violation) => violations.push(violation),
                 }
             }
         }
         assert!(violations.is_empty(), "{}", violations.join("\n"));
-        assert!(answered > sent * 3 / 4, "only {answered} of {sent} requests got a response");
+        assert!(responded > sent * 3 / 4, "only {responded} of {sent} requests got a response");
     }
 }

@@ -1,8 +1,9 @@
-//! Runs the fuzz targets: valid inputs and damaged copies of them, and the rules that every target must keep.
+//! Runner of the fuzz targets. It feeds them valid inputs and mutated copies, and checks the rules that all
+//! targets share.
 //!
-//! A target must not panic, must come back within a second, and must allocate no more than its bound (for decoders
-//! 32 times the size of the input plus 1 MiB). The input of an execution depends on the seed and the execution's number
-//! alone, so that a failure can be repeated by its number.
+//! A target must not panic, must return within a second, and must allocate no more than its bound (for
+//! decoders, 32 times the input size plus 1 MiB). An execution's input depends only on the seed and the
+//! execution's number, so a failure can be reproduced by that number.
 
 mod amplification;
 mod record_targets;
@@ -17,29 +18,29 @@ use anyhow::{Context, ensure};
 use clap::Parser;
 use ottla_protocol::fuzzing::{Random, TARGETS, Target};
 
-/// Executions with one valid input: first as it is, then damaged.
+/// Number of executions per valid input: the first uses it unchanged, and the others mutate it.
 const EXECUTIONS_PER_INPUT: u64 = 16;
 const EXECUTION_TIME_MAX: Duration = Duration::from_secs(1);
 
-/// Runs the fuzz targets on damaged inputs.
+/// Runs the fuzz targets on mutated inputs.
 #[derive(Parser)]
 struct Arguments {
-    /// Only the target of this name (may be given several times).
+    /// Run only this target (repeatable).
     #[arg(long)]
     target: Vec<String>,
-    /// Skip the target of this name (may be given several times).
+    /// Skip this target (repeatable).
     #[arg(long)]
     skip: Vec<String>,
-    /// Executions of each target.
+    /// Number of executions per target.
     #[arg(long, default_value_t = 100_000)]
     executions: u64,
-    /// The same seed gives the same inputs.
+    /// Seed of the inputs. The same seed gives the same inputs.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Begin at this execution: to repeat a failure.
+    /// Number of the first execution, to reproduce a failure.
     #[arg(long, default_value_t = 0)]
     first: u64,
-    /// Run the one target on the bytes of a file instead.
+    /// Run the selected targets on the contents of this file instead.
     #[arg(long)]
     input: Option<PathBuf>,
     /// List the targets.
@@ -65,14 +66,14 @@ fn main() -> anyhow::Result<()> {
     if let Some(path) = &arguments.input {
         let input = fs::read(path).with_context(|| format!("reading {}", path.display()))?;
         for target in targets {
-            println!("{}: {}", target.name, if (target.run)(&input) { "accepted" } else { "refused" });
+            println!("{}: {}", target.name, if (target.run)(&input) { "accepted" } else { "rejected" });
         }
         return Ok(());
     }
     // A panic is reported with its execution, not by the default hook, which would allocate while it is measured.
     panic::set_hook(Box::new(|_| {}));
     watchdog::start();
-    println!("target                    executions   accepted   per second   slowest   most memory");
+    println!("target                    executions   accepted   per second   slowest   peak memory");
     let mut failed = false;
     for target in targets {
         failed |= !fuzz(target, &arguments)?;
@@ -83,17 +84,18 @@ fn main() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// What was seen of one target.
+/// Statistics of one target.
 #[derive(Default)]
 struct Report {
     executions: u64,
     accepted: u64,
     slowest: Duration,
-    /// The largest share of its bound that one execution allocated, in percent, and how much of what.
-    most_memory: (u64, u64, usize),
+    /// The execution that came closest to its memory bound: percent of the bound, bytes allocated and input
+    /// size.
+    peak_memory: (u64, u64, usize),
 }
 
-/// Fuzzes one target and prints a line. Gives whether all rules were kept.
+/// Fuzzes one target and prints its statistics. Returns `true` if no execution violated a rule.
 fn fuzz(target: &Target, arguments: &Arguments) -> anyhow::Result<bool> {
     let mut report = Report::default();
     let began = Instant::now();
@@ -111,31 +113,31 @@ fn fuzz(target: &Target, arguments: &Arguments) -> anyhow::Result<bool> {
         let mut outcome = Ok(false);
         let execute = || outcome = panic::catch_unwind(AssertUnwindSafe(|| (target.run)(&input)));
         let memory = allocation_counter::measure(execute).bytes_total;
-        let took = start.elapsed();
-        let broken = match outcome {
+        let elapsed = start.elapsed();
+        let violation = match outcome {
             Err(_) => Some("panicked".to_owned()),
-            Ok(_) if took > EXECUTION_TIME_MAX => Some(format!("took {took:?}")),
+            Ok(_) if elapsed > EXECUTION_TIME_MAX => Some(format!("took {elapsed:?}")),
             Ok(_) if memory > (target.memory_max)(input.len()) => Some(format!("allocated {memory} bytes")),
             Ok(_) => None,
         };
-        if let Some(broken) = broken {
+        if let Some(violation) = violation {
             let path = save(target, number, &input)?;
-            println!("{}: execution {number} {broken}: {}", target.name, path.display());
+            println!("{}: execution {number} {violation}: {}", target.name, path.display());
             return Ok(false);
         }
         report.executions += 1;
         report.accepted += u64::from(outcome.unwrap_or(false));
-        report.slowest = report.slowest.max(took);
+        report.slowest = report.slowest.max(elapsed);
         let share = (100 * memory).checked_div((target.memory_max)(input.len())).unwrap_or_default();
-        report.most_memory = report.most_memory.max((share, memory, input.len()));
+        report.peak_memory = report.peak_memory.max((share, memory, input.len()));
     }
     print(target, &report, began.elapsed());
     Ok(true)
 }
 
-fn print(target: &Target, report: &Report, took: Duration) {
-    let per_second = report.executions as f64 / took.as_secs_f64();
-    let (share, memory, size) = report.most_memory;
+fn print(target: &Target, report: &Report, elapsed: Duration) {
+    let per_second = report.executions as f64 / elapsed.as_secs_f64();
+    let (share, memory, size) = report.peak_memory;
     println!(
         "{:<24} {:>11}   {:>7.1}%   {per_second:>10.0}   {:>7?}   {share}% of the bound: {memory} bytes for {size} of input",
         target.name,
@@ -145,11 +147,11 @@ fn print(target: &Target, report: &Report, took: Duration) {
     );
 }
 
-/// Keeps the input that broke a rule.
+/// Saves a failing input and returns its path.
 fn save(target: &Target, number: u64, input: &[u8]) -> anyhow::Result<PathBuf> {
-    let folder = std::env::temp_dir().join("ottla-fuzz");
-    fs::create_dir_all(&folder)?;
-    let path = folder.join(format!("{}-{number}", target.name));
+    let dir = std::env::temp_dir().join("ottla-fuzz");
+    fs::create_dir_all(&dir)?;
+    let path = dir.join(format!("{}-{number}", target.name));
     fs::write(&path, input)?;
     Ok(path)
 }

@@ -1,4 +1,4 @@
-//! The fuzz targets on record batches, compression and legacy message sets.
+//! Fuzz targets for record batches, compression and legacy message sets.
 
 use ottla_protocol::fuzzing::{Random, Target};
 use ottla_protocol::record::checksum::crc32c;
@@ -13,7 +13,7 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions, BatchView, Compression,
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-/// Every target of this module.
+/// All targets of this module.
 pub const TARGETS: &[Target] = &[
     Target { name: "record_batches", run: record_batches, seed: batch_seed, memory_max: codec_memory },
     Target { name: "batch_validation", run: batch_validation, seed: chosen_batch, memory_max: codec_memory },
@@ -24,15 +24,15 @@ pub const TARGETS: &[Target] = &[
     Target { name: "decompress_zstd", run: zstd, seed: zstd_seed, memory_max: codec_memory },
 ];
 
-/// Most bytes to which anything may decompress here.
+/// Maximum decompressed size, in bytes.
 const DECOMPRESSED_SIZE_MAX: usize = 1 << 20;
 
-/// All allocations of one execution together, growing vectors and the codecs' windows included.
+/// Returns the bound on the total allocations of one execution, including vector growth and codec windows.
 fn codec_memory(size: usize) -> u64 {
     16 * (size + DECOMPRESSED_SIZE_MAX) as u64
 }
 
-/// What a follower or a consumer does with fetched bytes.
+/// Reads batches as a follower or a consumer does.
 fn record_batches(input: &[u8]) -> bool {
     let mut valid = false;
     for batch in batches(input) {
@@ -53,7 +53,8 @@ fn record_batches(input: &[u8]) -> bool {
     valid
 }
 
-/// What a leader does with a produced batch: the first byte chooses the topic's codec. The CRC is put right first.
+/// Validates a produced batch as a leader does. The first byte selects the topic's codec. The CRC is
+/// corrected first.
 fn batch_validation(input: &[u8]) -> bool {
     let Some((choice, bytes)) = input.split_first() else { return false };
     let mut bytes = bytes.to_vec();
@@ -108,7 +109,7 @@ fn zstd(input: &[u8]) -> bool {
     is_decompressed(Compression::Zstd, input)
 }
 
-/// Text that compresses, of up to some thousand bytes; now and then a bomb.
+/// Generates a few thousand bytes of compressible text, or occasionally a decompression bomb.
 fn plain(random: &mut Random) -> Vec<u8> {
     if random.one_in(200) {
         return vec![b'a'; 4 * DECOMPRESSED_SIZE_MAX];
@@ -133,7 +134,7 @@ fn zstd_seed(random: &mut Random) -> Vec<u8> {
     compress(Compression::Zstd, None, &plain(random))
 }
 
-/// One to three batches.
+/// Generates one to three batches.
 fn batch_seed(random: &mut Random) -> Vec<u8> {
     (0..=random.below(3)).flat_map(|index| batch(random, Offset(index as i64 * 10))).collect()
 }
@@ -161,7 +162,7 @@ fn batch(random: &mut Random, base_offset: Offset) -> Vec<u8> {
     builder.build()
 }
 
-/// A message of magic 0 or 1 that is not compressed, or whose value is compressed bytes.
+/// Generates a message of magic 0 or 1, uncompressed or wrapping a compressed message set.
 fn legacy_seed(random: &mut Random) -> Vec<u8> {
     let magic = random.below(2) as u8;
     let compression = *random.choose(&Compression::ALL);
@@ -182,7 +183,7 @@ fn legacy_message(magic: u8, attributes: u8, value: &[u8]) -> Vec<u8> {
     body.extend((value.len() as i32).to_be_bytes());
     body.extend(value);
     let size = (body.len() + 4) as i32;
-    // The targets go on after a wrong CRC: it is left at zero.
+    // The targets ignore a wrong CRC, so it is left at zero.
     [&7i64.to_be_bytes()[..], &size.to_be_bytes(), &[0; 4], &body].concat()
 }
 

@@ -1,28 +1,28 @@
-//! Ends the program if one execution does not come back.
+//! Watchdog that exits the process if an execution hangs.
 
 use std::sync::Mutex;
 use std::time::Duration;
 use std::{process, thread};
 
-/// The execution that is running.
+/// Target and number of the current execution.
 static RUNNING: Mutex<(&str, u64)> = Mutex::new(("", 0));
 
-const PATIENCE: Duration = Duration::from_secs(20);
+const HANG_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Notes that an execution begins.
+/// Records the start of an execution.
 pub fn begin(target: &'static str, number: u64) {
     *running() = (target, number);
 }
 
-/// Watches the executions on a thread of its own, for as long as the program runs.
+/// Starts the watchdog thread, which runs until the process exits.
 pub fn start() {
     thread::spawn(|| {
         let mut last = *running();
         loop {
-            thread::sleep(PATIENCE);
+            thread::sleep(HANG_TIMEOUT);
             let now = *running();
             if now == last && !now.0.is_empty() {
-                println!("{}: execution {} does not come back", now.0, now.1);
+                println!("{}: execution {} hangs", now.0, now.1);
                 process::exit(2);
             }
             last = now;
@@ -31,5 +31,5 @@ pub fn start() {
 }
 
 fn running() -> std::sync::MutexGuard<'static, (&'static str, u64)> {
-    RUNNING.lock().expect("nobody panics while holding it")
+    RUNNING.lock().expect("the lock is never held during a panic")
 }

@@ -1,9 +1,9 @@
-//! A short look at every target; `cargo xtask fuzz` takes longer ones.
+//! A short run of every target. `cargo xtask fuzz` runs them for longer.
 
 use std::process::Command;
 
 #[test]
-fn no_bytes_break_a_decoder() {
+fn decoders_survive_mutated_input() {
     // An execution of `amplification` takes far longer. Its unit test is its short run.
     let arguments = ["--executions", "5000", "--skip", "amplification"];
     let fuzz = Command::new(env!("CARGO_BIN_EXE_ottla-fuzz")).args(arguments).output().unwrap();

@@ -1,8 +1,9 @@
-//! `cargo xtask bench`: Ottla and the real Apache Kafka side by side, with the same load generator (`bench/load`) and the
-//! same Java tools, beside what the machine can do without a broker.
+//! `cargo xtask bench`: measures Ottla and Apache Kafka side by side, with the same load generator
+//! (`bench/load`) and the same Java tools, and compares both with the machine's limits.
 //!
-//! Only one broker runs at a time. Every case is run once without being counted, then `--repetitions` times; the figures are
-//! medians. CPU seconds are the broker's, user and system, from /proc. The run is written to `bench/runs/`.
+//! Single brokers run one at a time. Every case runs once as a warm-up and then `--repetitions` times; the
+//! figures are medians. CPU time is the broker's user and system time from /proc. The report is written to
+//! `bench/.cache/runs/`.
 
 mod broker;
 mod durability;
@@ -25,30 +26,30 @@ use results::Results;
 /// Options of `cargo xtask bench`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Suites to run; all of them unless some are named.
+    /// Suites to run (default: all).
     suites: Vec<Suite>,
-    /// Brokers to measure.
+    /// Brokers to measure, comma-separated.
     #[arg(long, value_delimiter = ',', default_value = "ottla,kafka")]
     kinds: Vec<Kind>,
-    /// Counted runs of each case.
+    /// Number of measured runs of each case.
     #[arg(long, default_value_t = 3)]
     repetitions: u32,
-    /// Part of each case's size, for a first look: 0.05 takes minutes instead of an hour.
+    /// Fraction of each case's size, for a quick check: 0.05 takes minutes instead of an hour.
     #[arg(long, default_value_t = 1.0)]
     scale: f64,
-    /// Only cases whose name has this text.
+    /// Run only the cases whose name contains this text.
     #[arg(long, default_value = "")]
     only: String,
-    /// The run is written to bench/runs/DATE-NAME.md and .json.
+    /// Name of the run. The report is written to bench/.cache/runs/DATE-NAME.md and .json.
     #[arg(long, default_value = "run")]
     name: String,
-    /// Go on with today's run of this name: what it has of other suites stays.
+    /// Resume today's run of this name, keeping its results of other suites.
     #[arg(long)]
-    go_on: bool,
-    /// Port of the broker; the real Kafka's controller takes the next one.
+    resume: bool,
+    /// First port to use. A single broker takes up to two ports, and the cluster suite twelve.
     #[arg(long, default_value_t = 25292)]
     port: u16,
-    /// Use the program that $OTTLA_BIN names, or target/release/ottla, without building it.
+    /// Skip the build, and use $OTTLA_BIN or target/release/ottla.
     #[arg(long)]
     no_build: bool,
 }
@@ -56,13 +57,13 @@ pub struct Options {
 /// A group of cases.
 #[derive(Clone, Copy, Debug, PartialEq, ValueEnum)]
 enum Suite {
-    /// From the process's start to the first answered Metadata; memory when idle.
+    /// Time from process start to the first Metadata response; idle memory.
     Start,
-    /// Batches of several sizes, acks 1 and all.
+    /// Produce with several batch sizes, acks=1 and acks=all.
     Produce,
-    /// Reading them again.
+    /// Fetch of the produced data.
     Fetch,
-    /// One record a request over 1 to 1,000 connections; ApiVersions.
+    /// One record per request over 1 to 1,000 connections; ApiVersions.
     Requests,
     /// Latency at a constant rate.
     Rate,
@@ -70,9 +71,9 @@ enum Suite {
     Latency,
     /// Kafka's ProducerPerformance and ConsumerPerformance.
     Perf,
-    /// 1,000 and 20,000 partitions: creating, memory, restarting.
+    /// 1,000 to 20,000 partitions: creation, memory, restart.
     Partitions,
-    /// Acknowledged means synced: all modes of ack.durability, Kafka with and without flush.messages=1, ActiveMQ Artemis.
+    /// Synced writes: all modes of ack.durability, Kafka with and without flush.messages=1, ActiveMQ Artemis.
     Durability,
 }
 
@@ -88,15 +89,15 @@ const ALL: [Suite; 9] = [
     Suite::Durability,
 ];
 
-/// Measures, prints the table and writes it down.
+/// Runs the selected suites, prints the report and saves it. Errors: a build, broker or tool failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     if options.kinds.contains(&Kind::Ottla) && !options.no_build {
-        crate::optimised::build_release()?;
+        crate::optimized::build_release()?;
     }
-    let bench = Bench { options, load: build_load()?, folder: crate::root().join("bench/.cache/run") };
-    std::fs::create_dir_all(&bench.folder)?;
+    let bench = Bench { options, load: build_load()?, dir: crate::root().join("bench/.cache/run") };
+    std::fs::create_dir_all(&bench.dir)?;
     let suites = if options.suites.is_empty() { &ALL[..] } else { &options.suites };
-    let mut results = if options.go_on { Results::of_today(&options.name)? } else { Results::default() };
+    let mut results = if options.resume { Results::of_today(&options.name)? } else { Results::default() };
     results.forget(&suites.iter().map(|suite| format!("{suite:?}").to_lowercase()).collect::<Vec<_>>());
     for suite in suites {
         for &kind in &options.kinds {
@@ -109,24 +110,24 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     results.write(&options.name, options.repetitions, options.scale)
 }
 
-/// The load generator, built in its own workspace.
+/// Builds the load generator, which has its own workspace, and returns its path.
 fn build_load() -> anyhow::Result<PathBuf> {
-    let folder = crate::root().join("bench/load");
+    let dir = crate::root().join("bench/load");
     let target = crate::root().join("bench/.cache/target");
     let status = Command::new(env!("CARGO"))
         .args(["build", "--release", "--locked", "--quiet", "--target-dir"])
         .arg(&target)
-        .current_dir(&folder)
+        .current_dir(&dir)
         .status()?;
-    ensure!(status.success(), "the load generator does not build");
+    ensure!(status.success(), "failed to build the load generator");
     Ok(target.join("release/ottla-load"))
 }
 
-/// What every suite works with.
+/// State shared by all suites.
 struct Bench<'a> {
     options: &'a Options,
     load: PathBuf,
-    folder: PathBuf,
+    dir: PathBuf,
 }
 
 impl Bench<'_> {
@@ -145,7 +146,7 @@ impl Bench<'_> {
         }
     }
 
-    /// Fresh start, restart with a little data, memory two seconds later.
+    /// Measures a fresh start, the memory two seconds later, and a restart with little data.
     fn start(&self, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
         for _ in 0..self.options.repetitions {
             let mut broker = self.broker(kind)?;
@@ -159,17 +160,17 @@ impl Bench<'_> {
         Ok(())
     }
 
-    /// A fresh broker, which stops and is removed when it is dropped.
+    /// Starts a broker on an empty directory. Dropping it stops it and deletes its data.
     fn broker(&self, kind: Kind) -> anyhow::Result<Broker> {
         self.broker_with(kind, &[])
     }
 
-    /// The same with settings of its own, each as `key=value`.
-    fn broker_with(&self, kind: Kind, settings: &[&str]) -> anyhow::Result<Broker> {
-        Broker::start(kind, &self.folder.join(kind.to_string()), self.options.port, settings)
+    /// Like [`Self::broker`], with extra `key=value` configs.
+    fn broker_with(&self, kind: Kind, configs: &[&str]) -> anyhow::Result<Broker> {
+        Broker::start(kind, &self.dir.join(kind.to_string()), self.options.port, configs)
     }
 
-    /// Runs the load generator; its line of JSON.
+    /// Runs the load generator and returns its JSON output.
     fn load(&self, arguments: &[&str]) -> anyhow::Result<Value> {
         let output = Command::new(&self.load).args(arguments).output()?;
         ensure!(
@@ -182,21 +183,21 @@ impl Bench<'_> {
         serde_json::from_slice(&output.stdout).context("ottla-load did not print JSON")
     }
 
-    /// Writes out what earlier runs left and, where this may (as root), empties the page cache: a run neither shares the disk with
-    /// the one before it nor pays for finding memory, which is the machine's own by then.
-    fn settle(&self) -> anyhow::Result<()> {
+    /// Writes back dirty pages and, when running as root, drops the page cache. A run then neither shares the
+    /// disk with the previous one nor pays for reclaiming memory.
+    fn quiesce(&self) -> anyhow::Result<()> {
         Command::new("sync").status().context("sync")?;
         let _ = std::fs::write("/proc/sys/vm/drop_caches", "1");
         machine::touch_memory();
         Ok(())
     }
 
-    /// A case's count of requests or records, at this run's scale.
+    /// Scales a case's number of requests or records by `--scale`.
     fn scaled(&self, count: u64) -> u64 {
         ((count as f64 * self.options.scale) as u64).max(1)
     }
 
-    fn is_wanted(&self, case: &str) -> bool {
+    fn is_selected(&self, case: &str) -> bool {
         case.contains(&self.options.only)
     }
 }

@@ -1,7 +1,7 @@
-//! `cargo xtask codegen`: the Rust code of every message, from the schema files.
+//! `cargo xtask codegen`: generates the Rust code of every message from the schema files.
 //!
-//! Reads `crates/protocol/schema/*.txt`, writes `crates/protocol/src/messages/` and the generators of random values
-//! beside it. The output is committed; a test below proves that it is what the schemas give.
+//! Reads `crates/protocol/schema/*.txt`, and writes `crates/protocol/src/messages/` and the generators of
+//! random values. The output is committed, and a test checks that it is up to date.
 
 mod arbitrary;
 mod kinds;
@@ -11,9 +11,10 @@ mod schema;
 mod types;
 
 use std::collections::BTreeMap;
-use std::path::{Path, PathBuf};
+use std::fs;
+use std::path::PathBuf;
 use std::process::Command;
-use std::{env, fs, process};
+
 
 use anyhow::{Context, ensure};
 
@@ -22,42 +23,42 @@ use schema::Message;
 /// Options of `cargo xtask codegen`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Change nothing; fail if a file is not what the schemas give.
+    /// Change nothing; fail if a generated file is out of date.
     #[arg(long)]
     check: bool,
 }
 
 const HEADER: &str = "// Generated from crates/protocol/schema by `cargo xtask codegen`: do not edit.\n\n";
 
-/// Writes the generated files, or only compares them.
+/// Writes the generated files, or only compares them with `--check`.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let wanted = generate()?;
-    let stale = stale_files(&wanted)?;
+    let expected = generate()?;
+    let stale = stale_files(&expected)?;
     if options.check {
-        ensure!(stale.is_empty(), "not what the schemas give (run `cargo xtask codegen`): {stale:?}");
+        ensure!(stale.is_empty(), "generated files are out of date (run `cargo xtask codegen`): {stale:?}");
         return Ok(());
     }
     for path in &stale {
-        match wanted.get(path) {
+        match expected.get(path) {
             Some(text) => {
-                fs::create_dir_all(path.parent().context("a generated file lies in a folder")?)?;
+                fs::create_dir_all(path.parent().context("a generated file has no parent directory")?)?;
                 fs::write(path, text).with_context(|| format!("writing {}", path.display()))?;
             }
             None => fs::remove_file(path)?,
         }
     }
-    println!("{} files generated, {} changed", wanted.len(), stale.len());
+    println!("{} files generated, {} changed", expected.len(), stale.len());
     Ok(())
 }
 
-fn source_folder() -> PathBuf {
+fn source_dir() -> PathBuf {
     crate::root().join("crates/protocol/src")
 }
 
-/// Every message of every schema file, in the files' alphabetical order.
+/// Parses all schema files, in alphabetical order.
 fn read_schemas() -> anyhow::Result<Vec<Message>> {
-    let folder = crate::root().join("crates/protocol/schema");
-    let mut files: Vec<PathBuf> = fs::read_dir(&folder)?
+    let dir = crate::root().join("crates/protocol/schema");
+    let mut files: Vec<PathBuf> = fs::read_dir(&dir)?
         .map(|entry| Ok(entry?.path()))
         .collect::<anyhow::Result<Vec<_>>>()?
         .into_iter()
@@ -72,7 +73,7 @@ fn read_schemas() -> anyhow::Result<Vec<Message>> {
     Ok(messages)
 }
 
-/// Path and text of every generated file, formatted.
+/// Returns the path and formatted text of every generated file.
 fn generate() -> anyhow::Result<BTreeMap<PathBuf, String>> {
     let messages = read_schemas()?;
     let mut files = BTreeMap::new();
@@ -88,19 +89,13 @@ fn generate() -> anyhow::Result<BTreeMap<PathBuf, String>> {
     format_all(&files)
 }
 
-/// Runs rustfmt over the files in a folder of its own.
+/// Runs rustfmt on the files in a temporary directory.
 fn format_all(files: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<PathBuf, String>> {
-    let folder = env::temp_dir().join(format!("ottla-codegen-{}", process::id()));
-    let formatted = format_in(&folder, files);
-    let _ = fs::remove_dir_all(&folder);
-    formatted
-}
-
-fn format_in(folder: &Path, files: &BTreeMap<String, String>) -> anyhow::Result<BTreeMap<PathBuf, String>> {
+    let dir = tempfile::tempdir()?;
     let mut paths = Vec::new();
     for (name, text) in files {
-        let path = folder.join(name);
-        fs::create_dir_all(path.parent().context("a generated file lies in a folder")?)?;
+        let path = dir.path().join(name);
+        fs::create_dir_all(path.parent().context("a generated file has no parent directory")?)?;
         fs::write(&path, format!("{HEADER}{text}"))?;
         paths.push(path);
     }
@@ -113,25 +108,25 @@ fn format_in(folder: &Path, files: &BTreeMap<String, String>) -> anyhow::Result<
     ensure!(output.status.success(), "rustfmt: {}", String::from_utf8_lossy(&output.stderr));
     let mut formatted = BTreeMap::new();
     for (name, path) in files.keys().zip(&paths) {
-        formatted.insert(source_folder().join(name), fs::read_to_string(path)?);
+        formatted.insert(source_dir().join(name), fs::read_to_string(path)?);
     }
     Ok(formatted)
 }
 
-/// The files whose committed text is not the wanted one, with generated files that should not be there any more.
-fn stale_files(wanted: &BTreeMap<PathBuf, String>) -> anyhow::Result<Vec<PathBuf>> {
+/// Returns the generated files that are out of date or obsolete.
+fn stale_files(expected: &BTreeMap<PathBuf, String>) -> anyhow::Result<Vec<PathBuf>> {
     let mut stale = Vec::new();
-    for (path, text) in wanted {
+    for (path, text) in expected {
         if fs::read_to_string(path).ok().as_ref() != Some(text) {
             stale.push(path.clone());
         }
     }
-    for folder in ["messages", "fuzzing"] {
-        let Ok(entries) = fs::read_dir(source_folder().join(folder)) else { continue };
+    for dir in ["messages", "fuzzing"] {
+        let Ok(entries) = fs::read_dir(source_dir().join(dir)) else { continue };
         for entry in entries {
             let path = entry?.path();
             let is_generated = fs::read_to_string(&path).is_ok_and(|text| text.starts_with(HEADER));
-            if is_generated && !wanted.contains_key(&path) {
+            if is_generated && !expected.contains_key(&path) {
                 stale.push(path);
             }
         }
@@ -144,7 +139,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn committed_code_is_what_the_schemas_give() {
+    fn generated_code_is_up_to_date() {
         let stale = stale_files(&generate().unwrap()).unwrap();
         assert!(stale.is_empty(), "run `cargo xtask codegen`: {stale:?}");
     }

@@ -1,9 +1,9 @@
-//! Whether the config table says the truth about which keys take effect.
+//! Checks that the config table marks exactly those keys as implemented that the code reads.
 //!
-//! A key is read where its name stands as a literal (the controller, the commands), or where the field of the resolved
-//! structs is used whose documentation names the key. It takes effect if that happens outside of the config table's own
-//! crate, or in the controller; or if the topic key that it is the default of takes effect. What the code then does with
-//! the value is for the tests of that code to tell.
+//! A key counts as read if its name appears as a string literal (in the controller or the commands), or if
+//! the code uses the resolved field whose doc comment names the key. Only uses in [`READERS`] count. A broker
+//! key also counts if it is the default of a topic key that is read. The tests of the reading code check the
+//! value's effect.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -13,7 +13,7 @@ use anyhow::Context;
 use crate::root;
 
 const CONFIG: &str = "crates/metadata/src/config";
-/// Where values take effect.
+/// The code in which configs take effect.
 const READERS: &[&str] = &[
     "crates/metadata/src/config/support.rs",
     "crates/metadata/src/controller",
@@ -24,7 +24,7 @@ const READERS: &[&str] = &[
     "crates/ottla/src",
 ];
 
-/// Keys that are read for one of their values, or for one of their purposes, alone: their mark says so.
+/// Keys that are read for only one of their values or purposes. Their marks in the table explain that.
 const PARTLY: &[&str] = &[
     "authorizer.class.name",
     "remote.storage.enable",
@@ -32,7 +32,7 @@ const PARTLY: &[&str] = &[
     "security.inter.broker.protocol",
 ];
 
-/// Errors: a key is marked otherwise than the code treats it.
+/// Returns one message for each key whose mark contradicts the code. Errors: a file is unreadable.
 pub fn check() -> anyhow::Result<Vec<String>> {
     Ok(Sources::read()?.wrong_marks(&read(&format!("{CONFIG}/table.rs"))?))
 }
@@ -40,9 +40,9 @@ pub fn check() -> anyhow::Result<Vec<String>> {
 /// The code that reads configs.
 struct Sources {
     readers: Vec<String>,
-    /// The fields of each key: the section of `BrokerConfig`, and the field in it.
+    /// The fields of each key, as the section of `BrokerConfig` and the field within it.
     broker_fields: BTreeMap<String, Vec<(String, String)>>,
-    /// Broker key to the topic key that it is the default of.
+    /// Maps a broker key to the topic key whose default it is.
     synonyms: BTreeMap<String, String>,
 }
 
@@ -76,7 +76,7 @@ impl Sources {
                 let synonym = self.synonyms.get(row.key);
                 self.is_broker_key_read(row.key) || synonym.is_some_and(|topic| self.is_topic_key_read(topic))
             }
-            // Groups and subscriptions are resolved by key.
+            // Group and client metrics configs are resolved by key.
             _ => self.is_literal(row.key),
         }
     }
@@ -88,7 +88,7 @@ impl Sources {
 
     fn is_topic_key_read(&self, key: &str) -> bool {
         let field = key.replace('.', "_");
-        // `with_overrides` and friends make a `TopicConfig`; the broker calls it `topic` wherever it reads from it.
+        // The broker names a resolved `TopicConfig` `topic` wherever it reads from one.
         let read = [format!("topic.{field}"), format!("config.{field}")];
         self.is_literal(key)
             || self.readers.iter().any(|source| read.iter().any(|read| has_word(source, read)))
@@ -100,12 +100,12 @@ impl Sources {
         let fields = self.broker_fields.get(key).map_or(&[][..], Vec::as_slice);
         let is_field_read = |(section, field): &(String, String)| {
             let (path, end) = (format!("{section}.{field}"), format!(".{field}"));
-            // A file that is given one section names its type, or the section.
+            // A file that receives one section names the section or its type.
             let whole = format!("config.{section}");
             let given = |source: &String| {
                 (source.contains(section_type(section)) || has_word(source, &whole)) && has_word(source, &end)
             };
-            // Or it belongs to a type that keeps the section.
+            // The field may also be read through a type that stores the section.
             let kept = format!("self.config.{field}");
             let keeps = |source: &String| source.contains(&format!("config: {},", section_type(section)));
             self.readers.iter().any(|source| has_word(source, &path) || given(source))
@@ -116,7 +116,7 @@ impl Sources {
     }
 }
 
-/// The struct behind a field of `BrokerConfig`.
+/// Returns the type of a field of `BrokerConfig`.
 fn section_type(section: &str) -> &'static str {
     match section {
         "node" => "NodeConfig",
@@ -143,7 +143,7 @@ struct Row<'a> {
     is_implemented: bool,
 }
 
-/// The rows of the table's source: one a line.
+/// Parses the table's source, which has one row per line.
 fn rows(source: &str) -> impl Iterator<Item = Row<'_>> {
     let mut table = "";
     source.lines().filter_map(move |line| {
@@ -157,7 +157,7 @@ fn rows(source: &str) -> impl Iterator<Item = Row<'_>> {
     })
 }
 
-/// The keys in backticks of each field's documentation, with the fields.
+/// Maps each key that a field's doc comment names in backticks to its section and field.
 fn broker_fields(source: &str) -> BTreeMap<String, Vec<(String, String)>> {
     let sections = sections(source);
     let mut fields: BTreeMap<String, Vec<(String, String)>> = BTreeMap::new();
@@ -170,15 +170,15 @@ fn broker_fields(source: &str) -> BTreeMap<String, Vec<(String, String)>> {
             keys.extend(doc.split('`').skip(1).step_by(2).map(str::to_owned));
         } else if let Some(field) = line.strip_prefix("pub ").and_then(|rest| rest.split(':').next()) {
             for key in keys.drain(..) {
-                let place = section.clone().map(|section: String| (section, field.to_owned()));
-                fields.entry(key).or_default().extend(place);
+                let location = section.clone().map(|section: String| (section, field.to_owned()));
+                fields.entry(key).or_default().extend(location);
             }
         }
     }
     fields
 }
 
-/// Struct names with the field of `BrokerConfig` that holds them.
+/// Maps each section's type to its field in `BrokerConfig`.
 fn sections(source: &str) -> BTreeMap<String, String> {
     let body = source.split("pub struct BrokerConfig {").nth(1).and_then(|rest| rest.split("\n}").next());
     let fields = body.unwrap_or_default().lines().map(str::trim);
@@ -199,7 +199,7 @@ fn synonyms(source: &str) -> BTreeMap<String, String> {
     synonyms
 }
 
-/// Whether `word` stands in `text` and does not go on behind it.
+/// Returns `true` if `text` contains `word` and no identifier character follows it.
 fn has_word(text: &str, word: &str) -> bool {
     text.match_indices(word).any(|(at, _)| {
         let next = text[at + word.len()..].chars().next();
@@ -208,7 +208,7 @@ fn has_word(text: &str, word: &str) -> bool {
 }
 
 fn collect(path: &Path, sources: &mut Vec<String>) -> anyhow::Result<()> {
-    // Tests and the command line set configs, and do not read them; no acceptor asks the quota yet.
+    // Tests and the command line set configs; they do not read them.
     let is_writer = |name: &str| ["tests", "fuzzing", "options"].contains(&name);
     if path.file_stem().and_then(|name| name.to_str()).is_some_and(is_writer) {
         return Ok(());
@@ -234,12 +234,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_table_says_which_keys_take_effect() {
+    fn table_marks_match_code() {
         assert_eq!(check().unwrap(), [""; 0]);
     }
 
     #[test]
-    fn a_wrong_mark_is_named() {
+    fn wrong_mark_is_reported() {
         let sources = Sources {
             readers: vec!["let x = config.network.used_max; f(\"by.name\"); settings.topic.topic_key".into()],
             broker_fields: broker_fields(

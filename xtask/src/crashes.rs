@@ -1,6 +1,7 @@
-//! `cargo xtask crashes`: logs on a simulated disk, crashed at every operation of random workloads.
+//! `cargo xtask crashes`: crashes logs on a simulated disk at every operation of random workloads.
 //!
-//! What is promised and how it is checked is in `storage/src/crash_tests.rs`; this runs it with optimisation and overflow checks, as often as asked.
+//! The storage crate's crash tests define the guarantees and check them. This task runs those tests with
+//! optimization and overflow checks, for the given number of crashes.
 
 use std::env;
 use std::process::Command;
@@ -10,15 +11,15 @@ use anyhow::ensure;
 /// Options of `cargo xtask crashes`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// How many crashes to live through.
+    /// Number of crashes.
     #[arg(long, default_value = "1000000")]
     count: u64,
-    /// The first workload's seed; a failure names the one that it was.
+    /// Seed of the first workload. A failure prints the seed that caused it.
     #[arg(long, default_value = "0")]
     seed: u64,
 }
 
-/// Runs the workloads; fails at the first crash after which something that was flushed is missing.
+/// Runs the workloads. Errors: a crash lost flushed data or left an unusable log.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
@@ -30,7 +31,7 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         .status()?;
     ensure!(
         status.success(),
-        "a crash lost something that had been flushed, or made a log that cannot go on"
+        "a crash lost flushed data or left an unusable log"
     );
     Ok(())
 }

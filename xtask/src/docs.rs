@@ -1,4 +1,5 @@
-//! `cargo xtask docs`: writes the reference pages that come from tables in the code. A test says whether they are fresh.
+//! `cargo xtask docs`: generates the reference pages from tables in the code. A test checks that they are up
+//! to date.
 
 use std::process::Command;
 
@@ -6,11 +7,11 @@ use anyhow::{Context, ensure};
 
 use crate::root;
 
-/// Writes the pages.
+/// Writes the pages. Errors: the generator failed.
 pub fn run() -> anyhow::Result<()> {
     let mut command = Command::new("cargo");
     command.args(["run", "--quiet", "-p", "ottla-broker", "--example", "reference_docs"]);
     let status = command.current_dir(root()).status().context("cannot run cargo")?;
-    ensure!(status.success(), "the reference pages cannot be written");
+    ensure!(status.success(), "failed to write the reference pages");
     Ok(())
 }

@@ -1,7 +1,7 @@
 //! `cargo xtask fuzz`: runs the fuzz targets, on the stable toolchain.
 //!
-//! What the targets are and what they promise is in the `ottla-fuzz` crate; this builds it with optimisation and
-//! overflow checks, and hands the options on.
+//! The `ottla-fuzz` crate defines the targets and their rules. This task builds it with optimization and
+//! overflow checks, and forwards the arguments.
 
 /// Options of `cargo xtask fuzz`.
 #[derive(clap::Args)]
@@ -11,7 +11,7 @@ pub struct Options {
     arguments: Vec<String>,
 }
 
-/// Runs the targets; fails if one breaks a rule.
+/// Runs the targets. Errors: one of them violated a rule.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    crate::optimised::run(&["ottla-fuzz"], &[], &options.arguments)
+    crate::optimized::run(&["ottla-fuzz"], &[], &options.arguments)
 }

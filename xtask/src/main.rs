@@ -1,4 +1,4 @@
-//! All chores of the project: `cargo xtask --help`.
+//! The project's development tasks: `cargo xtask --help`.
 
 mod bench;
 mod codegen;
@@ -10,7 +10,7 @@ mod docs;
 mod full;
 mod fuzz;
 mod lines;
-mod optimised;
+mod optimized;
 mod oracle;
 mod sim;
 mod source;
@@ -23,26 +23,26 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
-/// All chores of the project.
+/// The project's development tasks.
 #[derive(Parser)]
 #[command(name = "cargo xtask")]
 struct Arguments {
     #[command(subcommand)]
-    chore: Chore,
+    task: Task,
 }
 
-/// One chore a module: each has a `Options` struct and a `run` function.
+/// The tasks. Each has a module with a `run` function.
 #[derive(Subcommand)]
-enum Chore {
-    /// Measure Ottla and the real Apache Kafka side by side.
+enum Task {
+    /// Measure Ottla and Apache Kafka side by side.
     Bench(bench::Options),
-    /// Write the Rust code of every message from the schema files.
+    /// Generate the Rust code of every message from the schema files.
     Codegen(codegen::Options),
     /// Test tier 2: real clients, Kafka's tools and Apache Kafka itself against Ottla.
     Compat(compat::Options),
     /// Crash logs on a simulated disk, a million times.
     Crashes(crashes::Options),
-    /// Write the reference pages that come from tables in the code.
+    /// Generate the reference pages from tables in the code.
     Docs,
     /// Test tier 3: the long suites, each within 45 minutes.
     Full(full::Options),
@@ -50,9 +50,9 @@ enum Chore {
     Fuzz(fuzz::Options),
     /// Count the hand-written Rust lines of each crate, without comments, blank lines and tests.
     Lines(lines::Options),
-    /// Compare our codec with Kafka's own classes, byte for byte.
+    /// Compare Ottla's codec with Kafka's own classes, byte for byte.
     Oracle(oracle::Options),
-    /// Live through seeds of a simulated cluster.
+    /// Run seeds of the simulated cluster.
     Sim(sim::Options),
     /// Test tier 1: format, lints, all Rust tests, fixed simulator seeds.
     Test(suite::Selection),
@@ -61,7 +61,7 @@ enum Chore {
 }
 
 fn main() -> ExitCode {
-    match run(&Arguments::parse().chore) {
+    match run(&Arguments::parse().task) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("{error:#}");
@@ -70,24 +70,24 @@ fn main() -> ExitCode {
     }
 }
 
-fn run(chore: &Chore) -> anyhow::Result<()> {
-    match chore {
-        Chore::Bench(options) => bench::run(options),
-        Chore::Codegen(options) => codegen::run(options),
-        Chore::Compat(options) => compat::run(options),
-        Chore::Crashes(options) => crashes::run(options),
-        Chore::Docs => docs::run(),
-        Chore::Full(options) => full::run(options),
-        Chore::Fuzz(options) => fuzz::run(options),
-        Chore::Lines(options) => lines::run(options),
-        Chore::Oracle(options) => oracle::run(options),
-        Chore::Sim(options) => sim::run(options),
-        Chore::Test(selection) => test::run(selection),
-        Chore::Tidy => tidy::run(),
+fn run(task: &Task) -> anyhow::Result<()> {
+    match task {
+        Task::Bench(options) => bench::run(options),
+        Task::Codegen(options) => codegen::run(options),
+        Task::Compat(options) => compat::run(options),
+        Task::Crashes(options) => crashes::run(options),
+        Task::Docs => docs::run(),
+        Task::Full(options) => full::run(options),
+        Task::Fuzz(options) => fuzz::run(options),
+        Task::Lines(options) => lines::run(options),
+        Task::Oracle(options) => oracle::run(options),
+        Task::Sim(options) => sim::run(options),
+        Task::Test(selection) => test::run(selection),
+        Task::Tidy => tidy::run(),
     }
 }
 
-/// The root of the checkout.
+/// Returns the root of the checkout.
 fn root() -> PathBuf {
     let mut root = PathBuf::from(env!("CARGO_MANIFEST_DIR"));
     root.pop();

@@ -1,7 +1,6 @@
-//! `cargo xtask oracle`: our codec against Kafka's own generated classes, byte for byte, in both directions.
+//! `cargo xtask oracle`: Ottla's codec against Kafka's own generated classes, byte for byte, in both directions.
 //!
-//! Kafka's classes write random values of every message in every version; ours read and write them again. Then the
-//! other way round. Twice: with Kafka 4.3.1 and with 4.4.0, whose classes know every version that we know.
+//! Kafka's classes write random values of every message in every version; Ottla decodes and re-encodes them. Then the roles are swapped. This runs with Kafka 4.3.1 and with 4.4.0, whose classes have every version that Ottla has.
 
 use std::env;
 use std::fs;
@@ -13,7 +12,7 @@ use anyhow::{Context, ensure};
 /// Options of `cargo xtask oracle`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// Values of each version of each message, in each direction.
+    /// Number of values of each version of each message, in each direction.
     #[arg(long, default_value_t = 100)]
     samples: usize,
     /// The same seed gives the same values.
@@ -26,7 +25,7 @@ const KAFKA_VERSIONS: [(&str, bool); 2] = [("4.3.1", false), ("4.4.0", true)];
 
 /// Compares in both directions with each version of Kafka; fails if one sample differs.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let folder = cache_folder().join("oracle");
+    let folder = cache_dir().join("oracle");
     for (version, is_complete) in KAFKA_VERSIONS {
         let jars = resolve_jars(&folder, version)?;
         let kafka = Kafka::compile(&folder.join(format!("{version}-classes")), jars)?;
@@ -43,17 +42,17 @@ fn compare(
     options: &Options,
 ) -> anyhow::Result<()> {
     let (seed, samples) = (options.seed.to_string(), options.samples.to_string());
-    println!("the tables of Kafka {version} and ours:");
+    println!("comparing the tables with Kafka {version}:");
     let tables = folder.join(format!("{version}-tables.txt"));
     kafka.run(&["tables", text(&tables)?])?;
     let of_4_3 = if is_complete { &[][..] } else { &["--kafka-4-3"] };
     ours(&[&["tables", text(&tables)?], of_4_3].concat())?;
-    println!("Kafka {version} writes, we read and write again:");
+    println!("Kafka {version} encodes, Ottla decodes and re-encodes:");
     let theirs = folder.join(format!("{version}-theirs.bin"));
     kafka.run(&["write", &seed, &samples, text(&theirs)?])?;
     let complete = if is_complete { &["--complete"][..] } else { &[] };
     ours(&[&["check", text(&theirs)?], complete].concat())?;
-    println!("we write, Kafka {version} reads and writes again:");
+    println!("Ottla encodes, Kafka {version} decodes and re-encodes:");
     let ours_file = folder.join("ours.bin");
     ours(&["write", "--seed", &seed, "--samples", &samples, text(&ours_file)?])?;
     kafka.run(&["check", text(&ours_file)?])?;
@@ -62,12 +61,12 @@ fn compare(
     Ok(())
 }
 
-/// Where downloads are kept: `$OTTLA_CACHE`, else `compat/.cache`.
-fn cache_folder() -> PathBuf {
+/// Returns the download cache: `$OTTLA_CACHE`, else `compat/.cache`.
+fn cache_dir() -> PathBuf {
     env::var_os("OTTLA_CACHE").map_or_else(|| crate::root().join("compat/.cache"), PathBuf::from)
 }
 
-/// The jars with Kafka's message classes, fetched from Maven Central if they are not in the cache.
+/// Returns the jars with Kafka's message classes, fetched from Maven Central if they are not in the cache.
 fn resolve_jars(folder: &Path, version: &str) -> anyhow::Result<Vec<PathBuf>> {
     let libs = folder.join(version);
     let complete = libs.join(".complete");
@@ -105,7 +104,7 @@ impl Kafka {
     fn compile(classes: &Path, jars: Vec<PathBuf>) -> anyhow::Result<Self> {
         fs::create_dir_all(classes)?;
         let class_path: Vec<&Path> = jars.iter().map(PathBuf::as_path).chain([classes]).collect();
-        let class_path = env::join_paths(class_path)?.into_string().ok().context("paths are text")?;
+        let class_path = env::join_paths(class_path)?.into_string().ok().context("a path is not UTF-8")?;
         let status = Command::new("javac")
             .args(["-encoding", "UTF-8", "-cp", &class_path, "-d"])
             .arg(classes)
@@ -128,7 +127,7 @@ impl Kafka {
     }
 }
 
-/// Our side: the `ottla-oracle` program.
+/// Runs Ottla's side, the `ottla-oracle` program.
 fn ours(arguments: &[&str]) -> anyhow::Result<()> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
@@ -136,10 +135,10 @@ fn ours(arguments: &[&str]) -> anyhow::Result<()> {
         .args(arguments)
         .current_dir(crate::root())
         .status()?;
-    ensure!(status.success(), "our side found a difference or failed");
+    ensure!(status.success(), "Ottla's side found a difference or failed");
     Ok(())
 }
 
 fn text(path: &Path) -> anyhow::Result<&str> {
-    path.to_str().context("paths are text")
+    path.to_str().context("a path is not UTF-8")
 }

@@ -1,21 +1,21 @@
-//! `cargo xtask sim`: lives through seeds of the simulated cluster.
+//! `cargo xtask sim`: runs seeds of the simulated cluster.
 //!
-//! What is simulated and what must hold is in the `ottla-sim` crate; this builds it with optimisation and overflow checks, and hands
-//! the options on.
+//! The `ottla-sim` crate defines the simulation and its invariants. This task builds it with optimization and
+//! overflow checks, and forwards the arguments.
 
-use crate::optimised;
+use crate::optimized;
 
 /// Options of `cargo xtask sim`.
 #[derive(clap::Args)]
 pub struct Options {
-    /// `--seed N` repeats one seed and prints everything that happens; `--seeds A..B` runs many and prints counts.
+    /// `--seed N` runs one seed and prints its trace; `--seeds A..B` runs many and prints totals.
     #[arg(trailing_var_arg = true, allow_hyphen_values = true)]
     arguments: Vec<String>,
 }
 
-/// Lives through the seeds; fails if one breaks a rule. `--plant` has deliberate bugs compiled in.
+/// Runs the seeds; `--plant` compiles the planted bugs in. Errors: a seed violated an invariant.
 pub fn run(options: &Options) -> anyhow::Result<()> {
     let has_bugs = options.arguments.iter().any(|argument| argument.starts_with("--plant"));
     let features: &[&str] = if has_bugs { &["ottla-sim/planted-bugs"] } else { &[] };
-    optimised::run(optimised::BROKERS, features, &options.arguments)
+    optimized::run(optimized::BROKERS, features, &options.arguments)
 }

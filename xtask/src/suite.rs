@@ -251,13 +251,13 @@ mod tests {
     }
 
     #[test]
-    fn timeout_is_a_failure() {
+    fn timeout_fails_suite() {
         assert_eq!(error_of(&["true"], Duration::from_secs(600)), None);
         assert!(error_of(&["sleep 3600"], Duration::ZERO).unwrap().contains("timed out"));
     }
 
     #[test]
-    fn missing_program_is_a_failure() {
+    fn missing_program_fails_suite() {
         assert!(error_of(&["no-such-program"], Duration::from_secs(600)).unwrap().contains("cannot run"));
     }
 
@@ -280,7 +280,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_closing_line_is_a_result() {
+    fn only_summary_line_is_parsed_as_counts() {
         assert_eq!(case_counts("245 passed, 0 failed"), Some((245, 0)));
         assert_eq!(case_counts("topics: 55 as the real Kafka, 0 different"), None);
         assert_eq!(case_counts("x passed, 0 failed"), None);

@@ -23,9 +23,9 @@ const SUITES: &[Suite] = &[
         30,
         "fixed seeds of the simulator, and every seed that once failed",
         &[
-            "cargo xtask sim --seeds 0..40 --twice 20",
-            "cargo xtask sim --nodes 3 --seeds 0..60 --twice 20",
-            "cargo xtask sim --nodes 3 --leisure 50 --seeds 1000..1400 --twice 50",
+            "cargo xtask sim --seeds 0..40 --determinism-check-every 20",
+            "cargo xtask sim --nodes 3 --seeds 0..60 --determinism-check-every 20",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1400 --determinism-check-every 50",
         ],
     ),
 ];

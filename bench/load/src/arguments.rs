@@ -1,4 +1,4 @@
-//! `--name value` pairs.
+//! Parser of `--name value` pairs.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -7,29 +7,29 @@ use std::str::FromStr;
 pub struct Arguments(BTreeMap<String, String>);
 
 impl Arguments {
-    /// Reads `--name value` pairs; anything else is an error.
+    /// Parses `--name value` pairs. Errors: any other word.
     pub fn parse(mut words: impl Iterator<Item = String>) -> Result<Self, String> {
         let mut pairs = BTreeMap::new();
         while let Some(word) = words.next() {
-            let name = word.strip_prefix("--").ok_or_else(|| format!("`{word}` is no option"))?;
+            let name = word.strip_prefix("--").ok_or_else(|| format!("`{word}` is not an option"))?;
             let value = words.next().ok_or_else(|| format!("--{name} has no value"))?;
             pairs.insert(name.to_owned(), value);
         }
         Ok(Self(pairs))
     }
 
-    /// An option that must be there.
+    /// Returns a required option.
     pub fn text(&self, name: &str) -> Result<&str, String> {
         self.0.get(name).map(String::as_str).ok_or_else(|| format!("--{name} is missing"))
     }
 
-    /// A number that must be there.
+    /// Returns a required numeric option.
     pub fn number<T: FromStr>(&self, name: &str) -> Result<T, String> {
         let text = self.text(name)?;
-        text.parse().map_err(|_| format!("--{name} {text} is no number that fits"))
+        text.parse().map_err(|_| format!("--{name} {text} is not a valid number"))
     }
 
-    /// A number, or a default.
+    /// Returns a numeric option, or `default` if it is absent.
     pub fn number_or<T: FromStr>(&self, name: &str, default: T) -> Result<T, String> {
         if self.0.contains_key(name) { self.number(name) } else { Ok(default) }
     }

@@ -1,38 +1,38 @@
-//! One non-blocking connection: a request that is being written, answers that are being read.
+//! One non-blocking connection, with its outgoing request and its incoming responses.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::TcpStream;
 use std::time::Instant;
 
-/// Read at most this much at a time before the next connection has its turn.
+/// Maximum number of bytes per read.
 const READ_BYTES: usize = 1 << 20;
 
-/// A connection, and what is on its way on it.
+/// A connection and its requests in flight.
 pub struct Connection {
     /// The socket.
     pub stream: TcpStream,
-    /// Partition that it writes to or reads from.
+    /// The partition that it writes to or reads from.
     pub partition: i32,
-    /// The request to send, whole.
+    /// The complete frame of the request to send.
     pub request: Vec<u8>,
     /// Whether `request` is being sent.
     sending: bool,
-    /// Bytes of `request` that are written.
+    /// Number of bytes of `request` written so far.
     written: usize,
-    /// When each unanswered request was sent (or due), oldest first.
+    /// Send time, or due time, of each request in flight, oldest first.
     in_flight: VecDeque<Instant>,
     due: Instant,
     input: Vec<u8>,
     filled: usize,
-    /// Nothing more to send.
+    /// Whether there is nothing more to send.
     pub done: bool,
-    /// Where a consumer reads next.
+    /// The next offset to fetch.
     pub next_offset: i64,
 }
 
 impl Connection {
-    /// Connects, without delay for small packets.
+    /// Connects with `TCP_NODELAY`.
     pub fn open(broker: &str, partition: i32) -> io::Result<Self> {
         let stream = TcpStream::connect(broker)?;
         stream.set_nodelay(true)?;
@@ -52,25 +52,25 @@ impl Connection {
         })
     }
 
-    /// Requests that are sent, or being sent, and not answered.
-    pub fn unanswered(&self) -> usize {
+    /// Returns the number of requests in flight, including one that is being written.
+    pub fn in_flight_count(&self) -> usize {
         self.in_flight.len() + usize::from(self.sending)
     }
 
-    /// Whether a request is only half written.
+    /// Returns `true` if a request is partly written.
     pub fn is_sending(&self) -> bool {
         self.sending
     }
 
-    /// Starts a request that was due at this time.
+    /// Starts writing a request that was due at `due`. Returns the number of bytes written.
     pub fn begin(&mut self, due: Instant) -> io::Result<u64> {
         self.due = due;
         self.sending = true;
-        self.go_on()
+        self.continue_write()
     }
 
-    /// Writes on; how many bytes went out.
-    pub fn go_on(&mut self) -> io::Result<u64> {
+    /// Continues writing the request. Returns the number of bytes written.
+    pub fn continue_write(&mut self) -> io::Result<u64> {
         let mut sent = 0;
         loop {
             match self.stream.write(&self.request[self.written..]) {
@@ -90,9 +90,9 @@ impl Connection {
         }
     }
 
-    /// Reads what is there and hands every whole answer (from behind its correlation id) on, with the time its request was
-    /// due. Gives the bytes read.
-    pub fn read(&mut self, mut answer: impl FnMut(&mut i64, &[u8], Instant)) -> io::Result<u64> {
+    /// Reads the available bytes. Passes each complete response, without its correlation id, to `on_response`
+    /// with the due time of its request. Returns the number of bytes read.
+    pub fn read(&mut self, mut on_response: impl FnMut(&mut i64, &[u8], Instant)) -> io::Result<u64> {
         let mut total = 0;
         loop {
             if let Some(size) = self.frame_size() {
@@ -120,8 +120,8 @@ impl Connection {
                     break;
                 }
                 let due =
-                    self.in_flight.pop_front().ok_or_else(|| io::Error::other("an answer to no request"))?;
-                answer(&mut self.next_offset, &frame[4..], due);
+                    self.in_flight.pop_front().ok_or_else(|| io::Error::other("received a response without a request"))?;
+                on_response(&mut self.next_offset, &frame[4..], due);
                 at += 4 + size;
             }
             self.input.copy_within(at..self.filled, 0);

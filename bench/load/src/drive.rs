@@ -1,4 +1,5 @@
-//! The loop: every connection has up to `depth` requests in flight, flat out or at a constant rate.
+//! The load loop. Each connection keeps up to `depth` requests in flight, at full speed or at a constant
+//! rate.
 
 use std::collections::VecDeque;
 use std::os::fd::AsFd;
@@ -14,8 +15,8 @@ use crate::connection::Connection;
 use crate::report::Report;
 use crate::wire;
 
-/// No answer for so long is an error.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Maximum time without any response.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Mode {
@@ -29,16 +30,16 @@ struct Run {
     topic: String,
     bytes_max: i32,
     depth: usize,
-    /// Requests to send in all; fetches end at the high watermark instead.
+    /// Total number of requests to send. Fetches end at the high watermark instead.
     requests: u64,
-    /// Requests a second, or 0 for flat out.
+    /// Requests per second, or 0 for full speed.
     rate: f64,
-    /// Records in one request.
+    /// Number of records per request.
     records: u64,
     sent: u64,
-    answered: u64,
+    completed: u64,
     started: Instant,
-    /// Connections that may take another request, when a rate is kept.
+    /// Connections that can take another request, when running at a constant rate.
     idle: VecDeque<usize>,
 }
 
@@ -62,7 +63,7 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
         rate: arguments.number_or("rate", 0.0)?,
         records: records as u64 * each as u64,
         sent: 0,
-        answered: 0,
+        completed: 0,
         started: Instant::now(),
         idle: VecDeque::new(),
     };
@@ -70,7 +71,7 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
         if mode == Mode::Produce { wire::batch(records, arguments.number("size")?) } else { Vec::new() };
     let acks: i16 = if mode == Mode::Produce { arguments.number("acks")? } else { 1 };
     if acks == 0 {
-        return Err("acks 0 has no answers to measure".into());
+        return Err("acks=0 has no responses to measure".into());
     }
     let mut open = Vec::with_capacity(connections);
     for index in 0..connections as i32 {
@@ -88,12 +89,12 @@ pub fn run(command: &str, arguments: &Arguments) -> Outcome {
     }
     let mut report = Report::start(arguments.number_or("pid", 0)?);
     run.started = Instant::now();
-    run.to_the_end(&mut open, &mut report)?;
+    run.run_to_completion(&mut open, &mut report)?;
     if report.errors > 0 { Err(report.finish().into()) } else { Ok(report.finish()) }
 }
 
 impl Run {
-    fn to_the_end(
+    fn run_to_completion(
         &mut self,
         connections: &mut [Connection],
         report: &mut Report,
@@ -116,20 +117,20 @@ impl Run {
             events.clear();
             let timeout = self.timeout();
             epoll::wait(&poll, spare_capacity(&mut events), Some(&timeout))?;
-            if events.is_empty() && self.rate == 0.0 && last.elapsed() > PATIENCE {
+            if events.is_empty() && self.rate == 0.0 && last.elapsed() > RESPONSE_TIMEOUT {
                 return Err(format!(
-                    "no answer for {} s after {} answers",
-                    PATIENCE.as_secs(),
-                    self.answered
+                    "no response for {} s after {} responses",
+                    RESPONSE_TIMEOUT.as_secs(),
+                    self.completed
                 )
                 .into());
             }
             for event in &events {
                 let index = event.data.u64() as usize;
                 let connection = &mut connections[index];
-                let before = self.answered;
+                let before = self.completed;
                 self.receive(connection, report)?;
-                if self.answered > before {
+                if self.completed > before {
                     last = Instant::now();
                     if self.rate > 0.0 && !self.idle.contains(&index) {
                         self.idle.push_back(index);
@@ -144,11 +145,11 @@ impl Run {
     fn is_done(&self, connections: &[Connection]) -> bool {
         match self.mode {
             Mode::Fetch => connections.iter().all(|connection| connection.done),
-            Mode::Produce | Mode::Api => self.answered >= self.requests,
+            Mode::Produce | Mode::Api => self.completed >= self.requests,
         }
     }
 
-    /// Until the next request is due, or a second.
+    /// Returns the time until the next request is due, at most one second.
     fn timeout(&self) -> Timespec {
         let mut wait = Duration::from_secs(1);
         if self.rate > 0.0 && self.sent < self.requests && !self.idle.is_empty() {
@@ -157,12 +158,12 @@ impl Run {
         Timespec { tv_sec: wait.as_secs() as i64, tv_nsec: i64::from(wait.subsec_nanos()) }
     }
 
-    /// When a request is due that a rate asks for.
+    /// Returns the time at which request number `request` is due at the configured rate.
     fn due(&self, request: u64) -> Instant {
         self.started + Duration::from_secs_f64(request as f64 / self.rate)
     }
 
-    /// At a constant rate: a request that is late because no connection was free counts its wait too.
+    /// Sends the requests that are due. The latency of a request includes its wait for a free connection.
     fn send_due(&mut self, connections: &mut [Connection], report: &mut Report) -> std::io::Result<()> {
         while self.sent < self.requests && self.due(self.sent) <= Instant::now() {
             let Some(index) = self.idle.pop_front() else { return Ok(()) };
@@ -172,21 +173,21 @@ impl Run {
                 continue;
             }
             self.sent += 1;
-            self.ask_for_next(connection);
+            self.prepare_request(connection);
             let bytes = connection.begin(due)?;
             self.count_sent(bytes, report);
-            if !connection.is_sending() && connection.unanswered() < self.depth {
+            if !connection.is_sending() && connection.in_flight_count() < self.depth {
                 self.idle.push_back(index);
             }
         }
         Ok(())
     }
 
-    /// Writes what a connection may write.
+    /// Writes as many requests as the connection may have in flight.
     fn send(&mut self, connection: &mut Connection, report: &mut Report) -> std::io::Result<()> {
         loop {
             if connection.is_sending() {
-                let bytes = connection.go_on()?;
+                let bytes = connection.continue_write()?;
                 self.count_sent(bytes, report);
                 if connection.is_sending() {
                     return Ok(());
@@ -194,20 +195,20 @@ impl Run {
             }
             if self.rate > 0.0
                 || connection.done
-                || connection.unanswered() >= self.depth
+                || connection.in_flight_count() >= self.depth
                 || self.sent >= self.requests
             {
                 return Ok(());
             }
-            self.ask_for_next(connection);
+            self.prepare_request(connection);
             self.sent += 1;
             let bytes = connection.begin(Instant::now())?;
             self.count_sent(bytes, report);
         }
     }
 
-    /// A consumer goes on where its last answer ended.
-    fn ask_for_next(&self, connection: &mut Connection) {
+    /// Builds the next fetch, which starts where the last response ended.
+    fn prepare_request(&self, connection: &mut Connection) {
         if self.mode == Mode::Fetch {
             connection.request =
                 wire::fetch(&self.topic, connection.partition, connection.next_offset, self.bytes_max);
@@ -221,14 +222,14 @@ impl Run {
     }
 
     fn receive(&mut self, connection: &mut Connection, report: &mut Report) -> std::io::Result<()> {
-        let (mode, mut answers, mut at_end) = (self.mode, 0, false);
-        let bytes = connection.read(|next_offset, answer, due| {
-            answers += 1;
-            report.answer(due.elapsed());
+        let (mode, mut responses, mut at_end) = (self.mode, 0, false);
+        let bytes = connection.read(|next_offset, response, due| {
+            responses += 1;
+            report.record_latency(due.elapsed());
             let error = match mode {
-                Mode::Api => answer.first_chunk::<2>().map(|code| i16::from_be_bytes(*code)),
-                Mode::Produce => wire::produce_error(answer),
-                Mode::Fetch => wire::fetched(answer).map(|fetched| {
+                Mode::Api => response.first_chunk::<2>().map(|code| i16::from_be_bytes(*code)),
+                Mode::Produce => wire::produce_error(response),
+                Mode::Fetch => wire::fetched(response).map(|fetched| {
                     *next_offset = fetched.next_offset.unwrap_or(*next_offset);
                     report.records += fetched.records;
                     at_end = fetched.error != 0 || *next_offset >= fetched.high_watermark;
@@ -243,8 +244,8 @@ impl Run {
             }
         })?;
         connection.done |= at_end;
-        self.answered += answers;
-        report.records += answers * self.records;
+        self.completed += responses;
+        report.records += responses * self.records;
         if self.mode == Mode::Fetch {
             report.bytes += bytes;
         }

@@ -1,6 +1,6 @@
-//! What the machine can do without a broker, with questions: one thread takes requests of one size from several connections,
-//! moves their bytes as a broker must (socket, CRC-32C, file), and answers each with bytes of a file (`sendfile`).
-//! This is the limit of a broker whose own work costs nothing.
+//! The machine's request-response limit. One thread receives fixed-size requests on several connections,
+//! moves their bytes as a broker must (socket, CRC-32C, file), and responds with bytes from a file
+//! (`sendfile`). It is the limit of a broker whose own logic costs nothing.
 
 use std::fs::{File, OpenOptions};
 use std::io::{self, ErrorKind, Read, Write};
@@ -17,23 +17,23 @@ use crate::Outcome;
 use crate::arguments::Arguments;
 use crate::limits::{Cost, unpaced_listener};
 
-/// Bytes of an answer before the file's.
+/// Size of a response's header, which precedes the file bytes.
 const HEAD: usize = 56;
-/// Most bytes that are read at a time: they stay in the processor's caches.
+/// Maximum number of bytes per read, so that they stay in the CPU caches.
 const READ_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Copy)]
 struct Shape {
     connections: usize,
-    /// Requests on their way on each connection.
+    /// Number of requests in flight per connection.
     depth: usize,
-    /// Bytes of a request.
+    /// Size of a request, in bytes.
     request: usize,
-    /// Whether the requests' bytes are checked and written to the file.
+    /// Whether the request bytes are checksummed and written to the file.
     is_written: bool,
-    /// Bytes of the file in an answer.
-    answer: usize,
-    /// Requests in all.
+    /// Number of file bytes per response.
+    response: usize,
+    /// Total number of requests.
     count: u64,
 }
 
@@ -46,44 +46,44 @@ pub fn run(arguments: &Arguments) -> Outcome {
         depth: arguments.number_or("depth", 1)?,
         request: arguments.number("request-bytes")?,
         is_written: arguments.number_or("written", 0)? == 1,
-        answer: arguments.number_or("answer-bytes", 0)?,
+        response: arguments.number_or("response-bytes", 0)?,
         // Every connection sends the same number.
         count: count.div_ceil(connections as u64) * connections as u64,
     };
-    // What is written goes to a file that grows, as a log does.
+    // Written bytes go to a growing file, as in a log.
     let file = OpenOptions::new()
         .read(true)
         .write(true)
         .create(true)
         .truncate(shape.is_written)
         .open(arguments.text("file")?)?;
-    if (file.metadata()?.len() as usize) < shape.answer {
-        return Err("the file is shorter than an answer".into());
+    if (file.metadata()?.len() as usize) < shape.response {
+        return Err("the file is shorter than a response".into());
     }
     let listener = unpaced_listener()?;
     let address = listener.local_addr()?;
-    let asking = thread::spawn(move || ask(address, shape));
+    let client = thread::spawn(move || run_client(address, shape));
     let mut streams = Vec::with_capacity(connections);
     for _ in 0..connections {
         let (stream, _) = listener.accept()?;
         stream.set_nodelay(true)?;
         stream.set_nonblocking(true)?;
-        streams.push(Served { stream, missing: shape.request, owed: 0, position: 0 });
+        streams.push(Served { stream, missing: shape.request, pending_bytes: 0, position: 0 });
     }
     let cost = Cost::start();
-    answer_all(&mut streams, &file, shape)?;
-    let line = cost.of_requests(shape.count, shape.count * (shape.request + shape.answer) as u64);
-    asking.join().map_err(|_| "the asking side failed")??;
+    serve(&mut streams, &file, shape)?;
+    let line = cost.of_requests(shape.count, shape.count * (shape.request + shape.response) as u64);
+    client.join().map_err(|_| "the client thread failed")??;
     Ok(line)
 }
 
 struct Served {
     stream: TcpStream,
-    /// Bytes until the request under way is whole.
+    /// Number of bytes until the current request is complete.
     missing: usize,
-    /// Bytes of the file that its last answer still needs.
-    owed: usize,
-    /// Where in the file they begin.
+    /// Number of file bytes of the last response that are still unsent.
+    pending_bytes: usize,
+    /// File position of those bytes.
     position: u64,
 }
 
@@ -95,19 +95,19 @@ fn watch(poll: &impl AsFd, streams: impl Iterator<Item = (usize, impl AsFd)>) ->
     Ok(())
 }
 
-fn answer_all(streams: &mut [Served], file: &File, shape: Shape) -> io::Result<()> {
+fn serve(streams: &mut [Served], file: &File, shape: Shape) -> io::Result<()> {
     let poll = epoll::create(epoll::CreateFlags::CLOEXEC)?;
     watch(&poll, streams.iter().enumerate().map(|(index, served)| (index, &served.stream)))?;
     let mut buffer = vec![0; READ_BYTES];
     let mut events: Vec<epoll::Event> = Vec::with_capacity(256);
-    let (mut answered, mut written, mut checksum) = (0, 0, 0);
+    let (mut completed, mut written, mut checksum) = (0, 0, 0);
     let file_size = file.metadata()?.len();
-    while answered < shape.count || streams.iter().any(|served| served.owed > 0) {
+    while completed < shape.count || streams.iter().any(|served| served.pending_bytes > 0) {
         events.clear();
         epoll::wait(&poll, spare_capacity(&mut events), None)?;
         for event in &events {
             let served = &mut streams[event.data.u64() as usize];
-            if !served.go_on(file)? {
+            if !served.continue_write(file)? {
                 continue;
             }
             loop {
@@ -126,12 +126,12 @@ fn answer_all(streams: &mut [Served], file: &File, shape: Shape) -> io::Result<(
                 while left >= served.missing {
                     left -= served.missing;
                     served.missing = shape.request;
-                    answered += 1;
-                    served.answer(file, file_size, shape)?;
+                    completed += 1;
+                    served.respond(file, file_size, shape)?;
                 }
                 served.missing -= left;
-                // What a socket holds is read at once: less than there was room for is all.
-                if count < buffer.len() || served.owed > 0 {
+                // A short read means that the socket is drained.
+                if count < buffer.len() || served.pending_bytes > 0 {
                     break;
                 }
             }
@@ -142,22 +142,22 @@ fn answer_all(streams: &mut [Served], file: &File, shape: Shape) -> io::Result<(
 }
 
 impl Served {
-    fn answer(&mut self, file: &File, file_size: u64, shape: Shape) -> io::Result<()> {
-        let more = if shape.answer > 0 { SendFlags::MORE } else { SendFlags::empty() };
+    fn respond(&mut self, file: &File, file_size: u64, shape: Shape) -> io::Result<()> {
+        let more = if shape.response > 0 { SendFlags::MORE } else { SendFlags::empty() };
         rustix::net::send(&self.stream, &[0; HEAD], more | SendFlags::NOSIGNAL)?;
-        if self.position + shape.answer as u64 > file_size {
+        if self.position + shape.response as u64 > file_size {
             self.position = 0;
         }
-        self.owed = shape.answer;
-        self.go_on(file)?;
+        self.pending_bytes = shape.response;
+        self.continue_write(file)?;
         Ok(())
     }
 
-    /// Sends what is owed of the file. Whether nothing is left.
-    fn go_on(&mut self, file: &File) -> io::Result<bool> {
-        while self.owed > 0 {
-            match rustix::fs::sendfile(&self.stream, file, Some(&mut self.position), self.owed) {
-                Ok(sent) => self.owed -= sent,
+    /// Sends the pending file bytes. Returns `true` if none are left.
+    fn continue_write(&mut self, file: &File) -> io::Result<bool> {
+        while self.pending_bytes > 0 {
+            match rustix::fs::sendfile(&self.stream, file, Some(&mut self.position), self.pending_bytes) {
+                Ok(sent) => self.pending_bytes -= sent,
                 Err(rustix::io::Errno::AGAIN) => return Ok(false),
                 Err(error) => return Err(error.into()),
             }
@@ -166,7 +166,7 @@ impl Served {
     }
 }
 
-fn ask(address: std::net::SocketAddr, shape: Shape) -> io::Result<()> {
+fn run_client(address: std::net::SocketAddr, shape: Shape) -> io::Result<()> {
     let mut streams = Vec::new();
     for _ in 0..shape.connections {
         let stream = TcpStream::connect(address)?;
@@ -176,7 +176,7 @@ fn ask(address: std::net::SocketAddr, shape: Shape) -> io::Result<()> {
     let each = shape.count / shape.connections as u64;
     let request = vec![b'x'; shape.request];
     let mut unsent = vec![each; shape.connections];
-    let mut missing = vec![each as usize * (HEAD + shape.answer); shape.connections];
+    let mut missing = vec![each as usize * (HEAD + shape.response); shape.connections];
     for (stream, unsent) in streams.iter_mut().zip(&mut unsent) {
         for _ in 0..shape.depth.min(each as usize) {
             stream.write_all(&request)?;
@@ -199,7 +199,7 @@ fn ask(address: std::net::SocketAddr, shape: Shape) -> io::Result<()> {
                 epoll::delete(&poll, &streams[index])?;
                 continue;
             }
-            let whole = |missing: usize| missing.div_ceil(HEAD + shape.answer);
+            let whole = |missing: usize| missing.div_ceil(HEAD + shape.response);
             let before = whole(missing[index]);
             missing[index] -= count;
             for _ in 0..(before - whole(missing[index])).min(unsent[index] as usize) {

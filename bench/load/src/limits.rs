@@ -1,4 +1,4 @@
-//! What the machine can do without a broker: the CPU time of one thread that only moves the bytes.
+//! Measurements of the machine without a broker: a thread's CPU time, and the speed of the disk.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Read, Write};
@@ -13,13 +13,14 @@ use rustix::time::{ClockId, clock_gettime};
 use crate::Outcome;
 use crate::arguments::Arguments;
 
-/// CPU seconds of the calling thread.
+/// Returns the CPU time of the calling thread, in seconds.
 fn thread_cpu_seconds() -> f64 {
     let time = clock_gettime(ClockId::ThreadCPUTime);
     time.tv_sec as f64 + time.tv_nsec as f64 / 1e9
 }
 
-/// A loopback listener whose connections are not paced, whatever the system chooses for others: that would cost time.
+/// Binds a loopback listener whose connections are not paced, whatever the system's default. Pacing costs
+/// time.
 pub fn unpaced_listener() -> std::io::Result<TcpListener> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     sockopt::set_tcp_congestion(&listener, "reno")?;
@@ -36,14 +37,14 @@ fn pair() -> std::io::Result<(TcpStream, TcpStream)> {
     Ok((client, server))
 }
 
-/// Wall and CPU time of the calling thread from its start on.
+/// Wall-clock and CPU time of the calling thread since a starting point.
 pub struct Cost {
     started: Instant,
     cpu_before: f64,
 }
 
 impl Cost {
-    /// Begins to count.
+    /// Starts measuring.
     pub fn start() -> Self {
         Self { started: Instant::now(), cpu_before: thread_cpu_seconds() }
     }
@@ -56,7 +57,7 @@ impl Cost {
 }
 
 impl Cost {
-    /// A line of JSON about so many requests, which moved so many bytes in both directions.
+    /// Formats a JSON line for `requests` requests that moved `bytes` bytes in both directions together.
     pub fn of_requests(&self, requests: u64, bytes: u64) -> String {
         let (seconds, cpu) = (self.started.elapsed().as_secs_f64(), thread_cpu_seconds() - self.cpu_before);
         let (millions, gb) = (requests as f64 / 1e6, bytes as f64 / 1e9);
@@ -144,7 +145,8 @@ pub fn source(arguments: &Arguments) -> Outcome {
     Ok(line)
 }
 
-/// What the disk does: large writes in order, synced at the end, and then small ones that are synced one by one.
+/// Measures the disk: large sequential writes with one final sync, then small writes that are synced
+/// individually.
 pub fn disk(arguments: &Arguments) -> Outcome {
     const SYNCS: usize = 500;
     let total: u64 = arguments.number("bytes")?;
@@ -171,7 +173,8 @@ pub fn disk(arguments: &Arguments) -> Outcome {
     Ok(format!("{{\"mb_per_s\":{:.0},\"p50_ms\":{:.3}}}", total as f64 / 1e6 / seconds, took[SYNCS / 2]))
 }
 
-/// What a log can have at most whose records are synced before they are acknowledged: threads append to files, and sync.
+/// Measures the throughput limit of a log that syncs before it acknowledges: threads append to files and sync
+/// them.
 pub fn appends(arguments: &Arguments) -> Outcome {
     let (total, files): (u64, u64) = (arguments.number("bytes")?, arguments.number("files")?);
     let (size, together): (usize, u64) = (arguments.number("size")?, arguments.number("together")?);

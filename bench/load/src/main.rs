@@ -1,7 +1,7 @@
-//! `ottla-load`: a load generator for any broker that speaks Kafka's protocol, light enough that the broker is the
-//! bottleneck: one thread, one epoll, requests encoded once and sent again and again, answers only checked for errors.
-//! It also measures what the machine itself can do, so that a broker's figures have a limit beside them.
-//! Every run prints one line of JSON.
+//! `ottla-load`: a load generator for any broker that implements Kafka's protocol. It is light enough for the
+//! broker to be the bottleneck: it has one thread with one epoll, encodes each request once and resends it,
+//! and checks responses only for errors. It also measures the machine's own limits for comparison. Every run
+//! prints one line of JSON.
 
 mod arguments;
 mod connection;
@@ -16,7 +16,7 @@ use std::process::ExitCode;
 
 use arguments::Arguments;
 
-/// What every subcommand gives back: a line of JSON, or what went wrong.
+/// The result of a subcommand: a line of JSON, or an error.
 type Outcome = Result<String, Box<dyn std::error::Error>>;
 
 const USAGE: &str = "\

@@ -1,35 +1,35 @@
-//! Figures of one run as a line of JSON.
+//! The figures of one run, as a line of JSON.
 
 use std::fmt::Write;
 use std::time::{Duration, Instant};
 
-/// CPU seconds (user and system) that a process has used; 0 for process 0.
+/// Returns the user and system CPU time of a process in seconds, or 0 for pid 0.
 pub fn cpu_seconds(pid: u32) -> f64 {
     let Ok(text) = std::fs::read_to_string(format!("/proc/{pid}/stat")) else { return 0.0 };
     let Some((_, fields)) = text.rsplit_once(')') else { return 0.0 };
     let ticks: u64 =
         fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
-    // Linux reports in hundredths of a second on every machine that this runs on.
+    // Linux reports hundredths of a second on all supported machines.
     ticks as f64 / 100.0
 }
 
-/// Collects what happens during a run.
+/// Collects the measurements of a run.
 pub struct Report {
     started: Instant,
     pid: u32,
     broker_cpu_before: f64,
     own_cpu_before: f64,
     latencies: Vec<u32>,
-    /// Bytes that went over the wire in the direction that counts.
+    /// Bytes on the wire: sent for produce, received for fetch.
     pub bytes: u64,
     /// Records sent or read.
     pub records: u64,
-    /// Answers with an error.
+    /// Number of responses with an error.
     pub errors: u64,
 }
 
 impl Report {
-    /// Starts the clocks; `pid` is the broker's process, 0 for none.
+    /// Starts the clocks. `pid` is the broker's process id, or 0 for none.
     pub fn start(pid: u32) -> Self {
         Self {
             started: Instant::now(),
@@ -43,12 +43,12 @@ impl Report {
         }
     }
 
-    /// An answer came this long after its request was sent (or due).
-    pub fn answer(&mut self, latency: Duration) {
+    /// Records the time from a request's send time, or due time, to its response.
+    pub fn record_latency(&mut self, latency: Duration) {
         self.latencies.push(u32::try_from(latency.as_micros()).unwrap_or(u32::MAX));
     }
 
-    /// The figures. CPU seconds a GB are of 1,000,000,000 bytes on the wire.
+    /// Formats the figures. A GB is 1,000,000,000 bytes on the wire.
     pub fn finish(mut self) -> String {
         let seconds = self.started.elapsed().as_secs_f64();
         let requests = self.latencies.len();

@@ -1,4 +1,4 @@
-//! The few requests that the generator sends, encoded by hand in versions that every broker of today serves.
+//! The generator's few requests, encoded by hand in versions that all current brokers support.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
@@ -11,7 +11,7 @@ const DELETE_TOPICS: (i16, i16) = (20, 1);
 const CLIENT_ID: &str = "ottla-load";
 const TIMEOUT_MS: i32 = 30_000;
 
-/// Appends big-endian values.
+/// A request buffer that appends big-endian values.
 #[derive(Default)]
 struct Request(Vec<u8>);
 
@@ -43,7 +43,7 @@ impl Request {
         self
     }
 
-    /// The frame, with its length filled in.
+    /// Returns the frame with its length filled in.
     fn finish(mut self) -> Vec<u8> {
         let size = (self.0.len() - 4) as i32;
         self.0[..4].copy_from_slice(&size.to_be_bytes());
@@ -60,7 +60,7 @@ fn varint(out: &mut Vec<u8>, value: i64) {
     out.push(rest as u8);
 }
 
-/// An uncompressed record batch of `count` records whose values are `size` random letters.
+/// Builds an uncompressed record batch of `count` records whose values are `size` random letters.
 pub fn batch(count: usize, size: usize) -> Vec<u8> {
     let mut seed = 0x9e37_79b9_7f4a_7c15_u64;
     let mut letters = || {
@@ -91,7 +91,7 @@ pub fn batch(count: usize, size: usize) -> Vec<u8> {
     batch.0
 }
 
-/// Produce with the same batch for each of these partitions of one topic.
+/// Builds a Produce request with the same batch for each of `partitions`.
 pub fn produce(
     topic: &str,
     partitions: impl ExactSizeIterator<Item = i32>,
@@ -106,9 +106,9 @@ pub fn produce(
     request.finish()
 }
 
-/// The first error of a Produce answer (from behind the correlation id), or 0.
-pub fn produce_error(answer: &[u8]) -> Option<i16> {
-    let mut reader = Reader(answer);
+/// Returns the first error of a Produce response (without its correlation id), or 0.
+pub fn produce_error(response: &[u8]) -> Option<i16> {
+    let mut reader = Reader(response);
     for _ in 0..reader.i32()? {
         reader.string()?;
         for _ in 0..reader.i32()? {
@@ -122,7 +122,7 @@ pub fn produce_error(answer: &[u8]) -> Option<i16> {
     Some(0)
 }
 
-/// Fetch of one partition from an offset.
+/// Builds a Fetch request for one partition.
 pub fn fetch(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> Vec<u8> {
     let mut request = Request::new(FETCH);
     request.i32(-1).i32(500).i32(1).i32(bytes_max).bytes(&[0]);
@@ -130,21 +130,21 @@ pub fn fetch(topic: &str, partition: i32, offset: i64, bytes_max: i32) -> Vec<u8
     request.finish()
 }
 
-/// What a Fetch answer holds.
+/// Summary of a Fetch response.
 pub struct Fetched {
     /// Kafka's error code.
     pub error: i16,
     /// Offset below which consumers may read.
     pub high_watermark: i64,
-    /// Offset behind the last whole batch, or `None` if there was none.
+    /// Offset after the last complete batch, or `None` if there was none.
     pub next_offset: Option<i64>,
-    /// How many records the whole batches hold.
+    /// Number of records in the complete batches.
     pub records: u64,
 }
 
-/// Reads a Fetch answer of one partition; only the batch headers are looked at.
-pub fn fetched(answer: &[u8]) -> Option<Fetched> {
-    let mut reader = Reader(answer);
+/// Decodes a Fetch response for one partition. It reads only the batch headers.
+pub fn fetched(response: &[u8]) -> Option<Fetched> {
+    let mut reader = Reader(response);
     reader.skip(8)?;
     reader.string()?;
     reader.skip(8)?;
@@ -172,21 +172,21 @@ pub fn fetched(answer: &[u8]) -> Option<Fetched> {
     Some(Fetched { error, high_watermark, next_offset, records })
 }
 
-/// The cheapest round trip.
+/// Builds an ApiVersions request, the cheapest round trip.
 pub fn api_versions() -> Vec<u8> {
     Request::new(API_VERSIONS).finish()
 }
 
-/// Metadata of one topic.
+/// Builds a Metadata request for one topic.
 pub fn metadata(topic: &str) -> Vec<u8> {
     let mut request = Request::new(METADATA);
     request.i32(1).string(topic);
     request.finish()
 }
 
-/// How many partitions of the only topic in a Metadata answer have a leader.
-pub fn leaders(answer: &[u8]) -> Option<usize> {
-    let mut reader = Reader(answer);
+/// Returns the number of partitions with a leader in a Metadata response for one topic.
+pub fn leaders(response: &[u8]) -> Option<usize> {
+    let mut reader = Reader(response);
     for _ in 0..reader.i32()? {
         reader.skip(4)?;
         reader.string()?;
@@ -208,29 +208,29 @@ pub fn leaders(answer: &[u8]) -> Option<usize> {
     Some(found)
 }
 
-/// CreateTopics of one topic with one replica.
+/// Builds a CreateTopics request for one topic with one replica.
 pub fn create_topic(topic: &str, partitions: i32) -> Vec<u8> {
     let mut request = Request::new(CREATE_TOPICS);
     request.i32(1).string(topic).i32(partitions).i16(1).i32(0).i32(0).i32(TIMEOUT_MS).bytes(&[0]);
     request.finish()
 }
 
-/// The error of a CreateTopics answer.
-pub fn create_topic_error(answer: &[u8]) -> Option<i16> {
-    let mut reader = Reader(answer);
+/// Returns the error of a CreateTopics response.
+pub fn create_topic_error(response: &[u8]) -> Option<i16> {
+    let mut reader = Reader(response);
     reader.skip(8)?;
     reader.string()?;
     reader.i16()
 }
 
-/// DeleteTopics of one topic; its answer is read by `create_topic_error`, which starts the same.
+/// Builds a DeleteTopics request for one topic.
 pub fn delete_topic(topic: &str) -> Vec<u8> {
     let mut request = Request::new(DELETE_TOPICS);
     request.i32(1).string(topic).i32(TIMEOUT_MS);
     request.finish()
 }
 
-/// Reads big-endian values; `None` where the answer ends early.
+/// A reader of big-endian values. Its methods return `None` if the response is too short.
 struct Reader<'a>(&'a [u8]);
 
 impl Reader<'_> {

@@ -1,4 +1,4 @@
-//! What every simulated client does: connections, topics and their leaders, coordinators, and trying again.
+//! The base of every simulated client: connections, metadata cache, coordinator lookup and retries.
 
 use std::collections::BTreeMap;
 use std::future::Future;
@@ -14,72 +14,73 @@ use ottla_protocol::messages::metadata_request::{MetadataRequest, MetadataReques
 use ottla_protocol::types::Uuid;
 use ottla_protocol::wire::{Reader, Writer};
 
-use crate::history::Scene;
+use crate::history::ClientContext;
 use crate::kernel::{MS, SECOND, Sim};
-use crate::network::{Frame, LinkId, Lost, Pending};
+use crate::network::{Frame, LinkId, RequestError, Pending};
 
-/// How long a client waits for an answer.
+/// Default request timeout, in nanoseconds.
 pub const TIMEOUT: u64 = 6 * SECOND;
 
-/// Whom a coordinator coordinates.
+/// The `KeyType` of a FindCoordinator request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Coordinated {
-    /// The members and offsets of a group.
+pub enum CoordinatorType {
+    /// Group coordinator.
     Group = 0,
-    /// The transactions of a producer.
+    /// Transaction coordinator.
     Transaction = 1,
 }
 
-/// What a client knows of a topic.
+/// Cached metadata of a topic.
 #[derive(Clone, Debug)]
 pub struct Topic {
-    /// Its id.
+    /// The topic id.
     pub id: Uuid,
-    /// Leaders by partition; -1 for none.
+    /// Leader id of each partition; -1 for none.
     pub leaders: Vec<i32>,
 }
 
-/// One client program.
+/// A simulated Kafka client.
 pub struct Client {
-    /// The world.
+    /// The simulation kernel.
     pub sim: Sim,
-    /// Its name.
+    /// The client id.
     pub name: String,
     links: BTreeMap<usize, LinkId>,
     topics: BTreeMap<String, Topic>,
-    /// The newest epoch of each partition that this client has heard of, and its leader: a node that is cut off knows an older one.
+    /// Highest leader epoch seen for each partition, and its leader. An isolated node can report an older
+    /// one.
     /// Source: Kafka `Metadata.lastSeenLeaderEpochs`.
     leaders: BTreeMap<(Uuid, i32), (i32, i32)>,
-    coordinators: BTreeMap<(Coordinated, String), usize>,
+    coordinators: BTreeMap<(CoordinatorType, String), usize>,
     next_correlation_id: i32,
 }
 
-/// An answer that will be of one kind.
-pub struct Answer<R: Request> {
+/// The pending response to a request of type `R`.
+pub struct PendingResponse<R: Request> {
     pending: Pending,
     version: i16,
     request: PhantomData<R>,
 }
 
-impl<R: Request> Answer<R> {
-    /// Waits for it.
-    pub async fn get(self) -> Result<R::Response, Lost> {
+impl<R: Request> PendingResponse<R> {
+    /// Waits for the response and decodes it. Errors: the request timed out or the connection closed.
+    pub async fn get(self) -> Result<R::Response, RequestError> {
         let bytes = self.pending.await?;
         let mut reader = Reader::new(&bytes[4..]);
         let decoded = frame::decode_response_head(&mut reader, R::API_KEY, self.version)
             .and_then(|_| <R::Response as Message>::decode(&mut reader, self.version));
         let response = decoded.unwrap_or_else(|error| panic!("a response to {}: {error}", R::NAME));
-        assert!(reader.finish().is_ok(), "bytes behind a response to {}", R::NAME);
+        assert!(reader.finish().is_ok(), "trailing bytes after a response to {}", R::NAME);
         Ok(response)
     }
 }
 
 impl Client {
-    /// A client that has not connected yet.
+    /// Creates a client without connections.
     #[must_use]
-    pub fn new(scene: &Scene, name: impl Into<String>) -> Self {
+    pub fn new(context: &ClientContext, name: impl Into<String>) -> Self {
         Self {
-            sim: Rc::clone(&scene.sim),
+            sim: Rc::clone(&context.sim),
             name: name.into(),
             links: BTreeMap::new(),
             topics: BTreeMap::new(),
@@ -89,8 +90,8 @@ impl Client {
         }
     }
 
-    /// Sends a request in the newest version.
-    pub fn send<R: Request>(&mut self, machine: usize, request: &R, timeout: u64) -> Answer<R> {
+    /// Sends a request in the newest stable version. `timeout` is in nanoseconds.
+    pub fn send<R: Request>(&mut self, machine: usize, request: &R, timeout: u64) -> PendingResponse<R> {
         let version = R::API_KEY.max_stable_version();
         let link = self.link(machine);
         self.next_correlation_id += 1;
@@ -105,7 +106,7 @@ impl Client {
             must_be_timely: must_be_timely(R::API_KEY),
         };
         let pending = self.sim.send(link, correlation_id, frame, timeout);
-        Answer { pending, version, request: PhantomData }
+        PendingResponse { pending, version, request: PhantomData }
     }
 
     fn link(&mut self, machine: usize) -> LinkId {
@@ -115,7 +116,7 @@ impl Client {
         link
     }
 
-    /// Closes the connection to a node: what was sent may still arrive.
+    /// Closes the connection to a node. Requests already sent may still arrive.
     pub fn disconnect(&mut self, machine: usize) {
         if let Some(link) = self.links.remove(&machine) {
             self.sim.close(link);
@@ -128,58 +129,55 @@ impl Client {
         machines.into_iter().for_each(|machine| self.disconnect(machine));
     }
 
-    /// Asks a node, and hangs up if it does not answer in time.
-    pub async fn ask<R: Request>(&mut self, machine: usize, request: &R) -> Result<R::Response, Lost> {
-        self.ask_for(machine, request, TIMEOUT).await
+    /// Sends a request and waits for its response for at most [`TIMEOUT`]. Disconnects on failure.
+    pub async fn call<R: Request>(&mut self, machine: usize, request: &R) -> Result<R::Response, RequestError> {
+        self.call_with_timeout(machine, request, TIMEOUT).await
     }
 
-    /// Asks a node, and waits for so long.
-    pub async fn ask_for<R: Request>(
+    /// Like [`Self::call`], with a timeout in nanoseconds.
+    pub async fn call_with_timeout<R: Request>(
         &mut self,
         machine: usize,
         request: &R,
         timeout: u64,
-    ) -> Result<R::Response, Lost> {
-        let answer = self.send(machine, request, timeout).get().await;
-        if let Err(lost) = &answer {
+    ) -> Result<R::Response, RequestError> {
+        let result = self.send(machine, request, timeout).get().await;
+        if let Err(lost) = &result {
             let name = &self.name;
-            self.sim.say(|| format!("{name}: {} to node {}: {lost}", R::NAME, machine + 1));
-            self.disconnect(machine);
-        }
-        answer
+            self.sim.log(|| format!("{name}: {} to node {}: {lost}", R::NAME, machine + 1));
+            self.disconnect(machine); } result }
+
+    /// Waits for a random retry backoff.
+    pub fn backoff(&self) -> impl Future<Output = ()> + use<> {
+        self.sim.think(50 * MS, 300 * MS)
     }
 
-    /// A moment before something is tried again.
-    pub fn pause(&self) -> impl Future<Output = ()> + use<> {
-        self.sim.doze(50 * MS, 300 * MS)
-    }
-
-    /// Any node.
+    /// Returns a random node.
     #[must_use]
     pub fn any_node(&self) -> usize {
         let members = &self.sim.network.borrow().members;
         members[self.sim.index(members.len())]
     }
 
-    /// Forgets who leads, who coordinates.
+    /// Clears the cached leaders and coordinators.
     pub fn refresh(&mut self) {
         self.topics.clear();
         self.coordinators.clear();
     }
 
-    /// One look at the topic. `None` if there is none, or nobody answers.
-    pub async fn look(&mut self, name: &str) -> Option<Topic> {
+    /// Fetches a topic's metadata once. Returns `None` if the topic does not exist or the request fails.
+    pub async fn fetch_metadata(&mut self, name: &str) -> Option<Topic> {
         let topic = MetadataRequestTopic { name: Some(name.to_owned()), ..Default::default() };
         let request = MetadataRequest { topics: Some(vec![topic]), ..Default::default() };
         let node = self.any_node();
-        let response = self.ask(node, &request).await.ok()?;
+        let response = self.call(node, &request).await.ok()?;
         let topic = response.topics.into_iter().next().filter(|topic| topic.error_code == 0)?;
         let mut leaders = vec![-1; topic.partitions.len()];
         for partition in topic.partitions {
-            let heard = (partition.leader_epoch, partition.leader_id);
-            let newest = self.leaders.entry((topic.topic_id, partition.partition_index)).or_insert(heard);
-            if heard.0 >= newest.0 {
-                *newest = heard;
+            let reported = (partition.leader_epoch, partition.leader_id);
+            let newest = self.leaders.entry((topic.topic_id, partition.partition_index)).or_insert(reported);
+            if reported.0 >= newest.0 {
+                *newest = reported;
             }
             if let Some(leader) = leaders.get_mut(partition.partition_index as usize) {
                 *leader = newest.1;
@@ -188,20 +186,20 @@ impl Client {
         Some(Topic { id: topic.topic_id, leaders })
     }
 
-    /// A topic that exists, or will soon.
+    /// Returns a topic's metadata, retrying until the topic exists.
     pub async fn topic(&mut self, name: &str) -> Topic {
         loop {
             if let Some(topic) = self.topics.get(name) {
                 return topic.clone();
             }
-            match self.look(name).await {
+            match self.fetch_metadata(name).await {
                 Some(topic) => drop(self.topics.insert(name.to_owned(), topic)),
-                None => self.pause().await,
+                None => self.backoff().await,
             }
         }
     }
 
-    /// The topic's id, and the node that leads the partition.
+    /// Returns the topic id and the partition's leader, retrying until there is one.
     pub async fn leader(&mut self, name: &str, partition: i32) -> (Uuid, usize) {
         loop {
             let topic = self.topic(name).await;
@@ -210,19 +208,19 @@ impl Client {
                 return (topic.id, leader);
             }
             self.topics.remove(name);
-            self.pause().await;
+            self.backoff().await;
         }
     }
 
-    /// The newest epoch of a partition that this client has heard of; -1 if it has heard of none.
+    /// Returns the highest leader epoch seen for a partition, or -1.
     #[must_use]
     pub fn leader_epoch(&self, topic_id: Uuid, partition: i32) -> i32 {
         self.leaders.get(&(topic_id, partition)).map_or(-1, |(epoch, _)| *epoch)
     }
 
-    /// Takes note that a partition has had a leader in this epoch: no former one is asked any more.
+    /// Records a leader epoch of a partition, so that the client ignores leaders of older epochs.
     /// Source: KIP-320; Kafka `Metadata.updateLastSeenEpochIfNewer`.
-    pub fn heard_of(&mut self, topic_id: Uuid, partition: i32, leader_epoch: i32) {
+    pub fn update_leader_epoch(&mut self, topic_id: Uuid, partition: i32, leader_epoch: i32) {
         let newest = self.leaders.entry((topic_id, partition)).or_insert((-1, -1));
         if leader_epoch > newest.0 {
             *newest = (leader_epoch, -1);
@@ -230,8 +228,8 @@ impl Client {
         }
     }
 
-    /// The node that coordinates a group or a producer.
-    pub async fn coordinator(&mut self, of: Coordinated, key: &str) -> usize {
+    /// Returns the coordinator of a group or transactional id, retrying until there is one.
+    pub async fn coordinator(&mut self, of: CoordinatorType, key: &str) -> usize {
         loop {
             if let Some(node) = self.coordinators.get(&(of, key.to_owned())) {
                 return *node;
@@ -243,45 +241,44 @@ impl Client {
             };
             let node = self.any_node();
             let found =
-                self.ask(node, &request).await.ok().and_then(|found| found.coordinators.into_iter().next());
+                self.call(node, &request).await.ok().and_then(|found| found.coordinators.into_iter().next());
             match found.filter(|found| found.error_code == 0) {
                 Some(found) => {
                     let node = usize::try_from(found.node_id - 1).unwrap_or(0);
                     self.coordinators.insert((of, key.to_owned()), node);
                 }
-                None => self.pause().await,
+                None => self.backoff().await,
             }
         }
     }
 
-    /// Asks a coordinator once. The error code that `code` finds in the answer makes this client look for another one.
-    pub async fn ask_coordinator<R: Request>(
+    /// Sends one request to a coordinator. `code` extracts the response's error code; a coordinator error or
+    /// a lost response clears the coordinator cache.
+    pub async fn call_coordinator<R: Request>(
         &mut self,
-        of: Coordinated,
+        of: CoordinatorType,
         key: &str,
         request: &R,
         code: impl Fn(&R::Response) -> i16,
-    ) -> Result<(R::Response, ErrorCode), Lost> {
+    ) -> Result<(R::Response, ErrorCode), RequestError> {
         let node = self.coordinator(of, key).await;
-        let answer = self.ask(node, request).await;
-        let is_gone = answer.as_ref().map_or(true, |answer| {
+        let result = self.call(node, request).await; let is_gone = result.as_ref().map_or(true, |response| {
             matches!(
-                ErrorCode(code(answer)),
+                ErrorCode(code(response)),
                 ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE
             )
         });
         if is_gone {
             self.coordinators.clear();
         }
-        answer.map(|answer| {
-            let code = ErrorCode(code(&answer));
-            (answer, code)
+        result.map(|response| { let code = ErrorCode(code(&response));
+            (response, code)
         })
     }
 }
 
-/// Requests that change something and that nothing in the protocol tells from newer ones: a proxy that delivers them late breaks
-/// Apache Kafka, too. All others may arrive whenever they like.
+/// Returns `true` for APIs that change state and have no way to detect a stale request. Late delivery of
+/// these breaks Apache Kafka too. All other requests may arrive at any time.
 const fn must_be_timely(api: ApiKey) -> bool {
     !matches!(
         api,

@@ -1,4 +1,4 @@
-//! What can happen in the simulated world.
+//! The events of the simulation.
 
 use ottla_broker::node::NodeJob;
 use ottla_broker::shard::job::Job;
@@ -7,9 +7,9 @@ use crate::kernel::TaskId;
 use crate::network::{Frame, LinkId};
 use crate::process::Message;
 
-/// Something that happens at its time.
+/// A scheduled event.
 pub enum Event {
-    /// A client's time has come.
+    /// A client task's timer fires.
     Wake(TaskId),
     /// A request reaches a node.
     Request {
@@ -18,84 +18,84 @@ pub enum Event {
         /// The request.
         frame: Frame,
     },
-    /// A node hears that a client has closed its connection.
+    /// A node learns that the remote side has closed a connection.
     HangUp(LinkId),
     /// A response reaches a client.
     Response {
         /// The connection.
         link: LinkId,
-        /// The response with its size.
+        /// The response frame, including its length prefix.
         bytes: Vec<u8>,
     },
-    /// A client hears that its connection is gone.
+    /// The initiator of a connection learns that it was reset.
     Reset(LinkId),
-    /// A node looks whether somebody has waited too long for another.
+    /// A node's inter-broker timer fires, for request timeouts and reconnects.
     Peers {
-        /// Which node.
+        /// Index of the node.
         machine: usize,
-        /// In which life of its process.
-        life: u64,
+        /// Incarnation of its process.
+        incarnation: u64,
     },
     /// A thread of a node runs.
     Thread {
-        /// Which node.
+        /// Index of the node.
         machine: usize,
-        /// In which life of its process.
-        life: u64,
-        /// The control plane is 0, the shards come behind it.
+        /// Incarnation of its process.
+        incarnation: u64,
+        /// The thread: 0 is the control plane, and the shards follow.
         thread: usize,
     },
-    /// A thread for disk work does a job.
+    /// A disk job runs.
     Job {
-        /// Which node.
+        /// Index of the node.
         machine: usize,
-        /// In which life of its process.
-        life: u64,
-        /// What to do.
+        /// Incarnation of its process.
+        incarnation: u64,
+        /// The job.
         work: Work,
     },
-    /// Something reaches a thread of a node.
+    /// A message reaches a thread of a node.
     Message {
-        /// Which node.
+        /// Index of the node.
         machine: usize,
-        /// In which life of its process.
-        life: u64,
+        /// Incarnation of its process.
+        incarnation: u64,
         /// The receiving thread.
         thread: usize,
-        /// What it is.
+        /// The message.
         message: Message,
     },
     /// A node's process is started, if it is not running.
     Start(usize),
-    /// Something goes wrong.
+    /// The fault with this number is injected.
     Fault(u32),
-    /// Something that went wrong is over.
-    Relief(Relief),
-    /// The operator who replaces a node looks how far that has come.
+    /// A temporary fault ends.
+    FaultEnd(FaultEnd),
+    /// The next step of a node replacement is due.
     Replace,
-    /// The operator looks after a damaged replica.
-    Mend,
+    /// The next step of repairing a corrupt replica is due.
+    Repair,
     /// The next step of a feature change is due.
     ChangeFeature,
-    /// The world moves on to its next phase.
+    /// The run enters its next phase.
     NextPhase,
 }
 
-/// Work for a disk thread.
+/// A job for a disk thread.
 pub enum Work {
-    /// Of the control plane.
+    /// A job of the control plane.
     Node(Box<NodeJob>),
-    /// Of a shard, which is this thread.
+    /// A job of the shard on this thread.
     Shard(usize, Box<Job>),
 }
 
-/// The end of a fault.
+/// The end of a temporary fault.
 #[derive(Clone, Copy, Debug)]
-pub enum Relief {
-    /// A node's disk has room again.
-    Room(usize),
-    /// A node's disk is as fast as before.
-    Speed(usize),
-    /// The network is calm.
-    Calm,
+pub enum FaultEnd {
+    /// A node's disk has free space again.
+    DiskFull(usize),
+    /// A node's disk returns to normal speed.
+    SlowDisk(usize),
+    /// The network returns to normal conditions.
+    Normal,
 }

@@ -1,4 +1,5 @@
-//! What goes wrong: the hand that shakes the world. Each seed has its own choice of disasters, so that some see many of one kind.
+//! Fault injection. Each seed draws its own subset of fault kinds, so that some seeds get many faults of one
+//! kind.
 
 use std::rc::Rc;
 
@@ -6,22 +7,22 @@ use ottla_protocol::api::ApiKey;
 use ottla_storage::io::simulated::{Fault, FaultKind, Survival};
 use ottla_storage::io::{Disk, Operation};
 
-use crate::event::{Event, Relief};
+use crate::event::{Event, FaultEnd};
 use crate::kernel::{MS, Phase, SECOND};
-use crate::machine::Cut;
-use crate::network::{CLIENTS, Weather};
+use crate::machine::PlannedCrash;
+use crate::network::{CLIENTS, NetworkConditions};
 use crate::parts::Part;
 use crate::workload::TOPICS;
 use crate::world::World;
 
-/// The wall clock is wrong by at most so many milliseconds: less than half of what producer ids live.
+/// Maximum wall-clock error in milliseconds: less than half of the producer id expiration time.
 const WALL_ERROR_MAX: i64 = 11 * 3_600_000;
 
 /// Maximum downtime of a node in an outage, in nanoseconds: long enough for the controller to fence it.
 const OUTAGE_MAX: u64 = 15 * SECOND;
 
-/// Answers that promise something which must outlive the power that fails with them.
-const PROMISES: [ApiKey; 6] = [
+/// APIs whose response guarantees durability, even if power is lost at the moment the response is sent.
+const DURABLE_APIS: [ApiKey; 6] = [
     ApiKey::Produce,
     ApiKey::OffsetCommit,
     ApiKey::EndTxn,
@@ -32,32 +33,32 @@ const PROMISES: [ApiKey; 6] = [
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Disaster {
+pub enum ClusterFault {
     /// `kill -9` at any disk operation.
     Kill,
-    /// The power fails at any disk operation, and what was not synced is lost, torn, or there.
+    /// Power loss at any disk operation. Unsynced data is lost, torn or intact.
     PowerLoss,
-    /// The broker is asked to stop, and started again.
+    /// Controlled shutdown and restart.
     Restart,
-    /// No thread of the broker runs for a while.
+    /// All threads of the broker are suspended for a while.
     Pause,
-    /// The disk has no room.
+    /// The disk is full.
     FullDisk,
-    /// An operation of the disk fails.
+    /// One disk operation fails.
     DiskError,
-    /// Syncs and other work for the disk take very long.
+    /// Syncs and other disk jobs take very long.
     SlowDisk,
-    /// The page cache is gone.
+    /// The page cache is dropped.
     ColdCache,
     /// The wall clock jumps.
     ClockJump,
     /// The network is slow.
     SlowNetwork,
     /// Requests arrive late, twice, or not at all.
-    Storm,
+    UnreliableNetwork,
     /// Connections break.
     BrokenConnections,
-    /// Nodes, or a node and the clients, do not reach each other, or only one the other.
+    /// A network partition, in one or both directions, between nodes or between a node and the clients.
     Partition,
     /// `kill -9` on all nodes at about the same time.
     KillAll,
@@ -73,23 +74,23 @@ pub enum Disaster {
     FeatureChange,
 }
 
-const ALL: [Disaster; 12] = [
-    Disaster::Kill,
-    Disaster::PowerLoss,
-    Disaster::Restart,
-    Disaster::Pause,
-    Disaster::FullDisk,
-    Disaster::DiskError,
-    Disaster::SlowDisk,
-    Disaster::ColdCache,
-    Disaster::ClockJump,
-    Disaster::SlowNetwork,
-    Disaster::Storm,
-    Disaster::BrokenConnections,
+const ALL: [ClusterFault; 12] = [
+    ClusterFault::Kill,
+    ClusterFault::PowerLoss,
+    ClusterFault::Restart,
+    ClusterFault::Pause,
+    ClusterFault::FullDisk,
+    ClusterFault::DiskError,
+    ClusterFault::SlowDisk,
+    ClusterFault::ColdCache,
+    ClusterFault::ClockJump,
+    ClusterFault::SlowNetwork,
+    ClusterFault::UnreliableNetwork,
+    ClusterFault::BrokenConnections,
 ];
 
-impl Disaster {
-    /// What can happen in this world.
+impl ClusterFault {
+    /// Draws the fault kinds of a seed. A kind that is listed several times is more likely.
     #[must_use]
     pub fn choose(sim: &crate::kernel::Kernel) -> Vec<Self> {
         let share = [250, 500, 800][sim.index(3)];
@@ -107,8 +108,8 @@ impl Disaster {
         chosen
     }
 
-    /// Whether the node may lose what it has written.
-    const fn may_forget(self) -> bool {
+    /// Returns `true` if the fault can make the node lose data that it has written.
+    const fn may_lose_data(self) -> bool {
         matches!(
             self,
             Self::PowerLoss
@@ -132,7 +133,7 @@ impl Disaster {
             Self::ColdCache => "cold cache",
             Self::ClockJump => "clock jump",
             Self::SlowNetwork => "slow network",
-            Self::Storm => "storm",
+            Self::UnreliableNetwork => "storm",
             Self::BrokenConnections => "broken connections",
             Self::Partition => "network partition",
             Self::KillAll => "kill -9 of all",
@@ -146,78 +147,78 @@ impl Disaster {
 }
 
 impl World {
-    /// Lets something go wrong, and plans the next fault.
+    /// Injects fault `number` and schedules the next one.
     pub(crate) fn fault(&mut self, number: u32) {
         let sim = Rc::clone(&self.sim);
-        if sim.phase() != Phase::Trouble || self.disasters.is_empty() {
+        if sim.phase() != Phase::Faults || self.fault_kinds.is_empty() {
             return;
         }
-        sim.after(self.fate.range(500 * MS, 12 * SECOND), Event::Fault(number + 1));
-        let (part, random) = (Part::Fault(number), self.fate.split());
-        if sim.admits(part) {
-            sim.with_random(random, || self.strike(part));
+        sim.after(self.fault_random.range(500 * MS, 12 * SECOND), Event::Fault(number + 1));
+        let (part, random) = (Part::Fault(number), self.fault_random.split());
+        if sim.is_enabled(part) {
+            sim.with_random(random, || self.inject_fault(part));
         }
     }
 
-    fn strike(&mut self, part: Part) {
+    fn inject_fault(&mut self, part: Part) {
         let sim = Rc::clone(&self.sim);
-        if self.is_wanting().is_none() {
+        if self.unhealthy_reason().is_none() {
             for machine in &mut self.machines {
-                machine.has_forgotten = false;
+                machine.has_lost_data = false;
             }
         }
         let present: Vec<usize> = self.present().map(|(index, _)| index).collect();
         let index = present[sim.index(present.len())];
-        let mut disaster = self.disasters[sim.index(self.disasters.len())];
+        let mut cluster_fault = self.fault_kinds[sim.index(self.fault_kinds.len())];
         if self.replacing_fault.map(Part::Fault) == Some(part) {
-            disaster = Disaster::Replacement;
+            cluster_fault = ClusterFault::Replacement;
         }
-        if disaster.may_forget() && !self.may_forget(index) {
-            disaster = Disaster::Kill;
+        if cluster_fault.may_lose_data() && !self.may_lose_data(index) {
+            cluster_fault = ClusterFault::Kill;
         }
-        if disaster == Disaster::BitFlip && self.is_wanting().is_some() {
-            disaster = Disaster::Kill;
+        if cluster_fault == ClusterFault::BitFlip && self.unhealthy_reason().is_some() {
+            cluster_fault = ClusterFault::Kill;
         }
-        sim.take_part(part, &format!("fault {part} on node {}: {}", index + 1, disaster.name()));
-        *self.faults.entry(disaster.name()).or_default() += 1;
-        match disaster {
-            Disaster::Kill => self.cut_power(index, Survival::Everything),
-            Disaster::PowerLoss if sim.chance(if self.machines.len() == 1 { 500 } else { 200 }) => {
+        sim.record_part(part, &format!("fault {part} on node {}: {}", index + 1, cluster_fault.name()));
+        *self.faults.entry(cluster_fault.name()).or_default() += 1;
+        match cluster_fault {
+            ClusterFault::Kill => self.plan_crash(index, Survival::Everything),
+            ClusterFault::PowerLoss if sim.chance(if self.machines.len() == 1 { 500 } else { 200 }) => {
                 if let Some(process) = &mut self.machines[index].process {
-                    process.falls_with = Some(PROMISES[sim.index(PROMISES.len())]);
+                    process.power_loss_after = Some(DURABLE_APIS[sim.index(DURABLE_APIS.len())]);
                 }
             }
-            Disaster::PowerLoss => self.cut_power(index, self.choose_survival()),
-            Disaster::Outage => {
+            ClusterFault::PowerLoss => self.plan_crash(index, self.choose_survival()),
+            ClusterFault::Outage => {
                 self.crash(index, self.choose_survival(), sim.range(10 * MS, OUTAGE_MAX));
                 self.take_down_others(index);
             }
-            Disaster::RemovedReplica => self.plan_replica_removal(index),
-            Disaster::FeatureChange => self.begin_feature_change(),
-            Disaster::Restart => self.machines[index].stop(&sim),
-            Disaster::Pause => {
+            ClusterFault::RemovedReplica => self.plan_replica_removal(index),
+            ClusterFault::FeatureChange => self.begin_feature_change(),
+            ClusterFault::Restart => self.machines[index].stop(&sim),
+            ClusterFault::Pause => {
                 self.machines[index].paused_until = sim.now() + sim.range(50 * MS, 20 * SECOND);
             }
-            Disaster::FullDisk => {
+            ClusterFault::FullDisk => {
                 let machine = &mut self.machines[index];
                 machine.disk.set_capacity(machine.disk.space_used() + sim.range(0, 20_000));
-                machine.has_trouble = true;
-                sim.after(sim.range(SECOND, 15 * SECOND), Event::Relief(Relief::Room(index)));
+                machine.has_disk_fault = true;
+                sim.after(sim.range(SECOND, 15 * SECOND), Event::FaultEnd(FaultEnd::DiskFull(index)));
             }
-            Disaster::DiskError => self.fail_disk(index),
-            Disaster::SlowDisk => {
+            ClusterFault::DiskError => self.fail_disk(index),
+            ClusterFault::SlowDisk => {
                 self.machines[index].disk_delay = [50 * MS, SECOND, 20 * SECOND][sim.index(3)];
-                sim.after(sim.range(SECOND, 15 * SECOND), Event::Relief(Relief::Speed(index)));
+                sim.after(sim.range(SECOND, 15 * SECOND), Event::FaultEnd(FaultEnd::SlowDisk(index)));
             }
-            Disaster::ColdCache => self.machines[index].disk.evict(),
-            Disaster::ClockJump => {
+            ClusterFault::ColdCache => self.machines[index].disk.evict(),
+            ClusterFault::ClockJump => {
                 let most = [2_000, 60_000, 3_600_000, WALL_ERROR_MAX as u64][sim.index(4)];
                 let error = sim.range(0, 2 * most) as i64 - most as i64;
                 self.machines[index].wall_error = error;
             }
-            Disaster::SlowNetwork => self.change_weather(Weather::Slow),
-            Disaster::Storm => self.change_weather(Weather::Stormy),
-            Disaster::BrokenConnections => {
+            ClusterFault::SlowNetwork => self.degrade_network(NetworkConditions::Slow),
+            ClusterFault::UnreliableNetwork => self.degrade_network(NetworkConditions::Unreliable),
+            ClusterFault::BrokenConnections => {
                 let links = sim.network.borrow().open();
                 for link in links {
                     if sim.chance(300) {
@@ -225,12 +226,12 @@ impl World {
                     }
                 }
             }
-            Disaster::Partition => self.cut_network(index),
-            Disaster::BitFlip => self.begin_rot(index),
-            Disaster::Replacement => self.begin_replacement(index),
-            Disaster::KillAll => {
+            ClusterFault::Partition => self.partition_network(index),
+            ClusterFault::BitFlip => self.begin_bit_flip(index),
+            ClusterFault::Replacement => self.begin_replacement(index),
+            ClusterFault::KillAll => {
                 for index in present {
-                    self.cut_power(index, Survival::Everything);
+                    self.plan_crash(index, Survival::Everything);
                 }
             }
         }
@@ -238,10 +239,10 @@ impl World {
 
     /// Returns `true` if the node may lose data now. Acknowledged records survive that on any one node, whatever
     /// state the others are in. The next node may follow once all replicas have been in sync again.
-    fn may_forget(&self, index: usize) -> bool {
+    fn may_lose_data(&self, index: usize) -> bool {
         let mut others = self.present().filter(|(other, _)| *other != index);
         !self.is_disabling_elr()
-            && others.all(|(_, machine)| !machine.has_forgotten && !machine.may_forget_soon())
+            && others.all(|(_, machine)| !machine.has_lost_data && !machine.may_lose_data_soon())
     }
 
     fn choose_survival(&self) -> Survival {
@@ -252,7 +253,7 @@ impl World {
         }
     }
 
-    /// Kills or stops most of the other nodes. Elections depend on the order in which they come back.
+    /// Kills or stops most of the other nodes. Elections depend on the order in which they restart.
     fn take_down_others(&mut self, index: usize) {
         let sim = Rc::clone(&self.sim);
         let others: Vec<usize> =
@@ -267,7 +268,7 @@ impl World {
         }
     }
 
-    /// Takes a node down, which finds one of its replicas gone when it starts again.
+    /// Takes a node down and schedules the removal of one of its replicas before it restarts.
     fn plan_replica_removal(&mut self, index: usize) {
         let sim = Rc::clone(&self.sim);
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
@@ -286,9 +287,9 @@ impl World {
         let (sim, machine) = (&self.sim, &mut self.machines[index]);
         let Some(directory) = machine.replica_to_remove.take() else { return };
         // Faults that were meant for the broker must not hit the operator.
-        machine.cut = None;
+        machine.planned_crash = None;
         machine.disk.crash(Survival::Everything);
-        machine.has_forgotten = true;
+        machine.has_lost_data = true;
         let (disk, is_whole) = (&machine.disk, sim.chance(700));
         let removed = if is_whole {
             disk.remove_dir_all(&directory).and_then(|_| disk.sync_dir("/data".as_ref()))
@@ -300,13 +301,13 @@ impl World {
             })
         };
         let what = if is_whole { "the directory" } else { "the segments of" };
-        sim.say(|| {
+        sim.log(|| {
             format!("the operator removes {what} {} on node {}: {removed:?}", directory.display(), index + 1)
         });
     }
 
-    /// Cuts a node off, from everybody or somebody, in both directions or one.
-    fn cut_network(&self, index: usize) {
+    /// Isolates a node from all or some of the others, in one or both directions.
+    fn partition_network(&self, index: usize) {
         let sim = &self.sim;
         let until = sim.now() + [SECOND, 5 * SECOND, 25 * SECOND][sim.index(3)] + sim.range(0, SECOND);
         let mut others: Vec<usize> =
@@ -319,32 +320,32 @@ impl World {
         let ways = [(true, true), (true, true), (true, false), (false, true)][sim.index(4)];
         let mut network = sim.network.borrow_mut();
         for other in others {
-            sim.say(|| {
+            sim.log(|| {
                 let other =
                     if other == CLIENTS { "the clients".to_owned() } else { format!("node {}", other + 1) };
-                format!("node {} and {other} are cut off from each other: {ways:?}", index + 1)
+                format!("node {} and {other} are partitioned: {ways:?}", index + 1)
             });
             if ways.0 {
-                network.cut(index, other, until);
+                network.partition(index, other, until);
             }
             if ways.1 {
-                network.cut(other, index, until);
+                network.partition(other, index, until);
             }
         }
     }
 
-    fn change_weather(&self, weather: Weather) {
-        self.sim.network.borrow_mut().weather = weather;
-        self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::Relief(Relief::Calm));
+    fn degrade_network(&self, conditions: NetworkConditions) {
+        self.sim.network.borrow_mut().conditions = conditions;
+        self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Normal));
     }
 
-    fn cut_power(&mut self, index: usize, survival: Survival) {
+    fn plan_crash(&mut self, index: usize, survival: Survival) {
         let sim = &self.sim;
         let machine = &mut self.machines[index];
         let ahead = [1, 10, 200][sim.index(3)];
         let operation = machine.disk.operations() + 1 + sim.range(0, ahead);
         machine.disk.cut_power_at(operation, sim.index(400));
-        machine.cut = Some(Cut { operation, survival, down: sim.range(10 * MS, 8 * SECOND) });
+        machine.planned_crash = Some(PlannedCrash { operation, survival, down: sim.range(10 * MS, 8 * SECOND) });
     }
 
     fn fail_disk(&mut self, index: usize) {
@@ -367,15 +368,15 @@ impl World {
         let kind = if operation == Operation::Open { kind } else { FaultKind::Io { torn: sim.index(300) } };
         let machine = &mut self.machines[index];
         machine.disk.inject(Fault { operation: Some(operation), after: sim.range(0, 30), count: 1, kind });
-        machine.has_trouble = true;
+        machine.has_disk_fault = true;
         if is_alone && operation == Operation::Sync {
-            // What the failed sync has lost shows when the page cache is gone, too.
+            // Data lost by the failed sync is only missed once the page cache is lost too.
             let operation = machine.disk.operations() + sim.range(300, 1500);
             machine.disk.cut_power_at(operation, 0);
-            machine.cut =
-                Some(Cut { operation, survival: Survival::Nothing, down: sim.range(10 * MS, SECOND) });
+            machine.planned_crash =
+                Some(PlannedCrash { operation, survival: Survival::Nothing, down: sim.range(10 * MS, SECOND) });
         }
-        // By then it has happened, or never will.
-        sim.after(20 * SECOND, Event::Relief(Relief::Room(index)));
+        // By then the injected error has either occurred or never will.
+        sim.after(20 * SECOND, Event::FaultEnd(FaultEnd::DiskFull(index)));
     }
 }

@@ -1,4 +1,5 @@
-//! An operator switches eligible leader replicas (KIP-966) on or off, once in a seed, while other faults go on.
+//! Fault that enables or disables eligible leader replicas (KIP-966), once per seed, while other faults
+//! continue.
 //!
 //! Records that were acknowledged with the feature on are not synced. Once it is off, they survive a power loss only
 //! after the replicas have synced them (docs/decisions/0029), so no further node loses data until then.
@@ -23,7 +24,7 @@ const SAFE_DOWNGRADE: i8 = 2;
 /// Progress of the feature change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FeatureChange {
-    /// The operator waits for a bad moment.
+    /// The operator waits for the most dangerous moment.
     Planned,
     /// A request was sent; it may take effect at any time.
     Requested,
@@ -41,22 +42,22 @@ impl World {
 
     /// Returns `true` while replicas may hold unsynced records that the ELR no longer protects.
     pub(crate) fn is_disabling_elr(&self) -> bool {
-        self.feature_change == Some(FeatureChange::Requested) && self.machines[0].design.has_elr
+        self.feature_change == Some(FeatureChange::Requested) && self.machines[0].cluster_config.has_elr
     }
 
     pub(crate) fn change_feature(&mut self) {
-        if self.sim.phase() != Phase::Trouble || self.feature_change == Some(FeatureChange::Done) {
+        if self.sim.phase() != Phase::Faults || self.feature_change == Some(FeatureChange::Done) {
             return;
         }
         self.sim.after(INTERVAL, Event::ChangeFeature);
-        let Some(image) = self.inspector.committed_image() else { return };
-        let enables = !self.machines[0].design.has_elr;
+        let Some(image) = self.checker.committed_image() else { return };
+        let enables = !self.machines[0].cluster_config.has_elr;
         if self.feature_change == Some(FeatureChange::Planned) && !self.is_time_to_change(&image) {
             return;
         }
         self.feature_change = Some(FeatureChange::Requested);
         if image.features.is_elr_enabled() != enables {
-            self.sim.say(|| format!("the operator sets {ELR_FEATURE} to {}", i16::from(enables)));
+            self.sim.log(|| format!("the operator sets {ELR_FEATURE} to {}", i16::from(enables)));
             let update = FeatureUpdateKey {
                 feature: ELR_FEATURE.to_owned(),
                 max_version_level: i16::from(enables),
@@ -68,9 +69,9 @@ impl World {
                 feature_updates: vec![update],
                 ..Default::default()
             };
-            self.ask(request, drop);
-        } else if enables || (self.is_wanting().is_none() && self.present().all(|(_, it)| has_synced(it))) {
-            self.scene.history().count("features changed", 1);
+            self.spawn_request(request, drop);
+        } else if enables || (self.unhealthy_reason().is_none() && self.present().all(|(_, it)| has_synced(it))) {
+            self.context.history().count("features changed", 1);
             self.feature_change = Some(FeatureChange::Done);
         }
     }
@@ -80,7 +81,7 @@ impl World {
         let partitions = || image.topics.iter().flat_map(|topic| topic.partitions.values());
         let is_exposed = |(index, machine): (usize, &Machine)| {
             let is_in_sync = || partitions().any(|partition| partition.isr.contains(&broker_id(index)));
-            machine.may_forget_soon() || (machine.has_forgotten && is_in_sync())
+            machine.may_lose_data_soon() || (machine.has_lost_data && is_in_sync())
         };
         let depends_on_elr =
             partitions().any(|partition| partition.isr.is_empty() && !partition.elr.is_empty());
@@ -88,10 +89,10 @@ impl World {
     }
 }
 
-/// Returns `true` if the node has seen the feature go off and has synced all committed records.
+/// Returns `true` if the node has seen the feature disabled and has synced all committed records.
 fn has_synced(machine: &Machine) -> bool {
     machine.process.as_ref().is_some_and(|process| {
         !process.image().features.is_elr_enabled()
-            && process.standings().all(|standing| standing.recovery_point >= standing.high_watermark)
+            && process.replica_statuses().all(|status| status.recovery_point >= status.high_watermark)
     })
 }

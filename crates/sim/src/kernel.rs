@@ -1,7 +1,7 @@
-//! Virtual time, the queue of what is to happen, and the tasks of the clients.
+//! The simulation kernel: virtual time, the event queue, and the executor of client tasks.
 //!
-//! Everything happens in one order, which the seed gives: events by time, and those of one time as they were planned. Clients
-//! are `async` functions: they read like real ones, and wait for nothing but virtual time and answers.
+//! The seed determines one total order: events run by time, and in scheduling order at equal times. Clients
+//! are `async` functions that read like real clients, and wait only for virtual time and responses.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -10,12 +10,12 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use crate::agenda::Agenda;
+use crate::event_queue::EventQueue;
 use crate::event::Event;
 use crate::network::Network;
 use crate::parts::{Part, Parts};
 use crate::random::Random;
-use crate::world::Setting;
+use crate::world::RunOptions;
 
 /// A microsecond of virtual time.
 pub const MICRO: u64 = 1_000;
@@ -24,24 +24,24 @@ pub const MS: u64 = 1_000_000;
 /// A second of virtual time.
 pub const SECOND: u64 = 1_000_000_000;
 
-/// The longest that leisure makes of a moment.
-const DOZE_MAX: u64 = 20 * SECOND;
+/// Limit up to which the think time factor extends one think time.
+const THINK_TIME_MAX: u64 = 20 * SECOND;
 
 /// Index of a task.
 pub type TaskId = usize;
-/// What every part of the simulated world holds.
+/// Shared handle to the kernel.
 pub type Sim = Rc<Kernel>;
 
-/// What the clients are to do.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Phase {
-    /// They work, and things go wrong.
-    Trouble,
-    /// They work, and nothing goes wrong any more.
+    /// Clients work while faults are injected.
+    Faults,
+    /// Clients work without faults.
     Healed,
-    /// They end what they have begun.
+    /// Clients complete their pending operations.
     Finishing,
-    /// What they were promised is looked at.
+    /// The logs are checked against the history.
     Audit,
 }
 
@@ -50,10 +50,10 @@ struct Task {
     future: Pin<Box<dyn Future<Output = ()>>>,
 }
 
-/// Time, chance, and what is to happen.
+/// The virtual clock, the random generator, the event queue and the client tasks of a run.
 pub struct Kernel {
     now: Cell<u64>,
-    agenda: RefCell<Agenda>,
+    queue: RefCell<EventQueue>,
     random: RefCell<Random>,
     phase: Cell<Phase>,
     tasks: RefCell<BTreeMap<TaskId, Task>>,
@@ -61,135 +61,135 @@ pub struct Kernel {
     ready: RefCell<VecDeque<TaskId>>,
     current: Cell<TaskId>,
     hash: Cell<u64>,
-    is_loud: bool,
-    leisure: u64,
+    is_verbose: bool,
+    think_time_factor: u64,
     only: Parts,
-    /// What has taken part so far, each with a line for people.
+    /// The faults and client kinds that have started, each with its log line.
     pub parts: RefCell<Vec<(Part, String)>>,
-    /// The clients' connections.
+    /// The simulated network.
     pub network: RefCell<Network>,
 }
 
 impl Kernel {
-    /// A world at its beginning. A loud one prints what happens.
+    /// Creates the kernel of a run. If `is_verbose`, it prints the trace.
     #[must_use]
-    pub fn new(seed: u64, setting: Setting, is_loud: bool) -> Sim {
+    pub fn new(seed: u64, options: RunOptions, is_verbose: bool) -> Sim {
         Rc::new(Self {
             now: Cell::new(SECOND),
-            agenda: RefCell::default(),
+            queue: RefCell::default(),
             random: RefCell::new(Random::new(seed)),
-            phase: Cell::new(Phase::Trouble),
+            phase: Cell::new(Phase::Faults),
             tasks: RefCell::default(),
             next_task: Cell::new(0),
             ready: RefCell::default(),
             current: Cell::new(0),
             hash: Cell::new(seed),
-            is_loud,
-            network: RefCell::new(Network::new(setting.nodes)),
-            leisure: setting.leisure,
-            only: setting.only,
+            is_verbose,
+            network: RefCell::new(Network::new(options.nodes)),
+            think_time_factor: options.think_time_factor,
+            only: options.only,
             parts: RefCell::default(),
         })
     }
 
-    /// Virtual nanoseconds since the world began.
+    /// Returns the virtual time in nanoseconds.
     #[must_use]
     pub fn now(&self) -> u64 {
         self.now.get()
     }
 
-    /// What the clients are to do.
+    /// Returns the current phase.
     #[must_use]
     pub fn phase(&self) -> Phase {
         self.phase.get()
     }
 
-    /// Whether clients shall begin anything new.
+    /// Returns `true` while clients should start new operations.
     #[must_use]
     pub fn is_working(&self) -> bool {
         self.phase.get() < Phase::Finishing
     }
 
-    /// Moves on to another phase.
+    /// Enters another phase.
     pub fn enter(&self, phase: Phase) {
-        self.say(|| format!("== {phase:?}"));
+        self.log(|| format!("== {phase:?}"));
         self.phase.set(phase);
     }
 
-    /// Plans an event.
+    /// Schedules an event `delay` nanoseconds from now.
     pub fn after(&self, delay: u64, event: Event) {
-        self.agenda.borrow_mut().plan(self.now.get().saturating_add(delay), event);
+        self.queue.borrow_mut().plan(self.now.get().saturating_add(delay), event);
     }
 
-    /// Puts off the event that happens now: nothing that was planned after it overtakes it.
-    pub fn put_off(&self, until: u64, event: Event) {
-        self.agenda.borrow_mut().put_off(until, event);
+    /// Postpones the current event. No event that was scheduled after it overtakes it.
+    pub fn postpone(&self, until: u64, event: Event) {
+        self.queue.borrow_mut().postpone(until, event);
     }
 
-    /// The next event, at whose time the world is then.
+    /// Returns the next event and advances the clock to its time.
     pub fn next_event(&self) -> Option<Event> {
-        let (at, event) = self.agenda.borrow_mut().pop()?;
+        let (at, event) = self.queue.borrow_mut().pop()?;
         self.now.set(at);
         self.mix(at);
         Some(event)
     }
 
-    /// Lets chance decide.
+    /// Draws from the random generator.
     pub fn random<T>(&self, draw: impl FnOnce(&mut Random) -> T) -> T {
         draw(&mut self.random.borrow_mut())
     }
 
-    /// Does something in which another generator decides all that is left to chance.
+    /// Runs `act` with `random` in place of the kernel's generator.
     pub fn with_random(&self, random: Random, act: impl FnOnce()) {
         let usual = self.random.replace(random);
         act();
         self.random.replace(usual);
     }
 
-    /// Whether a part is not left out.
+    /// Returns `true` unless `--only` excludes the part.
     #[must_use]
-    pub fn admits(&self, part: Part) -> bool {
+    pub fn is_enabled(&self, part: Part) -> bool {
         self.only.has(part)
     }
 
-    /// Takes note that a fault happens, or that clients begin.
-    pub fn take_part(&self, part: Part, what: &str) {
-        self.say(|| what.to_owned());
+    /// Records that a fault or a kind of client has started.
+    pub fn record_part(&self, part: Part, what: &str) {
+        self.log(|| what.to_owned());
         self.parts.borrow_mut().push((part, self.line(what)));
     }
 
-    /// Whether something happens that happens so many times in a thousand.
+    /// Returns `true` with a probability of `permille` in 1,000.
     #[must_use]
     pub fn chance(&self, permille: u64) -> bool {
         self.random(|random| random.chance(permille))
     }
 
-    /// A number from `low` up to, not including, `high`.
+    /// Returns a random number in `low..high`.
     #[must_use]
     pub fn range(&self, low: u64, high: u64) -> u64 {
         self.random(|random| random.range(low, high))
     }
 
-    /// An index below `count`.
+    /// Returns a random index below `count`.
     #[must_use]
     pub fn index(&self, count: usize) -> usize {
         self.random(|random| random.index(count))
     }
 
-    /// Makes a number part of the trace's hash.
+    /// Mixes a number into the trace hash.
     pub fn mix(&self, number: u64) {
         self.hash.set((self.hash.get() ^ number).wrapping_mul(0x0100_0000_01b3).rotate_left(23));
     }
 
-    /// Stands for everything that has happened so far.
+    /// Returns the hash of the trace so far.
     #[must_use]
     pub fn hash(&self) -> u64 {
         self.hash.get()
     }
 
-    /// Writes a line of the trace, if anybody reads it.
-    pub fn say(&self, line: impl FnOnce() -> String) {
-        if self.is_loud {
+    /// Prints a line of the trace, if the run is verbose.
+    pub fn log(&self, line: impl FnOnce() -> String) {
+        if self.is_verbose {
             println!("{}", self.line(&line()));
         }
     }
@@ -198,7 +198,7 @@ impl Kernel {
         format!("{:>11.6} {what}", self.now.get() as f64 / SECOND as f64)
     }
 
-    /// Begins a task.
+    /// Spawns a client task.
     pub fn spawn(&self, name: impl Into<String>, future: impl Future<Output = ()> + 'static) {
         let id = self.next_task.get();
         self.next_task.set(id + 1);
@@ -206,12 +206,12 @@ impl Kernel {
         self.ready.borrow_mut().push_back(id);
     }
 
-    /// Lets a task go on.
+    /// Marks a task as ready.
     pub fn wake(&self, task: TaskId) {
         self.ready.borrow_mut().push_back(task);
     }
 
-    /// Lets all tasks go on that can.
+    /// Polls tasks until none is ready.
     pub fn run_tasks(&self) {
         loop {
             let Some(id) = self.ready.borrow_mut().pop_front() else { return };
@@ -224,51 +224,51 @@ impl Kernel {
         }
     }
 
-    /// The task that is running.
+    /// Returns the task that is being polled.
     #[must_use]
     pub fn current_task(&self) -> TaskId {
         self.current.get()
     }
 
-    /// Whether a task has not ended.
+    /// Returns `true` if any task is unfinished.
     #[must_use]
     pub fn has_unfinished(&self) -> bool {
         !self.tasks.borrow().is_empty()
     }
 
-    /// Names of the tasks that have not ended.
+    /// Returns the names of the unfinished tasks.
     #[must_use]
     pub fn unfinished(&self) -> Vec<String> {
         self.tasks.borrow().values().map(|task| task.name.clone()).collect()
     }
 
-    /// Forgets all tasks: they hold the world that holds them.
+    /// Drops all tasks. They hold the kernel, so this breaks a reference cycle.
     pub fn drop_tasks(&self) {
         let tasks = std::mem::take(&mut *self.tasks.borrow_mut());
         drop(tasks);
     }
 
-    /// Waits for so many virtual nanoseconds.
+    /// Waits for `nanos` virtual nanoseconds.
     pub fn sleep(self: &Rc<Self>, nanos: u64) -> Sleep {
         Sleep { sim: Rc::clone(self), until: self.now() + nanos, is_armed: false }
     }
 
-    /// Waits for some time from `low` up to `high`, and longer in a leisurely world.
-    pub fn doze(self: &Rc<Self>, low: u64, high: u64) -> Sleep {
+    /// Waits for a random think time in `low..high` nanoseconds, multiplied by the think time factor.
+    pub fn think(self: &Rc<Self>, low: u64, high: u64) -> Sleep {
         let nanos = self.range(low, high);
-        self.sleep(nanos.max(nanos.saturating_mul(self.leisure()).min(DOZE_MAX)))
+        self.sleep(nanos.max(nanos.saturating_mul(self.think_time_factor()).min(THINK_TIME_MAX)))
     }
 
-    /// Whether clients take their time.
+    /// Returns `true` if the think time factor is above 1.
     #[must_use]
-    pub const fn is_leisurely(&self) -> bool {
-        self.leisure > 1
+    pub const fn has_long_think_times(&self) -> bool {
+        self.think_time_factor > 1
     }
 
-    /// How many times longer than usual clients take over everything. When they are to finish, they do not dawdle.
+    /// Returns the multiplier of client think times. It is 1 from [`Phase::Finishing`] on.
     #[must_use]
-    pub fn leisure(&self) -> u64 {
-        if self.is_working() { self.leisure } else { 1 }
+    pub fn think_time_factor(&self) -> u64 {
+        if self.is_working() { self.think_time_factor } else { 1 }
     }
 }
 

@@ -1,32 +1,34 @@
-//! A whole cluster on one thread from one seed: the real broker core in virtual time, with clients that speak real request bytes.
+//! Deterministic simulation of a whole cluster on one thread: the real broker core in virtual time, with
+//! clients that send real request bytes.
 //!
 //! ```text
-//! workload ─► client ─► network ─► process (node, shards) ─► disk        faults shake all of them,
-//!     └────────────── history: what was promised ◄── judge ◄── auditor   the seed says when and how
+//! workload ─► client ─► network ─► process (node, shards) ─► disk        faults affect every layer;
+//!     └────────────► history ─► final check ◄── auditor             the seed decides when and how
 //! ```
 //!
-//! [`run`] lives through one seed: trouble first, then peace, in which everybody must come to an end, and then an audit of every log
-//! against everything that clients were told. The same seed gives the same trace, byte for byte.
+//! [`run`] runs one seed: first with faults, then without faults until every client has finished, and then it
+//! audits every log against the responses that the clients received. The same seed gives the same trace, byte
+//! for byte.
 
-mod agenda;
+mod event_queue;
 pub mod client;
 pub mod event;
 pub mod faults;
 mod feature_change;
 pub mod history;
-pub mod inspector;
+pub mod invariants;
 pub mod kernel;
 pub mod machine;
-mod minimise;
+mod minimize;
 pub mod network;
 pub mod parts;
 pub mod peers;
 pub mod process;
 pub mod random;
 mod replacement;
-mod rot;
+mod bit_flip;
 mod workload;
 pub mod world;
 
-pub use minimise::minimise;
-pub use world::{Outcome, Setting, run};
+pub use minimize::minimize;
+pub use world::{Outcome, RunOptions, run};

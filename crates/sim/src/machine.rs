@@ -1,5 +1,5 @@
-//! A node's machine: a disk that outlives the processes on it, a wall clock that may be wrong, and a supervisor that starts the
-//! broker again.
+//! A simulated machine: a disk that outlives its processes, a wall clock that may be wrong, and a supervisor
+//! that restarts the broker.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
@@ -22,27 +22,28 @@ use ottla_storage::io::simulated::{SimulatedDisk, Survival};
 use crate::event::Event;
 use crate::feature_change::ELR_FEATURE;
 use crate::kernel::{MS, Sim};
-use crate::network::Door;
+use crate::network::ListenerId;
 use crate::process::{Message, Process};
 
-/// Wall-clock time at which every world begins.
+/// Wall-clock time at the start of every run, in milliseconds.
 const EPOCH: i64 = 1_700_000_000_000;
-/// Files that the logs of a broker may hold open: few, so that they are closed and opened again.
+/// Maximum number of open log files of a broker. It is low, so that files are evicted and reopened.
 const FILES_MAX: usize = 24;
 
 const CLUSTER_ID: &str = "simulated-cluster-0001";
 
-/// Controllers of a cluster.
+/// Number of controllers in a cluster.
 pub const VOTERS_MAX: usize = 3;
 
-/// How all nodes of a cluster are set up.
+/// The configuration that all nodes of a cluster share.
 #[derive(Clone, Copy, Debug)]
-pub struct Design {
+pub struct ClusterConfig {
     /// `controller.quorum.election.timeout.ms`.
     pub election_timeout_ms: u64,
-    /// Who votes.
+    /// The kind of controller quorum.
     pub quorum: Quorum,
-    /// Whether the metadata log is dropped soon after a snapshot: who is new, or was away, must fetch that.
+    /// Whether the metadata log is deleted soon after a snapshot, so that new and lagging nodes must fetch
+    /// the snapshot.
     pub has_short_metadata_log: bool,
     /// `min.insync.replicas`.
     pub isr_size_min: usize,
@@ -50,135 +51,135 @@ pub struct Design {
     pub has_elr: bool,
 }
 
-/// Who votes.
+/// The kind of controller quorum.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Quorum {
-    /// The first nodes, for ever.
+    /// The first nodes are the voters, permanently.
     Static,
-    /// The first nodes, until an operator says otherwise (KIP-853).
+    /// The first nodes are the voters until an operator changes the set (KIP-853).
     Dynamic,
-    /// The same, and a new node asks for a vote by itself.
+    /// Like `Dynamic`, and a new node adds itself as a voter.
     AutoJoin,
 }
 
-/// Whether a machine's broker is meant to run.
+/// The desired state of a machine's broker.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Duty {
-    /// It is started whenever it has ended.
-    Serving,
-    /// An operator keeps it down.
+pub enum DesiredState {
+    /// The supervisor restarts the broker whenever it exits.
+    Running,
+    /// An operator keeps the broker stopped.
     Held,
-    /// It belongs to the cluster no more.
-    Gone,
+    /// The node has been removed from the cluster.
+    Removed,
 }
 
-/// The id of the node on the machine with this index.
+/// Returns the node id of the machine with this index.
 #[must_use]
 pub const fn broker_id(index: usize) -> BrokerId {
     BrokerId(index as i32 + 1)
 }
 
-/// Where the controller on the machine with this index listens.
+/// Returns the controller endpoint of the machine with this index.
 #[must_use]
 pub fn voter_endpoint(index: usize) -> VoterEndpoint {
     let host = format!("node{}", broker_id(index));
-    VoterEndpoint { listener: Door::Nodes.name().to_owned(), host, port: Door::Nodes.port() }
+    VoterEndpoint { listener: ListenerId::Controller.name().to_owned(), host, port: ListenerId::Controller.port() }
 }
 
-/// What a power cut is waiting for.
+/// A kill or power loss that is scheduled for a future disk operation.
 #[derive(Clone, Copy, Debug)]
-pub struct Cut {
-    /// The disk operation that the power does not last for.
+pub struct PlannedCrash {
+    /// Number of the disk operation during which the crash happens.
     pub operation: u64,
-    /// What is left.
+    /// The unsynced data that survives.
     pub survival: Survival,
-    /// How long the machine is down, in nanoseconds.
+    /// Downtime in nanoseconds.
     pub down: u64,
 }
 
-/// One node's machine.
+/// The machine of one node.
 pub struct Machine {
     index: usize,
-    /// Its disk.
+    /// The disk.
     pub disk: SimulatedDisk,
-    /// Its broker, if it runs.
+    /// The broker process, if it is running.
     pub process: Option<Process>,
-    /// Processes that there have been.
-    pub lives: u64,
-    /// How wrong the wall clock is, in milliseconds.
+    /// Number of broker processes started so far.
+    pub incarnations: u64,
+    /// Error of the wall clock, in milliseconds.
     pub wall_error: i64,
-    /// Until when no thread of it runs.
+    /// Virtual time until which all threads are suspended.
     pub paused_until: u64,
-    /// Time that a disk job takes beyond its work, at most, in nanoseconds.
+    /// Maximum latency of a disk job, in nanoseconds.
     pub disk_delay: u64,
-    /// When the power fails.
-    pub cut: Option<Cut>,
-    /// Whether the disk is full or may fail: an excuse for not starting.
-    pub has_trouble: bool,
+    /// The next scheduled crash.
+    pub planned_crash: Option<PlannedCrash>,
+    /// Whether the disk is full or may fail. A failed start is then not a violation.
+    pub has_disk_fault: bool,
     /// Whether it has lost data since all replicas were last in sync.
-    pub has_forgotten: bool,
+    pub has_lost_data: bool,
     /// The partition directory that is removed, or emptied, before the broker starts again.
     pub replica_to_remove: Option<PathBuf>,
-    /// Whether it has no power: nobody even says that nobody listens.
-    pub is_dark: bool,
-    /// How many shards the broker has.
+    /// Whether the machine has no power. It then does not even reset connections.
+    pub is_powered_off: bool,
+    /// Number of shards of the broker.
     pub shard_count: u16,
-    /// How it is set up.
-    pub design: Design,
-    /// Whether its broker is meant to run.
-    pub duty: Duty,
+    /// The cluster's configuration.
+    pub cluster_config: ClusterConfig,
+    /// The desired state of the broker.
+    pub desired_state: DesiredState,
     /// The id of its log directory, in a dynamic quorum.
     pub directory_id: Uuid,
 }
 
 impl Machine {
-    /// A machine with an empty disk.
+    /// Creates a machine with an empty disk.
     #[must_use]
-    pub fn new(index: usize, sim: &Sim, design: Design) -> Self {
+    pub fn new(index: usize, sim: &Sim, cluster_config: ClusterConfig) -> Self {
         let disk = SimulatedDisk::new(sim.random(crate::random::Random::next_u64));
-        // The disk is new: nothing of it can fail.
+        // A new disk has no faults, so these calls cannot fail.
         let _ = disk.create_dir_all(Path::new("/data"));
         let _ = disk.sync_dir(Path::new("/"));
-        let formats_itself = design.quorum == Quorum::Static && design.has_elr;
-        let directory_id = if formats_itself { Uuid::ZERO } else { format_disk(index, &disk, sim, design) };
+        let formats_itself = cluster_config.quorum == Quorum::Static && cluster_config.has_elr;
+        let directory_id = if formats_itself { Uuid::ZERO } else { format_disk(index, &disk, sim, cluster_config) };
         Self {
             index,
             disk,
             process: None,
-            lives: 0,
+            incarnations: 0,
             wall_error: 0,
             paused_until: 0,
             disk_delay: 2 * MS,
-            cut: None,
-            has_trouble: false,
-            has_forgotten: false,
+            planned_crash: None,
+            has_disk_fault: false,
+            has_lost_data: false,
             replica_to_remove: None,
-            is_dark: false,
+            is_powered_off: false,
             shard_count: 1 + sim.index(3) as u16,
-            design,
-            duty: Duty::Serving,
+            cluster_config,
+            desired_state: DesiredState::Running,
             directory_id,
         }
     }
 
     /// Returns `true` if a fault that loses data is planned and has not happened yet.
     #[must_use]
-    pub fn may_forget_soon(&self) -> bool {
-        self.has_trouble
+    pub fn may_lose_data_soon(&self) -> bool {
+        self.has_disk_fault
             || self.replica_to_remove.is_some()
-            || self.cut.is_some_and(|cut| cut.survival != Survival::Everything)
-            || self.process.as_ref().is_some_and(|process| process.falls_with.is_some())
+            || self.planned_crash.is_some_and(|planned_crash| planned_crash.survival != Survival::Everything)
+            || self.process.as_ref().is_some_and(|process| process.power_loss_after.is_some())
     }
 
-    /// Wall-clock time on this machine.
+    /// Returns the wall-clock time of this machine.
     #[must_use]
     pub fn wall(&self, sim: &Sim) -> Timestamp {
         Timestamp(EPOCH + (sim.now() / MS) as i64 + self.wall_error)
     }
 
-    /// Starts the broker. Errors: why it does not start.
+    /// Starts the broker. Errors: the reason why it failed to start.
     pub fn start(&mut self, sim: &Sim) -> Result<(), String> {
-        self.lives += 1;
+        self.incarnations += 1;
         self.disk.set_time(self.wall(sim));
         let now = Now { wall: self.wall(sim), mono: Monotonic(0) };
         let config = Arc::new(StaticConfig::from_iter(self.configs(sim)));
@@ -198,7 +199,7 @@ impl Machine {
         self.disk.shared().files().set_limit(FILES_MAX);
         let booted =
             Node::boot(self.disk.shared(), &setup, now, seed()).map_err(|error| error.to_string())?;
-        let maker = ShardMaker {
+        let factory = ShardFactory {
             shard_count: self.shard_count,
             identity: Identity {
                 cluster_id: booted.cluster_id.clone(),
@@ -213,73 +214,74 @@ impl Machine {
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
         let mut shards = Vec::new();
         if booted.is_member {
-            // The others wait for the cluster's state.
+            // The data shards start later, once the node has the cluster metadata.
             shards.resize_with(usize::from(self.shard_count), || None);
-            shards.push(Some(maker.make(sim, self.shard_count, &start, now)?));
+            shards.push(Some(factory.make(sim, self.shard_count, &start, now)?));
         } else {
             for id in 0..self.shard_count {
-                shards.push(Some(maker.make(sim, id, &start, now)?));
+                shards.push(Some(factory.make(sim, id, &start, now)?));
             }
         }
-        let mut process = Process::new(self.index, self.lives, sim.now(), booted.node, maker, shards);
+        let mut process = Process::new(self.index, self.incarnations, sim.now(), booted.node, factory, shards);
         process.start(sim);
         self.process = Some(process);
         Ok(())
     }
 
-    /// Asks the broker to stop, if it is ready.
+    /// Starts a controlled shutdown, if the broker is ready.
     pub fn stop(&mut self, sim: &Sim) {
         if let Some(process) = self.process.as_mut().filter(|process| process.is_ready) {
             process.is_stopping = true;
-            process.tell(sim, 0, Message::Node(NodeInput::Stop));
+            process.send_message(sim, 0, Message::Node(NodeInput::Stop));
         }
     }
 
-    /// Asks the broker to stop, and keeps it down. To be repeated until it is.
+    /// Stops the broker and keeps it stopped. Call it repeatedly until the process has exited.
     pub fn hold(&mut self, sim: &Sim) {
-        self.duty = Duty::Held;
+        self.desired_state = DesiredState::Held;
         if self.process.as_ref().is_some_and(|process| !process.is_stopping) {
             self.stop(sim);
         }
     }
 
-    /// Lets a broker that was kept down run again.
+    /// Lets a held broker start again.
     pub fn release(&mut self, sim: &Sim) {
-        if self.duty == Duty::Held {
-            self.duty = Duty::Serving;
+        if self.desired_state == DesiredState::Held {
+            self.desired_state = DesiredState::Running;
             sim.after(MS, Event::Start(self.index));
         }
     }
 
-    /// Timeouts are shorter than usual, and logs smaller, so that more happens in a minute.
+    /// Returns the broker's config. Timeouts are shorter and logs smaller than the defaults, so that more
+    /// happens per simulated minute.
     fn configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
         let nodes = sim.nodes();
         let (id, replicas) = (self.index + 1, nodes.min(3));
-        // Where clients take their time, most of what happens would be followers that ask in vain.
-        let fetch_wait_ms = if sim.is_leisurely() { "4000" } else { "500" };
+        // With long think times, most events would otherwise be empty follower fetches.
+        let fetch_wait_ms = if sim.has_long_think_times() { "4000" } else { "500" };
         let text = |value: &str| value.to_owned();
         let listeners =
-            [Door::Clients, Door::Nodes].map(|door| format!("{}://node{id}:{}", door.name(), door.port()));
+            [ListenerId::Clients, ListenerId::Controller].map(|listener_id| format!("{}://node{id}:{}", listener_id.name(), listener_id.port()));
         // Nodes beyond the quorum are brokers only.
         let (roles, listeners) = match self.index < VOTERS_MAX || self.is_new_voter(sim) {
             true => ("broker,controller", listeners.join(",")),
             false => ("broker", listeners[0].clone()),
         };
-        let enough = replicas.min(self.design.isr_size_min).to_string();
+        let min_isr = replicas.min(self.cluster_config.isr_size_min).to_string();
         let mut configs = vec![
             ("node.id", id.to_string()),
             ("process.roles", text(roles)),
-            ("controller.listener.names", text(Door::Nodes.name())),
+            ("controller.listener.names", text(ListenerId::Controller.name())),
             ("listeners", listeners),
             ("log.dirs", text("/data")),
             ("replica.fetch.wait.max.ms", text(fetch_wait_ms)),
             ("default.replication.factor", replicas.to_string()),
-            ("min.insync.replicas", enough.clone()),
+            ("min.insync.replicas", min_isr.clone()),
             ("offsets.topic.num.partitions", text("3")),
             ("offsets.topic.replication.factor", replicas.to_string()),
             ("transaction.state.log.num.partitions", text("3")),
             ("transaction.state.log.replication.factor", replicas.to_string()),
-            ("transaction.state.log.min.isr", enough.clone()),
+            ("transaction.state.log.min.isr", min_isr.clone()),
             ("transaction.abort.timed.out.transaction.cleanup.interval.ms", text("2000")),
             ("group.initial.rebalance.delay.ms", text("500")),
             ("group.min.session.timeout.ms", text("3000")),
@@ -303,8 +305,8 @@ impl Machine {
             ("share.coordinator.state.topic.prune.interval.ms", text("15000")),
             ("share.coordinator.cold.partition.snapshot.interval.ms", text("20000")),
             ("share.coordinator.state.topic.replication.factor", replicas.to_string()),
-            ("share.coordinator.state.topic.min.isr", enough),
-            // Clients' clocks are right, the broker's may not be.
+            ("share.coordinator.state.topic.min.isr", min_isr),
+            // The clients' clocks are correct, but the broker's may not be.
             ("log.message.timestamp.after.max.ms", i64::MAX.to_string()),
             ("log.cleaner.backoff.ms", text("5000")),
             ("log.cleaner.min.cleanable.ratio", text("0.1")),
@@ -317,8 +319,8 @@ impl Machine {
     }
 
     fn quorum_configs(&self, sim: &Sim) -> Vec<(&'static str, String)> {
-        let Design { election_timeout_ms, quorum, has_short_metadata_log, .. } = self.design;
-        let (ids, port) = (1..=sim.nodes().min(VOTERS_MAX), Door::Nodes.port());
+        let ClusterConfig { election_timeout_ms, quorum, has_short_metadata_log, .. } = self.cluster_config;
+        let (ids, port) = (1..=sim.nodes().min(VOTERS_MAX), ListenerId::Controller.port());
         let (key, voters): (_, Vec<String>) = match quorum {
             Quorum::Static => {
                 ("controller.quorum.voters", ids.map(|id| format!("{id}@node{id}:{port}")).collect())
@@ -342,19 +344,19 @@ impl Machine {
         configs
     }
 
-    /// Whether it has come to take a voter's place.
+    /// Returns `true` if this node was added to replace a voter.
     fn is_new_voter(&self, sim: &Sim) -> bool {
-        self.design.quorum != Quorum::Static && self.index >= sim.nodes()
+        self.cluster_config.quorum != Quorum::Static && self.index >= sim.nodes()
     }
 }
 
 /// Runs `ottla storage format` for a node. Returns the id of its directory.
-fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, design: Design) -> Uuid {
+fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, cluster_config: ClusterConfig) -> Uuid {
     let voter = |index| {
         (ReplicaKey::from_wire(broker_id(index).0, Uuid([index as u8 + 1; 16])), voter_endpoint(index))
     };
     let quorum = match index < VOTERS_MAX {
-        _ if design.quorum == Quorum::Static => InitialQuorum::Static,
+        _ if cluster_config.quorum == Quorum::Static => InitialQuorum::Static,
         true => InitialQuorum::Controllers((0..VOTERS_MAX).map(voter).collect()),
         false => InitialQuorum::Unknown,
     };
@@ -364,20 +366,20 @@ fn format_disk(index: usize, disk: &SimulatedDisk, sim: &Sim, design: Design) ->
         log_dirs: vec!["/data".into()],
         metadata_log_dir: "/data".into(),
         metadata_version: format::newest_metadata_version(),
-        features: BTreeMap::from([(ELR_FEATURE.to_owned(), i16::from(design.has_elr))]),
+        features: BTreeMap::from([(ELR_FEATURE.to_owned(), i16::from(cluster_config.has_elr))]),
         quorum,
         scram_credentials: Vec::new(),
         ignore_formatted: false,
     };
     let seed = sim.random(crate::random::Random::next_u64);
     let formatted = format::format(&disk.shared(), &options, Timestamp(EPOCH), seed);
-    let (.., directory_id) = formatted.expect("nothing of a new disk fails").directories[0];
+    let (.., directory_id) = formatted.expect("a new disk has no faults").directories[0];
     directory_id.0
 }
 
-/// What every shard of a process is made of.
-pub struct ShardMaker {
-    /// How many have logs.
+/// Factory for the shards of one process.
+pub struct ShardFactory {
+    /// Number of shards that hold logs.
     pub shard_count: u16,
     identity: Identity,
     disk: SimulatedDisk,
@@ -386,8 +388,8 @@ pub struct ShardMaker {
     budgets: BrokerBudgets,
 }
 
-impl ShardMaker {
-    /// Makes a shard, which opens its logs. Errors: why it cannot.
+impl ShardFactory {
+    /// Creates a shard, which opens its logs. Errors: the reason why that failed.
     pub fn make(&self, sim: &Sim, id: u16, start: &BrokerStart, now: Now) -> Result<Shard, String> {
         let node_id: BrokerId = self.identity.node_id;
         let setup = ShardSetup {

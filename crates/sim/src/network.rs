@@ -1,7 +1,8 @@
-//! Connections between clients and nodes: bytes arrive in order, late, or not at all.
+//! The simulated network. The bytes of a connection arrive in order, late, or not at all.
 //!
-//! A connection is TCP as its two ends see it. What a client has sent and given up on may still arrive, long after the client has
-//! sent something else by another connection: that is how delayed requests of former transactions come about.
+//! A connection models TCP as its two ends see it. A request that the client has timed out may still arrive,
+//! long after later requests on another connection. That produces the delayed requests of earlier
+//! transactions.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -16,180 +17,181 @@ use ottla_protocol::api::ApiKey;
 use crate::event::Event;
 use crate::kernel::{Kernel, MICRO, MS, SECOND, Sim, TaskId};
 
-/// The place of all clients in the network. A node's is its index.
+/// The network address of all clients. A node's address is its index.
 pub const CLIENTS: usize = usize::MAX;
 
-/// Number of a connection.
+/// Id of a connection.
 pub type LinkId = u64;
 
-/// A request on its way.
+/// A request in flight.
 #[derive(Clone)]
 pub struct Frame {
-    /// The API that it calls.
+    /// The request's API.
     pub api: ApiKey,
-    /// The request without its size.
+    /// The request frame without its length prefix.
     pub bytes: Vec<u8>,
-    /// Whether it must not arrive after its client has given up on it: the protocol has nothing that tells it from a new one.
+    /// Whether it must be dropped once its client has disconnected, because the protocol cannot detect it as
+    /// stale.
     pub must_be_timely: bool,
 }
 
-/// Why there is no answer.
+/// The reason why a request got no response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Lost {
-    /// None came in time.
+pub enum RequestError {
+    /// The request timed out.
     TimedOut,
-    /// The connection is gone.
+    /// The connection was closed.
     Disconnected,
 }
 
-/// Where an answer is put.
+/// Shared cell that receives a response.
 #[derive(Default)]
 pub struct Slot {
-    answer: Option<Result<Vec<u8>, Lost>>,
+    response: Option<Result<Vec<u8>, RequestError>>,
     waiter: Option<TaskId>,
 }
 
-/// Who has opened a connection.
+/// The initiator of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Caller {
-    /// A client program.
+    /// A client.
     Client,
-    /// A life of a node's process.
+    /// A broker process.
     Node {
-        /// Which node.
+        /// Index of the node.
         machine: usize,
-        /// In which life.
-        life: u64,
+        /// Incarnation of its process.
+        incarnation: u64,
     },
 }
 
 /// One of a node's listeners.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Door {
-    /// For clients, and for other brokers.
+pub enum ListenerId {
+    /// The listener for clients and other brokers.
     Clients,
-    /// For other nodes that speak to its controller.
-    Nodes,
+    /// The controller listener.
+    Controller,
 }
 
-impl Door {
-    /// The port that it listens on.
+impl ListenerId {
+    /// Returns the listener's port.
     #[must_use]
     pub const fn port(self) -> u16 {
         match self {
             Self::Clients => 9092,
-            Self::Nodes => 9093,
+            Self::Controller => 9093,
         }
     }
 
-    /// The listener's name.
+    /// Returns the listener's name.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
             Self::Clients => "PLAINTEXT",
-            Self::Nodes => "CONTROLLER",
+            Self::Controller => "CONTROLLER",
         }
     }
 }
 
 /// One connection.
 pub struct Link {
-    /// Who has opened it.
+    /// The initiator.
     pub caller: Caller,
     /// The node at the other end.
     pub machine: usize,
-    /// Through which of its listeners.
-    pub door: Door,
-    /// The node's side, and the life of the process that has it.
+    /// The listener that it connects to.
+    pub listener_id: ListenerId,
+    /// Incarnation of the process that accepted it, and its connection id there.
     pub server: Option<(u64, ConnectionId)>,
-    /// The machine has said that nobody listens.
+    /// Whether the machine refused the connection because no process was listening.
     pub is_refused: bool,
     slots: BTreeMap<i32, Rc<RefCell<Slot>>>,
     is_open: bool,
-    /// Nothing more that was sent arrives.
-    is_cut: bool,
-    /// When the last request arrives, and the last response.
+    /// Whether all further requests are dropped.
+    drops_requests: bool,
+    /// Arrival times of the last request and of the last response.
     request_at: u64,
     response_at: u64,
-    /// Until when what is on its way to the node is held up, and on its way back: nothing overtakes what was sent before.
+    /// Times until which traffic to the node, and from it, is held back. Nothing overtakes earlier traffic.
     held: [u64; 2],
 }
 
-/// How the network does.
+/// The latency and reliability of the network.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Weather {
-    /// Fractions of a millisecond.
+pub enum NetworkConditions {
+    /// Latency below one millisecond.
     #[default]
-    Calm,
-    /// Up to some hundred milliseconds.
+    Normal,
+    /// Latency of up to 300 milliseconds.
     Slow,
-    /// Mostly calm; some things take many seconds, some connections break.
-    Stormy,
+    /// Mostly low latency, but some messages take many seconds and some requests are duplicated.
+    Unreliable,
 }
 
 /// All connections.
 pub struct Network {
-    /// The nodes that clients are set up to ask, and that are given replicas.
+    /// The nodes that clients bootstrap from and that are assigned replicas.
     pub members: Vec<usize>,
     links: BTreeMap<LinkId, Link>,
     next: LinkId,
-    /// Until when nothing gets from one place to another.
-    cuts: BTreeMap<(usize, usize), u64>,
-    /// How it does.
-    pub weather: Weather,
-    /// By when all has arrived that clients have sent so far, whether they still wait for it or not.
+    /// End time of each network partition, keyed by source and destination.
+    partitions: BTreeMap<(usize, usize), u64>,
+    /// The current conditions.
+    pub conditions: NetworkConditions,
+    /// Time by which every request sent by clients so far has arrived, including those that timed out.
     pub all_arrived_at: u64,
-    /// Requests that arrived after their clients had given up on them.
+    /// Number of requests that arrived after their client had disconnected.
     pub late: u64,
-    /// Requests that arrived twice.
+    /// Number of requests that arrived twice.
     pub repeated: u64,
 }
 
 impl Network {
-    /// No connections, to so many nodes.
+    /// Creates a network of `nodes` nodes without connections.
     #[must_use]
     pub fn new(nodes: usize) -> Self {
         Self {
             members: (0..nodes).collect(),
             links: BTreeMap::new(),
             next: 0,
-            cuts: BTreeMap::new(),
-            weather: Weather::Calm,
+            partitions: BTreeMap::new(),
+            conditions: NetworkConditions::Normal,
             all_arrived_at: 0,
             late: 0,
             repeated: 0,
         }
     }
 
-    /// Lets nothing get from one place to another until then.
-    pub fn cut(&mut self, from: usize, to: usize, until: u64) {
-        self.cuts.insert((from, to), until);
+    /// Blocks traffic from `from` to `to` until virtual time `until`.
+    pub fn partition(&mut self, from: usize, to: usize, until: u64) {
+        self.partitions.insert((from, to), until);
     }
 
-    /// Lets everything get everywhere.
-    pub fn mend(&mut self) {
-        self.cuts.clear();
+    /// Ends all network partitions.
+    pub fn heal(&mut self) {
+        self.partitions.clear();
     }
 
-    /// A connection that is not forgotten.
+    /// Returns a connection, unless it has been removed.
     pub fn link(&mut self, id: LinkId) -> Option<&mut Link> {
         self.links.get_mut(&id)
     }
 
-    /// Numbers of the connections that clients have open.
+    /// Returns the ids of all open connections.
     #[must_use]
     pub fn open(&self) -> Vec<LinkId> {
         self.links.iter().filter(|(_, link)| link.is_open).map(|(id, _)| *id).collect()
     }
 
-    /// Connections that a life of a node's process has accepted.
+    /// Returns the connections that one incarnation of a node has accepted.
     #[must_use]
-    pub fn of_life(&self, machine: usize, life: u64) -> Vec<LinkId> {
-        let is_its = |link: &Link| link.machine == machine && link.server.is_some_and(|(of, _)| of == life);
+    pub fn accepted_by(&self, machine: usize, incarnation: u64) -> Vec<LinkId> {
+        let is_its = |link: &Link| link.machine == machine && link.server.is_some_and(|(of, _)| of == incarnation);
         self.links.iter().filter(|(_, link)| is_its(link)).map(|(id, _)| *id).collect()
     }
 
-    /// Connections that are open and that this caller has opened.
+    /// Returns the open connections that `caller` has initiated.
     #[must_use]
     pub fn from_caller(&self, caller: Caller) -> Vec<LinkId> {
         let is_its = |link: &Link| link.is_open && link.caller == caller;
@@ -198,37 +200,37 @@ impl Network {
 }
 
 impl Kernel {
-    /// Count of the cluster's nodes, but for the time in which one is replaced.
+    /// Returns the number of nodes, not counting the extra node during a replacement.
     #[must_use]
     pub fn nodes(&self) -> usize {
         self.network.borrow().members.len()
     }
 
-    /// The nodes that clients are set up to ask, and that are given replicas.
+    /// Returns the nodes that clients bootstrap from and that are assigned replicas.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         self.network.borrow().members.clone()
     }
 
-    /// Opens a client's connection to a node. Whether anybody is there shows with the first request.
+    /// Opens a client connection to a node. A failure to connect shows only at the first request.
     pub fn connect(&self, machine: usize) -> LinkId {
-        self.connect_from(Caller::Client, machine, Door::Clients)
+        self.connect_from(Caller::Client, machine, ListenerId::Clients)
     }
 
     /// Opens a connection to a listener of a node.
-    pub fn connect_from(&self, caller: Caller, machine: usize, door: Door) -> LinkId {
+    pub fn connect_from(&self, caller: Caller, machine: usize, listener_id: ListenerId) -> LinkId {
         let mut network = self.network.borrow_mut();
         let id = network.next;
         network.next += 1;
         let link = Link {
             caller,
             machine,
-            door,
+            listener_id,
             server: None,
             is_refused: false,
             slots: BTreeMap::new(),
             is_open: true,
-            is_cut: false,
+            drops_requests: false,
             request_at: 0,
             response_at: 0,
             held: [0; 2],
@@ -237,8 +239,8 @@ impl Kernel {
         id
     }
 
-    /// Until when something that is about to arrive is held up: TCP sends it again until it gets through. `until` is when its
-    /// receiver takes something again, if that is known.
+    /// Returns the time until which an arriving event is held back, if it is: TCP retransmits until it gets
+    /// through. `until` is the time at which the receiver accepts traffic again, if known.
     #[must_use]
     pub fn held_until(&self, event: &Event, until: u64) -> Option<u64> {
         let mut network = self.network.borrow_mut();
@@ -247,44 +249,44 @@ impl Kernel {
             Event::Response { link, .. } | Event::Reset(link) => (link, false),
             _ => return None,
         };
-        let Network { links, cuts, .. } = &mut *network;
+        let Network { links, partitions, .. } = &mut *network;
         let link = links.get_mut(id)?;
         let caller = match link.caller {
             Caller::Client => CLIENTS,
             Caller::Node { machine, .. } => machine,
         };
-        let way = if is_for_node { (caller, link.machine) } else { (link.machine, caller) };
+        let direction = if is_for_node { (caller, link.machine) } else { (link.machine, caller) };
         let held = &mut link.held[usize::from(!is_for_node)];
-        *held = until.max(*held).max(cuts.get(&way).copied().unwrap_or(0));
+        *held = until.max(*held).max(partitions.get(&direction).copied().unwrap_or(0));
         Some(*held).filter(|until| *until > self.now())
     }
 
-    /// Who has opened a connection that is open.
+    /// Returns the initiator of an open connection.
     #[must_use]
     pub fn caller(&self, id: LinkId) -> Option<Caller> {
         self.network.borrow().links.get(&id).filter(|link| link.is_open).map(|link| link.caller)
     }
 
-    /// Whether the client can still send something by the connection.
+    /// Returns `true` if the initiator can still send on the connection.
     #[must_use]
     pub fn is_open(&self, id: LinkId) -> bool {
         self.network.borrow().links.get(&id).is_some_and(|link| link.is_open)
     }
 
     fn delay(&self) -> u64 {
-        let weather = self.network.borrow().weather;
-        self.random(|random| match weather {
-            Weather::Calm => random.range(50 * MICRO, MS),
-            Weather::Slow => random.range(MS, 300 * MS),
-            Weather::Stormy if random.chance(20) => random.range(SECOND, 40 * SECOND),
-            Weather::Stormy => random.range(50 * MICRO, 20 * MS),
+        let conditions = self.network.borrow().conditions;
+        self.random(|random| match conditions {
+            NetworkConditions::Normal => random.range(50 * MICRO, MS),
+            NetworkConditions::Slow => random.range(MS, 300 * MS),
+            NetworkConditions::Unreliable if random.chance(20) => random.range(SECOND, 40 * SECOND),
+            NetworkConditions::Unreliable => random.range(50 * MICRO, 20 * MS),
         })
     }
 
-    /// Sends a request; its answer, if one comes, is that of the correlation id.
+    /// Sends a request. The returned future resolves to the response with this correlation id.
     pub fn send(self: &Rc<Self>, id: LinkId, correlation_id: i32, frame: Frame, timeout: u64) -> Pending {
         let slot = Rc::new(RefCell::new(Slot::default()));
-        let copy = (self.network.borrow().weather == Weather::Stormy && !frame.must_be_timely)
+        let copy = (self.network.borrow().conditions == NetworkConditions::Unreliable && !frame.must_be_timely)
             .then(|| frame.clone());
         match self.post(id, frame) {
             Some(machine) => {
@@ -292,25 +294,26 @@ impl Kernel {
                     link.slots.insert(correlation_id, Rc::clone(&slot));
                 }
                 if let Some(frame) = copy.filter(|_| self.chance(10)) {
-                    // Somebody between the two has kept a copy.
-                    let (ghost, delay) = (self.connect(machine), self.range(MS, 30 * SECOND));
+                    // A proxy between the two has kept a copy, and delivers it later.
+                    let (duplicate, delay) = (self.connect(machine), self.range(MS, 30 * SECOND));
                     let mut network = self.network.borrow_mut();
                     network.repeated += 1;
-                    if let Some(link) = network.link(ghost) {
+                    if let Some(link) = network.link(duplicate) {
                         link.request_at = self.now() + delay;
                     }
                     network.all_arrived_at = network.all_arrived_at.max(self.now() + delay);
                     drop(network);
-                    self.after(delay, Event::Request { link: ghost, frame });
-                    self.close(ghost);
+                    self.after(delay, Event::Request { link: duplicate, frame });
+                    self.close(duplicate);
                 }
             }
-            None => slot.borrow_mut().answer = Some(Err(Lost::Disconnected)),
+            None => slot.borrow_mut().response = Some(Err(RequestError::Disconnected)),
         }
         Pending { sim: Rc::clone(self), slot, deadline: self.now() + timeout, is_armed: false }
     }
 
-    /// Puts a request on its way to the node that it names. `None` if the connection is closed.
+    /// Schedules the arrival of a request. Returns the destination node, or `None` if the connection is
+    /// closed.
     pub fn post(&self, id: LinkId, frame: Frame) -> Option<usize> {
         let (delay, now) = (self.delay(), self.now());
         let mut network = self.network.borrow_mut();
@@ -325,14 +328,14 @@ impl Kernel {
         Some(machine)
     }
 
-    /// A request is there. `None` if it does not arrive after all.
+    /// Handles the arrival of a request. Returns the destination node, or `None` if the request is dropped.
     pub fn arrived(&self, id: LinkId, frame: &Frame) -> Option<usize> {
         let mut network = self.network.borrow_mut();
         let link = network.links.get_mut(&id)?;
         if !link.is_open && frame.must_be_timely {
-            link.is_cut = true;
+            link.drops_requests = true;
         }
-        if link.is_cut {
+        if link.drops_requests {
             return None;
         }
         let (machine, is_late) = (link.machine, !link.is_open);
@@ -351,7 +354,7 @@ impl Kernel {
         self.after(delay, Event::Response { link: id, bytes });
     }
 
-    /// A response is there.
+    /// Delivers a response to the client task that waits for it.
     pub fn receive(&self, id: LinkId, bytes: Vec<u8>) {
         let mut network = self.network.borrow_mut();
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
@@ -363,22 +366,22 @@ impl Kernel {
         }
     }
 
-    /// The client closes the connection, or hears that it is gone: nothing that it waits for will come.
+    /// Closes a connection on the initiator's side, after a local close or a reset. Pending requests fail.
     pub fn close(&self, id: LinkId) {
         let mut network = self.network.borrow_mut();
         let Some(link) = network.links.get_mut(&id).filter(|link| link.is_open) else { return };
         link.is_open = false;
         let slots = std::mem::take(&mut link.slots);
-        // Behind everything that is under way.
+        // The close arrives after all requests in flight.
         let delay = link.request_at.saturating_sub(self.now()) + MICRO;
         drop(network);
         self.after(delay, Event::HangUp(id));
         for slot in slots.values() {
-            self.fill(slot, Err(Lost::Disconnected));
+            self.fill(slot, Err(RequestError::Disconnected));
         }
     }
 
-    /// Whoever has opened the connection has lost its power: the other end notices much later.
+    /// Closes a connection whose initiator has lost power. The other end notices much later.
     pub fn abandon(&self, id: LinkId) {
         if let Some(link) = self.network.borrow_mut().links.get_mut(&id) {
             link.is_open = false;
@@ -386,21 +389,21 @@ impl Kernel {
         self.after(30 * SECOND, Event::HangUp(id));
     }
 
-    /// The node has heard that the connection is closed, or has closed it.
+    /// Removes a connection that the node has closed or seen closed.
     pub fn forget(&self, id: LinkId) -> Option<Link> {
         self.network.borrow_mut().links.remove(&id)
     }
 
-    fn fill(&self, slot: &RefCell<Slot>, answer: Result<Vec<u8>, Lost>) {
+    fn fill(&self, slot: &RefCell<Slot>, response: Result<Vec<u8>, RequestError>) {
         let mut slot = slot.borrow_mut();
-        slot.answer = Some(answer);
+        slot.response = Some(response);
         if let Some(waiter) = slot.waiter.take() {
             self.wake(waiter);
         }
     }
 }
 
-/// The answer to a request, or none. Whoever lets go of it does not care.
+/// Future of a response frame. Dropping it discards the response.
 pub struct Pending {
     sim: Sim,
     slot: Rc<RefCell<Slot>>,
@@ -409,16 +412,16 @@ pub struct Pending {
 }
 
 impl Future for Pending {
-    type Output = Result<Vec<u8>, Lost>;
+    type Output = Result<Vec<u8>, RequestError>;
 
     fn poll(mut self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<Self::Output> {
         let task = self.sim.current_task();
         let mut slot = self.slot.borrow_mut();
-        if let Some(answer) = slot.answer.take() {
-            return Poll::Ready(answer);
+        if let Some(response) = slot.response.take() {
+            return Poll::Ready(response);
         }
         if self.sim.now() >= self.deadline {
-            return Poll::Ready(Err(Lost::TimedOut));
+            return Poll::Ready(Err(RequestError::TimedOut));
         }
         slot.waiter = Some(task);
         drop(slot);

@@ -1,16 +1,16 @@
-//! What can be left out of a seed's life: each of its faults, and each kind of clients.
+//! The parts of a run that can be disabled: each fault, and each kind of client.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A kind of clients.
+/// A kind of client.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Clients {
     /// Plain and idempotent producers.
     Producers,
-    /// Those who turn orders into invoices, exactly once.
+    /// The exactly-once pipeline that turns orders into invoices.
     Pipeline,
-    /// Producers of transactions.
+    /// Transactional producers.
     Transactions,
     /// Members of a classic group.
     Classic,
@@ -20,11 +20,11 @@ pub enum Clients {
     Share,
     /// Members of a streams group (KIP-1071).
     Streams,
-    /// Readers without a group.
+    /// Consumers without a group.
     Readers,
-    /// Who creates and deletes topics.
+    /// A client that creates and deletes topics.
     Churn,
-    /// Who moves replicas, or changes configs.
+    /// A client that reassigns replicas or changes configs.
     Admin,
 }
 
@@ -44,7 +44,7 @@ impl Clients {
     ];
 }
 
-/// Something that can be left out.
+/// A part of a run that can be disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Part {
     /// All clients of a kind.
@@ -54,7 +54,7 @@ pub enum Part {
 }
 
 impl Part {
-    /// Faults of a seed, which has a dozen as a rule. Further ones do not happen.
+    /// Maximum number of faults per seed; later ones are not injected. A typical seed has a dozen.
     const FAULTS_MAX: u32 = u128::BITS - Clients::ALL.len() as u32;
 
     fn all() -> impl Iterator<Item = Self> {
@@ -80,12 +80,12 @@ impl fmt::Display for Part {
 pub struct Parts(u128);
 
 impl Parts {
-    /// Nothing is left out.
+    /// All parts.
     pub const ALL: Self = Self(u128::MAX);
-    /// Everything is.
+    /// No part.
     pub const NONE: Self = Self(0);
 
-    /// Whether a part is one of these.
+    /// Returns `true` if the set contains `part`.
     #[must_use]
     pub fn has(self, part: Part) -> bool {
         self.0 & part.bit() != 0
@@ -134,11 +134,11 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_are_read_as_they_are_written() {
+    fn parts_round_trip_through_text() {
         for text in ["all", "none", "0", "producers,share,3,7"] {
             assert_eq!(text.parse::<Parts>().unwrap().to_string(), text);
         }
-        for text in ["", "nobody", "3,", "1000"] {
+        for text in ["", "unknown", "3,", "1000"] {
             assert!(text.parse::<Parts>().is_err(), "{text}");
         }
     }

@@ -1,6 +1,6 @@
-//! What a simulated broker says to others: a connection for each thread, address and channel, opened when it is needed.
+//! Inter-broker connections of a simulated broker: one per thread, address and channel, opened on demand.
 //!
-//! This is what `ottla/serve/peer` does with real sockets, and it fails in the same ways.
+//! It models the server's inter-broker client, including its failure modes.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -14,19 +14,19 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use crate::event::Event;
 use crate::kernel::{MS, Sim};
-use crate::network::{Caller, Door, Frame, LinkId};
+use crate::network::{Caller, ListenerId, Frame, LinkId};
 
-/// Requests of one channel that may wait for their connection.
+/// Maximum number of requests per channel that wait for the connection.
 const QUEUE_MAX: usize = 1024;
-/// Time between two tries to connect: so much after the first failure, twice as much after each further one.
+/// Reconnect backoff after the first failure. It doubles with each further failure.
 const RETRY_BACKOFF: u64 = 10 * MS;
-/// The longest time between two tries.
+/// Maximum reconnect backoff.
 const RETRY_BACKOFF_MAX: u64 = 250 * MS;
 
-/// The thread that speaks, to whom, and about what.
+/// Key of a connection: the sending thread, the destination and the channel.
 type Route = (usize, PeerAddress, PeerChannel);
 
-/// A request on its way.
+/// A request in flight.
 struct InFlight {
     id: u64,
     api_key: ApiKey,
@@ -37,55 +37,55 @@ struct InFlight {
 #[derive(Default)]
 struct Channel {
     link: Option<LinkId>,
-    /// What the peer speaks; `None` until it has said so.
+    /// The peer's API versions; `None` until its ApiVersions response arrives.
     versions: Option<BTreeMap<i16, (i16, i16)>>,
-    /// Requests that wait for the connection, with the time at which they are given up.
+    /// Requests that wait for the connection, with their deadlines.
     queue: VecDeque<(PeerRequest, u64)>,
     in_flight: BTreeMap<i32, InFlight>,
     next_correlation_id: i32,
-    /// Tries to connect that failed since the last that did not.
+    /// Number of consecutive failed connection attempts.
     failures: u32,
     retry_at: u64,
 }
 
-/// The connections of one process to others.
+/// The outbound connections of one process.
 pub struct Peers {
     machine: usize,
-    life: u64,
+    incarnation: u64,
     channels: BTreeMap<Route, Channel>,
     routes: BTreeMap<LinkId, Route>,
-    answers: VecDeque<(usize, PeerResponse)>,
-    /// When something is due, if that is planned.
+    responses: VecDeque<(usize, PeerResponse)>,
+    /// Time of the scheduled timer event, if any.
     planned: Option<u64>,
 }
 
 impl Peers {
-    /// No connections.
+    /// Creates the state of a process without connections.
     #[must_use]
-    pub const fn new(machine: usize, life: u64) -> Self {
+    pub const fn new(machine: usize, incarnation: u64) -> Self {
         Self {
             machine,
-            life,
+            incarnation,
             channels: BTreeMap::new(),
             routes: BTreeMap::new(),
-            answers: VecDeque::new(),
+            responses: VecDeque::new(),
             planned: None,
         }
     }
 
-    /// An answer, and the thread that waits for it.
-    pub fn poll_answer(&mut self) -> Option<(usize, PeerResponse)> {
-        self.answers.pop_front()
+    /// Returns the next response and the thread that waits for it.
+    pub fn poll_response(&mut self) -> Option<(usize, PeerResponse)> {
+        self.responses.pop_front()
     }
 
-    /// Sends a request of a thread behind those of its channel.
+    /// Queues a thread's request on its channel.
     pub fn send(&mut self, sim: &Sim, thread: usize, request: PeerRequest) {
         let route = (thread, request.to.clone(), request.channel);
         let deadline = sim.now() + u64::try_from(request.timeout.as_nanos()).unwrap_or(u64::MAX / 2);
         let channel = self.channels.entry(route.clone()).or_default();
         if channel.queue.len() >= QUEUE_MAX {
             let response = PeerResponse::to(&request, Err(PeerError::Overloaded));
-            return self.answers.push_back((thread, response));
+            return self.responses.push_back((thread, response));
         }
         channel.queue.push_back((request, deadline));
         let due =
@@ -94,7 +94,7 @@ impl Peers {
         self.wake(sim, due);
     }
 
-    /// Opens the connection of a route if somebody waits for it, and writes what waits if it is open.
+    /// Opens the route's connection if requests are queued, or sends them if it is ready.
     fn advance(&mut self, sim: &Sim, route: &Route) {
         let Some(channel) = self.channels.get_mut(route) else { return };
         let Some(link) = channel.link else {
@@ -106,13 +106,13 @@ impl Peers {
         };
         let Some(versions) = &channel.versions else { return };
         while let Some((request, deadline)) = channel.queue.pop_front() {
-            let (api_key, spoken) = (request.body.api_key(), request.body.versions());
+            let (api_key, supported) = (request.body.api_key(), request.body.versions());
             let common = versions
                 .get(&(api_key as i16))
-                .map(|(min, max)| (*spoken.start().max(min), *spoken.end().min(max)));
+                .map(|(min, max)| (*supported.start().max(min), *supported.end().min(max)));
             let Some((_, version)) = common.filter(|(min, max)| min <= max) else {
                 let response = PeerResponse::to(&request, Err(PeerError::UnsupportedVersion));
-                self.answers.push_back((route.0, response));
+                self.responses.push_back((route.0, response));
                 continue;
             };
             channel.next_correlation_id += 1;
@@ -124,10 +124,10 @@ impl Peers {
         }
     }
 
-    /// Opens a connection, and asks what the peer speaks.
+    /// Opens a connection and sends ApiVersions.
     fn connect(&mut self, sim: &Sim, (thread, to, name): &Route) -> LinkId {
-        let caller = Caller::Node { machine: self.machine, life: self.life };
-        let link = sim.connect_from(caller, machine_of(to), door_of(to));
+        let caller = Caller::Node { machine: self.machine, incarnation: self.incarnation };
+        let link = sim.connect_from(caller, machine_of(to), listener_of(to));
         if let Some(channel) = self.channels.get_mut(&(*thread, to.clone(), *name)) {
             channel.link = Some(link);
             channel.versions = None;
@@ -143,13 +143,13 @@ impl Peers {
         link
     }
 
-    /// A response has come.
+    /// Handles a response frame.
     pub fn received(&mut self, sim: &Sim, link: LinkId, bytes: &[u8]) {
         let Some(route) = self.routes.get(&link).cloned() else { return };
         let Some(channel) = self.channels.get_mut(&route) else { return };
         let mut reader = Reader::new(&bytes[4..]);
         if channel.versions.is_none() {
-            channel.versions = Some(spoken(&mut reader));
+            channel.versions = Some(decode_versions(&mut reader));
             channel.failures = 0;
             return self.advance(sim, &route);
         }
@@ -161,10 +161,10 @@ impl Peers {
         head.unwrap_or_else(|error| panic!("a response to {api_key}: {error}"));
         let body = Bytes::copy_from_slice(reader.rest());
         let result = Ok(PeerAnswer { api_key, version, body });
-        self.answers.push_back((route.0, PeerResponse { channel: route.2, id, result }));
+        self.responses.push_back((route.0, PeerResponse { channel: route.2, id, result }));
     }
 
-    /// A connection is gone. `error` if it never came about.
+    /// Handles a closed connection. Queued requests fail with `error` if it was never established.
     pub fn closed(&mut self, sim: &Sim, link: LinkId, error: PeerError) {
         let Some(route) = self.routes.remove(&link) else { return };
         let Some(channel) = self.channels.get_mut(&route) else { return };
@@ -174,30 +174,30 @@ impl Peers {
         }
         for InFlight { id, .. } in std::mem::take(&mut channel.in_flight).into_values() {
             let result = Err(PeerError::Disconnected);
-            self.answers.push_back((route.0, PeerResponse { channel: route.2, id, result }));
+            self.responses.push_back((route.0, PeerResponse { channel: route.2, id, result }));
         }
     }
 
-    /// Whoever waits for the connection is told at once.
+    /// Fails all queued requests and starts the reconnect backoff.
     fn connect_failed(&mut self, sim: &Sim, route: &Route, error: PeerError) {
         let Some(channel) = self.channels.get_mut(route) else { return };
         let backoff = RETRY_BACKOFF << channel.failures.min(8);
         channel.retry_at = sim.now() + backoff.min(RETRY_BACKOFF_MAX);
         channel.failures += 1;
         for (request, _) in std::mem::take(&mut channel.queue) {
-            self.answers.push_back((route.0, PeerResponse::to(&request, Err(error))));
+            self.responses.push_back((route.0, PeerResponse::to(&request, Err(error))));
         }
     }
 
     fn wake(&mut self, sim: &Sim, at: u64) {
         if self.planned.is_none_or(|planned| at < planned) {
             self.planned = Some(at);
-            let event = Event::Peers { machine: self.machine, life: self.life };
+            let event = Event::Peers { machine: self.machine, incarnation: self.incarnation };
             sim.after(at.saturating_sub(sim.now()), event);
         }
     }
 
-    /// Something may be due: a new try, or the end of somebody's patience.
+    /// Handles due reconnects and request timeouts.
     pub fn tick(&mut self, sim: &Sim) {
         let now = sim.now();
         if self.planned.is_none_or(|planned| planned > now) {
@@ -212,14 +212,14 @@ impl Peers {
             .map(|(route, _)| route.clone())
             .collect();
         for route in due {
-            self.give_up_or_try(sim, &route);
+            self.expire_or_reconnect(sim, &route);
         }
         if let Some(next) = self.channels.values().filter_map(Channel::due).min() {
             self.wake(sim, next.max(now + 1));
         }
     }
 
-    fn give_up_or_try(&mut self, sim: &Sim, route: &Route) {
+    fn expire_or_reconnect(&mut self, sim: &Sim, route: &Route) {
         let now = sim.now();
         let Some(channel) = self.channels.get_mut(route) else { return };
         let link = channel.link;
@@ -245,11 +245,11 @@ impl Peers {
         for correlation_id in overdue {
             if let Some(InFlight { id, .. }) = channel.in_flight.remove(&correlation_id) {
                 let result = Err(PeerError::TimedOut);
-                self.answers.push_back((route.0, PeerResponse { channel: route.2, id, result }));
+                self.responses.push_back((route.0, PeerResponse { channel: route.2, id, result }));
             }
         }
         if let Some(link) = link {
-            // What follows an overdue response is late, too.
+            // The responses after an overdue one are late too.
             sim.close(link);
             self.closed(sim, link, PeerError::Disconnected);
         }
@@ -257,7 +257,7 @@ impl Peers {
 }
 
 impl Channel {
-    /// When it has to be looked at.
+    /// Returns the time of the next reconnect or timeout.
     fn due(&self) -> Option<u64> {
         let in_flight = self.in_flight.values().map(|request| request.deadline);
         let waiting = self.queue.front().map(|(_, deadline)| match self.link {
@@ -268,18 +268,18 @@ impl Channel {
     }
 }
 
-/// A request as its receiver gets it.
+/// Encodes a request frame.
 fn frame_of(api: ApiKey, version: i16, correlation_id: i32, write: impl FnOnce(&mut Writer)) -> Frame {
     let mut writer = Writer::new();
     let start = frame::begin_request(&mut writer, api, version, correlation_id, Some("broker"));
     write(&mut writer);
     frame::end_frame(&mut writer, start, 0).unwrap_or_else(|error| panic!("{error}"));
-    // An envelope may hold what nothing in the protocol tells from a newer request.
+    // An envelope may hold a request that the protocol cannot detect as stale.
     Frame { api, bytes: writer.into_vec().split_off(4), must_be_timely: api == ApiKey::Envelope }
 }
 
-/// The versions in a response to ApiVersions.
-fn spoken(reader: &mut Reader<'_>) -> BTreeMap<i16, (i16, i16)> {
+/// Decodes the version ranges of an ApiVersions response.
+fn decode_versions(reader: &mut Reader<'_>) -> BTreeMap<i16, (i16, i16)> {
     let version = ApiKey::ApiVersions.max_stable_version();
     let response = frame::decode_response_head(reader, ApiKey::ApiVersions, version)
         .and_then(|_| <ApiVersionsRequest as Request>::Response::decode(reader, version));
@@ -287,12 +287,12 @@ fn spoken(reader: &mut Reader<'_>) -> BTreeMap<i16, (i16, i16)> {
     response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect()
 }
 
-/// The machine of this address: hosts are called `node1` and so on.
+/// Returns the machine index of an address. Hosts are named `node1`, `node2` and so on.
 fn machine_of(to: &PeerAddress) -> usize {
     let number = to.host.strip_prefix("node").and_then(|number| number.parse::<usize>().ok());
-    number.unwrap_or_else(|| panic!("{to:?} is nobody's address")) - 1
+    number.unwrap_or_else(|| panic!("unknown address {to:?}")) - 1
 }
 
-fn door_of(to: &PeerAddress) -> Door {
-    if to.port == Door::Nodes.port() { Door::Nodes } else { Door::Clients }
+fn listener_of(to: &PeerAddress) -> ListenerId {
+    if to.port == ListenerId::Controller.port() { ListenerId::Controller } else { ListenerId::Clients }
 }

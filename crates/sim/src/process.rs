@@ -1,6 +1,6 @@
-//! One life of a broker: the control plane and the shards, each as a thread of its own that runs when it is its turn.
+//! One incarnation of a broker process: the control plane and the shards, each on a simulated thread.
 //!
-//! This is what `ottla/serve` does with real threads, sockets and clocks, in virtual time.
+//! It does in virtual time what the server does with real threads, sockets and clocks.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -20,184 +20,185 @@ use ottla_protocol::types::LeaderEpoch;
 
 use crate::event::{Event, Work};
 use crate::kernel::{MICRO, Sim};
-use crate::machine::ShardMaker;
-use crate::network::{Door, Frame, LinkId};
+use crate::machine::ShardFactory;
+use crate::network::{ListenerId, Frame, LinkId};
 use crate::peers::Peers;
 
-/// Messages that a thread takes before it performs the effects.
+/// Maximum number of messages that a thread handles before it performs the effects.
 const MESSAGES_AT_ONCE: usize = 64;
-/// A thread that is woken so often without time passing runs hot.
+/// Number of timer wakeups within one second at which a thread counts as spinning.
 const TICKS_MAX: u32 = 20_000;
 
-/// What reaches a thread.
+/// A message in a thread's inbox.
 pub enum Message {
-    /// A fact for the control plane.
+    /// An input of the control plane.
     Node(NodeInput),
-    /// A fact for a shard.
+    /// An input of a shard.
     Shard(ShardInput),
     /// A client's request.
     Request(ConnectionId, Frame),
-    /// A response has left, so the next queued request of the connection may be able to start.
+    /// A response was sent, so the next queued request of the connection may be able to start.
     Resume(ConnectionId),
     /// A client has closed its connection.
     HungUp(ConnectionId),
 }
 
-/// What became of a process.
+/// The way in which a process ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Exit {
-    /// It stopped as it was asked to.
+    /// It completed a controlled shutdown.
     Stopped,
-    /// It gave up.
+    /// It exited with a fatal error.
     Failed(String),
-    /// The power failed with its last word.
+    /// Power was lost just as it sent a response.
     PowerLoss,
 }
 
 #[derive(Default)]
 struct Thread {
     inbox: VecDeque<Message>,
-    /// When it runs next, if that is planned.
+    /// Time of its next scheduled run, if any.
     planned: Option<u64>,
-    /// How often it was woken by its own deadline since time last passed.
+    /// Number of timer wakeups in the second since `ticked_at`.
     ticks: u32,
     ticked_at: u64,
 }
 
-/// A client's connection, as the program has it: responses leave in the order of the requests.
+/// The server side of a connection. Responses are sent in request order.
 struct Connection {
     link: LinkId,
     state: ConnectionState,
     next_request: u64,
     next_response: u64,
-    /// What the requests call that have no response yet, in their order.
+    /// API and class of each request in flight, in order.
     calls: VecDeque<(ApiKey, RequestClass)>,
     /// Requests that wait for earlier ones to complete. They are lost if the connection ends.
     queued: VecDeque<Frame>,
-    /// Responses that wait for their turn; `None` for a request that has none.
+    /// Responses that wait for earlier ones; `None` for a request without a response.
     ready: BTreeMap<u64, Option<Vec<u8>>>,
 }
 
 /// A running broker.
 pub struct Process {
     machine: usize,
-    life: u64,
+    incarnation: u64,
     started_at: u64,
     node: Node,
-    /// Those with logs, as soon as they have started. A node that is one of several has one more, which serves other nodes.
+    /// The data shards, once started. In cluster mode one more shard serves the controller listener.
     shards: Vec<Option<Shard>>,
-    maker: ShardMaker,
+    factory: ShardFactory,
     threads: Vec<Thread>,
     peers: Peers,
     connections: BTreeMap<ConnectionId, Connection>,
     opened: u64,
-    /// Whether it listens.
+    /// Whether it accepts client connections.
     pub is_ready: bool,
-    /// Whether it has been asked to stop.
+    /// Whether a controlled shutdown has begun.
     pub is_stopping: bool,
     shards_stopped: usize,
-    /// The power fails at the moment at which the next answer to such a request leaves.
-    pub falls_with: Option<ApiKey>,
-    /// How it ended.
+    /// If set, power is lost at the moment the next response of this API is sent.
+    pub power_loss_after: Option<ApiKey>,
+    /// The way in which it ended, once it has.
     pub exit: Option<Exit>,
 }
 
 impl Process {
-    /// A process that has booted. One that is alone begins with these shards, one of several with the last of them.
+    /// Creates a booted process. A single node starts with all shards; in cluster mode only the last one
+    /// exists yet.
     pub fn new(
         machine: usize,
-        life: u64,
+        incarnation: u64,
         started_at: u64,
         node: Node,
-        maker: ShardMaker,
+        factory: ShardFactory,
         shards: Vec<Option<Shard>>,
     ) -> Self {
         let threads = (0..=shards.len()).map(|_| Thread::default()).collect();
         Self {
             machine,
-            life,
+            incarnation,
             started_at,
             node,
             shards,
-            maker,
+            factory,
             threads,
-            peers: Peers::new(machine, life),
+            peers: Peers::new(machine, incarnation),
             connections: BTreeMap::new(),
             opened: 0,
             is_ready: false,
             is_stopping: false,
             shards_stopped: 0,
-            falls_with: None,
+            power_loss_after: None,
             exit: None,
         }
     }
 
-    /// Whether a shard of its own serves other nodes.
-    fn is_member(&self) -> bool {
-        self.shards.len() > usize::from(self.maker.shard_count)
+    /// Returns `true` if a dedicated shard serves the controller listener.
+    fn is_cluster_mode(&self) -> bool {
+        self.shards.len() > usize::from(self.factory.shard_count)
     }
 
-    /// Whether somebody listens there.
+    /// Returns `true` if the listener accepts connections.
     #[must_use]
-    pub fn listens(&self, door: Door) -> bool {
-        let is_open = match door {
-            Door::Nodes if self.is_member() => true,
+    pub fn listens(&self, listener_id: ListenerId) -> bool {
+        let is_open = match listener_id {
+            ListenerId::Controller if self.is_cluster_mode() => true,
             _ => self.is_ready,
         };
-        is_open && self.exit.is_none() && (self.is_member() || !self.is_stopping)
+        is_open && self.exit.is_none() && (self.is_cluster_mode() || !self.is_stopping)
     }
 
-    /// The cluster's state as this node publishes it.
+    /// Returns the metadata image that this node has published.
     #[must_use]
     pub fn image(&self) -> &Arc<MetadataImage> {
         self.node.image()
     }
 
-    /// The epoch in which it leads the metadata quorum, if it does.
+    /// Returns the epoch in which this node leads the metadata quorum, if it does.
     #[must_use]
     pub fn led_epoch(&self) -> Option<LeaderEpoch> {
         self.node.led_epoch()
     }
 
-    /// Where its replicas stand.
-    pub fn standings(&self) -> impl Iterator<Item = ReplicaStanding> + '_ {
+    /// Returns the status of each local replica.
+    pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStanding> + '_ {
         self.shards.iter().flatten().flat_map(Shard::standings)
     }
 
-    /// Which life of the node this is.
-    pub const fn life(&self) -> u64 {
-        self.life
+    /// Returns the incarnation number of this process.
+    pub const fn incarnation(&self) -> u64 {
+        self.incarnation
     }
 
-    /// The clocks as the process reads them.
+    /// Returns the clocks as the process reads them.
     pub const fn clock(&self, sim_now: u64, wall: ottla_protocol::time::Timestamp) -> Now {
         Now { wall, mono: Monotonic(sim_now - self.started_at) }
     }
 
-    /// Lets every thread run soon.
+    /// Schedules the first run of every thread.
     pub fn start(&mut self, sim: &Sim) {
         (0..self.threads.len()).for_each(|thread| self.plan(sim, thread, sim.now() + MICRO));
     }
 
-    /// Hands a message to a thread, which runs soon.
-    pub fn tell(&mut self, sim: &Sim, thread: usize, message: Message) {
+    /// Adds a message to a thread's inbox and schedules the thread.
+    pub fn send_message(&mut self, sim: &Sim, thread: usize, message: Message) {
         self.threads[thread].inbox.push_back(message);
         let delay = sim.range(MICRO, 60 * MICRO);
         self.plan(sim, thread, sim.now() + delay);
     }
 
-    /// A request by a connection, which is accepted if it is new.
+    /// Delivers a request, and accepts its connection first if it is new.
     pub fn accept(
         &mut self,
         sim: &Sim,
-        (link, door): (LinkId, Door),
+        (link, listener_id): (LinkId, ListenerId),
         known: Option<ConnectionId>,
         frame: Frame,
     ) -> ConnectionId {
         let id = known.unwrap_or_else(|| {
-            let shard_count = self.maker.shard_count;
-            let shard = match door {
-                Door::Nodes if self.is_member() => ShardId(shard_count),
+            let shard_count = self.factory.shard_count;
+            let shard = match listener_id {
+                ListenerId::Controller if self.is_cluster_mode() => ShardId(shard_count),
                 _ => ShardId((self.opened % u64::from(shard_count)) as u16),
             };
             let id = ConnectionId::new(shard, self.opened);
@@ -205,7 +206,7 @@ impl Process {
             let peer = SocketAddr::from(([127, 0, 0, 1], 40_000));
             let connection = Connection {
                 link,
-                state: ConnectionState::new(id, peer, door.name().into()),
+                state: ConnectionState::new(id, peer, listener_id.name().into()),
                 next_request: 0,
                 next_response: 0,
                 calls: VecDeque::new(),
@@ -215,37 +216,37 @@ impl Process {
             self.connections.insert(id, connection);
             id
         });
-        self.tell(sim, usize::from(id.shard().0) + 1, Message::Request(id, frame));
+        self.send_message(sim, usize::from(id.shard().0) + 1, Message::Request(id, frame));
         id
     }
 
-    /// A client has closed its connection. What it sent before is read first.
+    /// Handles a close by the client. Requests that it sent earlier are read first.
     pub fn hung_up(&mut self, sim: &Sim, id: ConnectionId) {
-        self.tell(sim, usize::from(id.shard().0) + 1, Message::HungUp(id));
+        self.send_message(sim, usize::from(id.shard().0) + 1, Message::HungUp(id));
     }
 
     fn plan(&mut self, sim: &Sim, thread: usize, at: u64) {
         let planned = &mut self.threads[thread].planned;
         if planned.is_none_or(|planned| at < planned) {
             *planned = Some(at);
-            let (machine, life) = (self.machine, self.life);
-            sim.after(at.saturating_sub(sim.now()), Event::Thread { machine, life, thread });
+            let (machine, incarnation) = (self.machine, self.incarnation);
+            sim.after(at.saturating_sub(sim.now()), Event::Thread { machine, incarnation, thread });
         }
     }
 
-    /// A thread runs, if this is when it was to.
+    /// Runs a thread, if it is due.
     pub fn run(&mut self, sim: &Sim, thread: usize, now: Now) {
         if self.exit.is_some() || self.threads[thread].planned.is_none_or(|planned| planned > sim.now()) {
             return;
         }
         self.threads[thread].planned = None;
         if thread > 0 && self.shards[thread - 1].is_none() {
-            // What reaches it waits.
+            // The shard has not started, so its messages stay in the inbox.
             return;
         }
         for _ in 0..MESSAGES_AT_ONCE {
             let Some(message) = self.threads[thread].inbox.pop_front() else { break };
-            self.take(sim, thread, message, now);
+            self.handle_message(sim, thread, message, now);
         }
         if self.deadline(thread) <= now.mono {
             self.count_tick(sim, thread);
@@ -286,10 +287,10 @@ impl Process {
             thread_state.ticks = 0;
         }
         thread_state.ticks += 1;
-        assert!(thread_state.ticks < TICKS_MAX, "thread {thread} runs hot: its deadline is always due");
+        assert!(thread_state.ticks < TICKS_MAX, "thread {thread} is spinning: its deadline is always due");
     }
 
-    fn take(&mut self, sim: &Sim, thread: usize, message: Message, now: Now) {
+    fn handle_message(&mut self, sim: &Sim, thread: usize, message: Message, now: Now) {
         match message {
             Message::Node(input) => self.node.handle(input, now),
             Message::Shard(input) => self.shard(thread).handle(input, now),
@@ -340,20 +341,20 @@ impl Process {
             response => response.flatten(),
         };
         let is_first = connection.ready.insert(request.sequence, response).is_none();
-        assert!(is_first && request.sequence >= connection.next_response, "{request:?} is answered twice");
+        assert!(is_first && request.sequence >= connection.next_response, "{request:?} got two responses");
         while let Some(response) = connection.ready.remove(&connection.next_response) {
             connection.next_response += 1;
             let api = connection.calls.pop_front().map(|(api, _)| api);
             if let Some(bytes) = response {
                 sim.respond(connection.link, bytes);
-                if api == self.falls_with {
+                if api == self.power_loss_after {
                     self.exit = Some(Exit::PowerLoss);
                 }
             }
         }
         if !connection.queued.is_empty() {
             let id = request.connection;
-            self.tell(sim, usize::from(id.shard().0) + 1, Message::Resume(id));
+            self.send_message(sim, usize::from(id.shard().0) + 1, Message::Resume(id));
         }
     }
 
@@ -367,10 +368,10 @@ impl Process {
 
     fn close(&mut self, sim: &Sim, id: ConnectionId) {
         if let Some(connection) = self.connections.remove(&id) {
-            sim.say(|| format!("node {} closes connection {}", self.machine + 1, connection.link));
+            sim.log(|| format!("node {} closes connection {}", self.machine + 1, connection.link));
             sim.after(100 * MICRO, Event::Reset(connection.link));
             let input = ShardInput::ConnectionClosed(id);
-            self.tell(sim, usize::from(id.shard().0) + 1, Message::Shard(input));
+            self.send_message(sim, usize::from(id.shard().0) + 1, Message::Shard(input));
         }
     }
 
@@ -381,41 +382,42 @@ impl Process {
                 NodeEffect::SendToPeer(request) => self.send_to_peer(sim, 0, request),
                 NodeEffect::StartShards(start) => self.start_shards(sim, &start, now),
                 NodeEffect::Publish { image, changes } => {
-                    // Shards that have yet to start begin with an image of their own.
+                    // Shards that have not started get their image when they start.
                     let has_started = self.shards[0].is_some();
                     let first = if has_started { 1 } else { self.threads.len() - 1 };
                     for thread in first..self.threads.len() {
                         let (image, changes) = (image.clone(), changes.clone());
-                        self.tell(sim, thread, Message::Shard(ShardInput::Publish { image, changes }));
+                        self.send_message(sim, thread, Message::Shard(ShardInput::Publish { image, changes }));
                     }
                 }
                 NodeEffect::Respond(response) => {
                     let thread = usize::from(response.shard.0) + 1;
-                    self.tell(sim, thread, Message::Shard(ShardInput::NodeResponse(response)));
+                    self.send_message(sim, thread, Message::Shard(ShardInput::NodeResponse(response)));
                 }
                 NodeEffect::ProducerIds { shard, block } => {
                     let thread = usize::from(shard.0) + 1;
-                    self.tell(sim, thread, Message::Shard(ShardInput::ProducerIds(block)));
+                    self.send_message(sim, thread, Message::Shard(ShardInput::ProducerIds(block)));
                 }
                 NodeEffect::LogDirFailed { log_dir } => {
                     for thread in 1..self.threads.len() {
-                        self.tell(sim, thread, Message::Shard(ShardInput::LogDirFailed { log_dir }));
+                        self.send_message(sim, thread, Message::Shard(ShardInput::LogDirFailed { log_dir }));
                     }
                 }
                 NodeEffect::SessionExpiresAt(time) => {
-                    for thread in 1..=usize::from(self.maker.shard_count) {
-                        self.tell(sim, thread, Message::Shard(ShardInput::SessionExpiresAt(time)));
+                    for thread in 1..=usize::from(self.factory.shard_count) {
+                        self.send_message(sim, thread, Message::Shard(ShardInput::SessionExpiresAt(time)));
                     }
                 }
                 NodeEffect::SetLogFilter(_) => {}
                 NodeEffect::Ready => {
-                    sim.say(|| format!("node {} is ready", self.machine + 1));
+                    sim.log(|| format!("node {} is ready", self.machine + 1));
                     self.is_ready = true;
                 }
                 NodeEffect::StopShards => {
-                    // Other nodes are served to the end: this one may lead them.
-                    for thread in 1..=usize::from(self.maker.shard_count) {
-                        self.tell(sim, thread, Message::Shard(ShardInput::Stop));
+                    // The controller listener's shard runs until the end, because this node may be the active
+                    // controller.
+                    for thread in 1..=usize::from(self.factory.shard_count) {
+                        self.send_message(sim, thread, Message::Shard(ShardInput::Stop));
                     }
                 }
                 NodeEffect::Stopped => self.exit = Some(Exit::Stopped),
@@ -431,11 +433,11 @@ impl Process {
                 ShardEffect::Respond { request, response } => self.respond(sim, request, Some(&response)),
                 ShardEffect::Close(connection) => self.close(sim, connection),
                 ShardEffect::ToNode(message) => {
-                    self.tell(sim, 0, Message::Node(NodeInput::FromShard(message)))
+                    self.send_message(sim, 0, Message::Node(NodeInput::FromShard(message)))
                 }
                 ShardEffect::ToShard { shard, message } => {
                     let input = ShardInput::FromShard(message);
-                    self.tell(sim, usize::from(shard.0) + 1, Message::Shard(input));
+                    self.send_message(sim, usize::from(shard.0) + 1, Message::Shard(input));
                 }
                 ShardEffect::Run(job) => self.run_job(sim, Work::Shard(thread, Box::new(job))),
                 ShardEffect::SendToPeer(request) => self.send_to_peer(sim, thread, request),
@@ -444,10 +446,10 @@ impl Process {
         }
     }
 
-    /// The cluster's state is known: the shards open their logs.
+    /// Starts the data shards, which open their logs, once the cluster metadata is known.
     fn start_shards(&mut self, sim: &Sim, start: &BrokerStart, now: Now) {
-        for id in 0..self.maker.shard_count {
-            match self.maker.make(sim, id, start, now) {
+        for id in 0..self.factory.shard_count {
+            match self.factory.make(sim, id, start, now) {
                 Ok(shard) => self.shards[usize::from(id)] = Some(shard),
                 Err(reason) => self.exit = Some(Exit::Failed(reason)),
             }
@@ -457,44 +459,44 @@ impl Process {
 
     fn send_to_peer(&mut self, sim: &Sim, thread: usize, request: PeerRequest) {
         self.peers.send(sim, thread, request);
-        self.hand_out_answers(sim);
+        self.deliver_peer_responses(sim);
     }
 
-    /// Another node has answered.
-    pub fn peer_answered(&mut self, sim: &Sim, link: LinkId, bytes: &[u8]) {
+    /// Handles a response from another node.
+    pub fn on_peer_response(&mut self, sim: &Sim, link: LinkId, bytes: &[u8]) {
         self.peers.received(sim, link, bytes);
-        self.hand_out_answers(sim);
+        self.deliver_peer_responses(sim);
     }
 
-    /// A connection to another node is gone. `error` if it never came about.
+    /// Handles a closed connection to another node. `error` applies if it was never established.
     pub fn peer_closed(&mut self, sim: &Sim, link: LinkId, error: PeerError) {
         self.peers.closed(sim, link, error);
-        self.hand_out_answers(sim);
+        self.deliver_peer_responses(sim);
     }
 
-    /// Looks whether somebody has waited too long for another node.
+    /// Handles due inter-broker reconnects and timeouts.
     pub fn tick_peers(&mut self, sim: &Sim) {
         self.peers.tick(sim);
-        self.hand_out_answers(sim);
+        self.deliver_peer_responses(sim);
     }
 
-    fn hand_out_answers(&mut self, sim: &Sim) {
-        while let Some((thread, response)) = self.peers.poll_answer() {
+    fn deliver_peer_responses(&mut self, sim: &Sim) {
+        while let Some((thread, response)) = self.peers.poll_response() {
             let message = match thread {
                 0 => Message::Node(NodeInput::PeerResponse(response)),
                 _ => Message::Shard(ShardInput::PeerResponse(response)),
             };
-            self.tell(sim, thread, message);
+            self.send_message(sim, thread, message);
         }
     }
 
     fn run_job(&self, sim: &Sim, work: Work) {
         let delay = sim.range(5 * MICRO, 500 * MICRO);
-        sim.after(delay, Event::Job { machine: self.machine, life: self.life, work });
+        sim.after(delay, Event::Job { machine: self.machine, incarnation: self.incarnation, work });
     }
 }
 
-/// The bytes of a response with those of the files in their places; `None` if a file cannot be read.
+/// Returns the bytes of a response with its file regions spliced in, or `None` if a file is unreadable.
 fn assemble(sink: &ResponseSink) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(usize::try_from(sink.size()).unwrap_or(0));
     let mut from = 0;

@@ -1,11 +1,12 @@
-//! A node is replaced by a new one, while everything else goes on going wrong.
+//! Fault that replaces a node with a new one, while other faults continue.
 //!
 //! ```text
-//! brokers  the new one serves ─► the old one's replicas move ─┬─► it is stopped for good ─► and unregistered
-//! voters   the new one votes  ─► the old one votes no more  ──┘   (KIP-853; a static quorum does without one voter)
+//! brokers  the new one serves ─► the old one's replicas move ─┬─► it is stopped ─► and unregistered
+//! voters   the new one votes  ─► the old voter is removed   ──┘   (KIP-853; a static quorum loses a voter)
 //! ```
 //!
-//! The operator looks at the cluster again and again, and asks for what is missing: any request may be lost, or come late.
+//! The operator polls the cluster and repeats the requests that have not taken effect, because any request
+//! may be lost or delayed.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -23,19 +24,19 @@ use ottla_protocol::messages::unregister_broker_request::UnregisterBrokerRequest
 use crate::client::Client;
 use crate::event::Event;
 use crate::kernel::{MS, SECOND};
-use crate::machine::{Duty, Machine, Quorum, VOTERS_MAX, broker_id, voter_endpoint};
+use crate::machine::{DesiredState, Machine, Quorum, VOTERS_MAX, broker_id, voter_endpoint};
 use crate::world::World;
 
-/// How far the replacement of a node has come.
+/// Progress of a node replacement.
 pub struct Replacement {
     old: usize,
     new: usize,
     stage: Stage,
-    /// Shared with the requests that are under way.
+    /// Shared with the requests in flight.
     voters: Rc<Cell<Voters>>,
 }
 
-/// What is waited for among the brokers.
+/// The step of the broker replacement that is in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stage {
     Joining,
@@ -44,7 +45,7 @@ enum Stage {
     Done,
 }
 
-/// Which change of the voters is not known to be committed.
+/// The voter change that is not yet known to be committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Voters {
     Static,
@@ -54,25 +55,25 @@ enum Voters {
 }
 
 impl World {
-    /// Starts a machine with an empty disk, which is to take the place of this one.
+    /// Starts a machine with an empty disk to replace node `old`.
     pub(crate) fn begin_replacement(&mut self, old: usize) {
-        let (new, design) = (self.machines.len(), self.machines[old].design);
-        self.machines.push(Machine::new(new, &self.sim, design));
-        let voters = if design.quorum == Quorum::Static { Voters::Static } else { Voters::Adding };
+        let (new, cluster_config) = (self.machines.len(), self.machines[old].cluster_config);
+        self.machines.push(Machine::new(new, &self.sim, cluster_config));
+        let voters = if cluster_config.quorum == Quorum::Static { Voters::Static } else { Voters::Adding };
         self.replacement =
             Some(Replacement { old, new, stage: Stage::Joining, voters: Rc::new(Cell::new(voters)) });
         self.sim.after(MS, Event::Start(new));
         self.sim.after(SECOND, Event::Replace);
     }
 
-    /// What a replacement waits for, if one is under way.
+    /// Describes the replacement in progress, if there is one.
     pub(crate) fn unfinished_replacement(&self) -> Option<String> {
         let Replacement { old, stage, voters, .. } = self.replacement.as_ref()?;
         (*stage != Stage::Done)
             .then(|| format!("replacement of node {}: {stage:?}, voters {:?}", old + 1, voters.get()))
     }
 
-    /// The sets of voters that may count: two while a change is under way.
+    /// Returns the voter sets that may be in effect: two during a voter change.
     pub(crate) fn voter_sets(&self) -> Vec<Vec<usize>> {
         let before: Vec<usize> = (0..self.sim.nodes().min(VOTERS_MAX)).collect();
         let Some(Replacement { old, new, voters, .. }) = &self.replacement else { return vec![before] };
@@ -86,23 +87,24 @@ impl World {
         }
     }
 
-    /// The operator takes a look. That never ends: a late request may register the old node again, or give it a replica.
+    /// Runs one step of the operator. The steps never end, because a late request may register the old node
+    /// again or assign it a replica.
     pub(crate) fn replace(&mut self) {
         self.sim.after(self.sim.range(200 * MS, 3 * SECOND), Event::Replace);
-        let Some(image) = self.inspector.committed_image() else { return };
+        let Some(image) = self.checker.committed_image() else { return };
         let Some(mut replacement) = self.replacement.take() else { return };
         self.change_voters(&replacement);
         if replacement.stage != Stage::Joining {
             self.drain(replacement.old, &image);
         }
         if let Some(stage) = self.change_brokers(&replacement, &image) {
-            self.sim.say(|| format!("replacement of node {}: {stage:?}", replacement.old + 1));
+            self.sim.log(|| format!("replacement of node {}: {stage:?}", replacement.old + 1));
             replacement.stage = stage;
         }
         self.replacement = Some(replacement);
     }
 
-    /// Answers the next stage, if it is reached.
+    /// Advances the broker replacement. Returns the next stage if it has been reached.
     fn change_brokers(&mut self, replacement: &Replacement, image: &MetadataImage) -> Option<Stage> {
         let Replacement { old, new, .. } = *replacement;
         let is_fenced = |index| image.cluster.broker(broker_id(index)).is_none_or(|broker| broker.fenced);
@@ -110,7 +112,7 @@ impl World {
             Stage::Joining if is_fenced(new) => None,
             Stage::Joining => {
                 self.sim.network.borrow_mut().members[old] = new;
-                self.scene.history().count("nodes added", 1);
+                self.context.history().count("nodes added", 1);
                 Some(Stage::Draining)
             }
             Stage::Draining => {
@@ -123,26 +125,27 @@ impl World {
                     return None;
                 }
                 machine.hold(&self.sim);
-                // What it is given from now on it is never in sync with.
+                // Once it is stopped and fenced, it can never join the ISR of a replica that is assigned to
+                // it later.
                 if machine.process.is_some() || !is_fenced(old) {
                     return None;
                 }
-                machine.duty = Duty::Gone;
+                machine.desired_state = DesiredState::Removed;
                 Some(Stage::Unregistering)
             }
             Stage::Unregistering | Stage::Done if image.cluster.broker(broker_id(old)).is_some() => {
-                self.ask(UnregisterBrokerRequest { broker_id: broker_id(old).0 }, drop);
+                self.spawn_request(UnregisterBrokerRequest { broker_id: broker_id(old).0 }, drop);
                 None
             }
             Stage::Unregistering => {
-                self.scene.history().count("nodes removed", 1);
+                self.context.history().count("nodes removed", 1);
                 Some(Stage::Done)
             }
             Stage::Done => None,
         }
     }
 
-    /// Asks for some of the node's replicas to be moved, of whatever topic.
+    /// Requests the reassignment of some of the old node's replicas, of any topic.
     fn drain(&self, old: usize, image: &MetadataImage) {
         let members = self.sim.members();
         let mut topics = Vec::new();
@@ -162,25 +165,26 @@ impl World {
         }
         topics.retain(|topic| !topic.partitions.is_empty());
         if !topics.is_empty() {
-            self.ask(
+            self.spawn_request(
                 AlterPartitionReassignmentsRequest { timeout_ms: 5_000, topics, ..Default::default() },
                 drop,
             );
         }
     }
 
-    /// A leader says that there is nothing to change only when its voters are committed.
+    /// Requests the pending voter change. A leader reports that there is nothing to change only when its
+    /// voter set is committed.
     fn change_voters(&self, replacement: &Replacement) {
-        let (scene, voters, asked) =
-            (self.scene.clone(), Rc::clone(&replacement.voters), replacement.voters.get());
+        let (context, voters, pending) =
+            (self.context.clone(), Rc::clone(&replacement.voters), replacement.voters.get());
         let advance = move |next, what| {
-            if voters.get() == asked {
+            if voters.get() == pending {
                 voters.set(next);
-                scene.sim.say(|| format!("voters: {next:?}"));
-                scene.history().count(what, 1);
+                context.sim.log(|| format!("voters: {next:?}"));
+                context.history().count(what, 1);
             }
         };
-        match asked {
+        match pending {
             Voters::Adding => {
                 let at = voter_endpoint(replacement.new);
                 let request = AddRaftVoterRequest {
@@ -191,21 +195,21 @@ impl World {
                     listeners: vec![Listener { name: at.listener, host: at.host, port: at.port }],
                     ack_when_committed: true,
                 };
-                self.ask(request, move |answer| {
-                    if matches!(ErrorCode(answer.error_code), ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER) {
+                self.spawn_request(request, move |response| {
+                    if matches!(ErrorCode(response.error_code), ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER) {
                         advance(Voters::Removing, "voters added");
                     }
                 });
             }
-            // Four voters shall see some faults, too.
+            // Delay the removal, so that the quorum of four voters gets some faults too.
             Voters::Removing if self.sim.chance(300) || !self.sim.is_working() => {
                 let request = RemoveRaftVoterRequest {
                     cluster_id: None,
                     voter_id: broker_id(replacement.old).0,
                     voter_directory_id: self.machines[replacement.old].directory_id,
                 };
-                self.ask(request, move |answer| {
-                    if matches!(ErrorCode(answer.error_code), ErrorCode::NONE | ErrorCode::VOTER_NOT_FOUND) {
+                self.spawn_request(request, move |response| {
+                    if matches!(ErrorCode(response.error_code), ErrorCode::NONE | ErrorCode::VOTER_NOT_FOUND) {
                         advance(Voters::Changed, "voters removed");
                     }
                 });
@@ -214,12 +218,13 @@ impl World {
         }
     }
 
-    /// Asks any node once, as a command does.
-    pub(crate) fn ask<R: Request + 'static>(&self, request: R, hear: impl FnOnce(R::Response) + 'static) {
-        let mut client = Client::new(&self.scene, "replacement");
+    /// Sends one request to a random node, like a command-line tool, and passes the response to
+    /// `on_response`.
+    pub(crate) fn spawn_request<R: Request + 'static>(&self, request: R, on_response: impl FnOnce(R::Response) + 'static) {
+        let mut client = Client::new(&self.context, "replacement");
         self.sim.spawn(R::NAME, async move {
-            if let Ok(answer) = client.ask(client.any_node(), &request).await {
-                hear(answer);
+            if let Ok(response) = client.call(client.any_node(), &request).await {
+                on_response(response);
             }
             client.disconnect_all();
         });

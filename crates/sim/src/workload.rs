@@ -1,4 +1,4 @@
-//! What the clients do: topics, and who writes to and reads from them.
+//! The workload: the topics, and the clients that write and read them.
 
 use std::rc::Rc;
 
@@ -11,7 +11,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeart
 use ottla_protocol::types::Uuid;
 
 use crate::client::Client;
-use crate::history::{Place, Promise, Scene};
+use crate::history::{TopicPartition, Guarantee, ClientContext};
 use crate::kernel::{Kernel, SECOND};
 use crate::parts::{Clients, Part};
 
@@ -24,7 +24,7 @@ mod consumer_member;
 mod operator;
 mod pipeline;
 mod producer;
-mod reading;
+mod fetch;
 mod share_member;
 mod share_session;
 mod streams_member;
@@ -35,77 +35,77 @@ mod witness;
 /// Written by plain and idempotent producers.
 pub const EVENTS: &str = "events";
 const EVENTS_PARTITIONS: i32 = 4;
-/// Written in transactions over its partitions.
+/// Written by transactions that span its partitions.
 pub const TRANSFERS: &str = "transfers";
 /// The input of the pipeline.
 pub const ORDERS: &str = "orders";
 /// The output of the pipeline.
 pub const INVOICES: &str = "invoices";
-/// Under which name the pipeline commits its offsets.
+/// The group in which the pipeline commits its offsets.
 pub const PIPELINE_GROUP: &str = "pipeline";
 
-/// Name and partitions of every topic that is audited.
+/// Name and partition count of every audited topic.
 pub const TOPICS: [(&str, i32); 4] =
     [(EVENTS, EVENTS_PARTITIONS), (TRANSFERS, 3), (ORDERS, 2), (INVOICES, 2)];
 
-/// Begins everybody's work.
-pub fn begin(scene: &Scene) {
-    let sim = Rc::clone(&scene.sim);
-    let own = scene.clone();
+/// Creates the topics and starts all clients.
+pub fn begin(context: &ClientContext) {
+    let sim = Rc::clone(&context.sim);
+    let own = context.clone();
     let mut kinds = choose_clients(&sim);
-    kinds.retain(|kind| sim.admits(Part::Clients(*kind)));
-    let terms = share_member::choose_terms(&sim);
+    kinds.retain(|kind| sim.is_enabled(Part::Clients(*kind)));
+    let group_config = share_member::choose_config(&sim);
     sim.spawn("setup", async move {
         if kinds.contains(&Clients::Share) {
-            share_member::configure(&own, terms).await;
+            share_member::configure(&own, group_config).await;
         }
         create_topics(&own).await;
         for kind in kinds {
             let part = Part::Clients(kind);
-            own.sim.take_part(part, &format!("clients begin: {part}"));
+            own.sim.record_part(part, &format!("clients begin: {part}"));
             start_clients(&own, kind);
         }
     });
 }
 
-/// Reads every log, and sees that the share group gets what is in them.
-pub fn audit(scene: &Scene) {
-    let own = scene.clone();
-    scene.sim.spawn("auditor", async move {
+/// Reads every log, and then checks that the share group receives all remaining records.
+pub fn audit(context: &ClientContext) {
+    let own = context.clone();
+    context.sim.spawn("auditor", async move {
         auditor::run(own.clone(), &TOPICS).await;
         share_member::drain(&own).await;
     });
 }
 
-/// A name that a member gives itself.
+/// Generates a member id.
 fn member_id(sim: &Kernel) -> String {
     let bits = sim.random(|random| (u128::from(random.next_u64()) << 64) | u128::from(random.next_u64()));
     Uuid::from_u128(bits).to_string()
 }
 
-/// Reads from one node around an offset.
-pub fn probe(scene: &Scene, place: Place, node: usize, offset: i64) {
-    scene.sim.spawn("probe", witness::probe(scene.clone(), place, node, offset));
+/// Starts a client that reads from one node around an offset.
+pub fn probe(context: &ClientContext, topic_partition: TopicPartition, node: usize, offset: i64) {
+    context.sim.spawn("probe", witness::probe(context.clone(), topic_partition, node, offset));
 }
 
-async fn create_topics(scene: &Scene) {
-    let mut client = Client::new(scene, "admin");
-    let roll = scene.sim.range(4_000, 40_000).to_string();
+async fn create_topics(context: &ClientContext) {
+    let mut client = Client::new(context, "admin");
+    let roll = context.sim.range(4_000, 40_000).to_string();
     for (name, partitions) in TOPICS {
         let request = create(name, partitions, &[("segment.ms", &roll)]);
         loop {
             let node = client.any_node();
-            let answer = client.ask_for(node, &request, 30 * SECOND).await;
-            let code = answer.ok().and_then(|answer| Some(answer.topics.first()?.error_code));
+            let response = client.call_with_timeout(node, &request, 30 * SECOND).await;
+            let code = response.ok().and_then(|response| Some(response.topics.first()?.error_code));
             if matches!(code.map(ErrorCode), Some(ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS)) {
                 break;
             }
-            client.pause().await;
+            client.backoff().await;
         }
     }
 }
 
-/// The request for one topic, with as many replicas as there are nodes, up to three.
+/// Builds a CreateTopics request for one topic, with one replica per node, up to three.
 fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopicsRequest {
     let configs = configs.iter().map(|(name, value)| CreatableTopicConfig {
         name: (*name).to_owned(),
@@ -121,83 +121,83 @@ fn create(name: &str, partitions: i32, configs: &[(&str, &str)]) -> CreateTopics
     CreateTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() }
 }
 
-/// The kinds of clients of a seed. Of the types of groups it has one or two: each makes it dearer.
+/// Draws the client kinds of a seed. It gets only one or two group types, because each one slows the run.
 fn choose_clients(sim: &Kernel) -> Vec<Clients> {
     const GROUPS: [Clients; 4] = [Clients::Classic, Clients::Consumer, Clients::Share, Clients::Streams];
     let chosen = [GROUPS[sim.index(GROUPS.len())], GROUPS[sim.index(GROUPS.len())]];
     Clients::ALL.into_iter().filter(|kind| !GROUPS.contains(kind) || chosen.contains(kind)).collect()
 }
 
-fn start_clients(scene: &Scene, kind: Clients) {
-    let sim = &scene.sim;
+fn start_clients(context: &ClientContext, kind: Clients) {
+    let sim = &context.sim;
     match kind {
-        Clients::Producers => start_producers(scene),
-        Clients::Pipeline => start_pipeline(scene),
+        Clients::Producers => start_producers(context),
+        Clients::Pipeline => start_pipeline(context),
         Clients::Transactions => {
             for index in 0..4 {
-                // Two of them have the same name, and fence each other.
+                // Two of them share a transactional id and fence each other.
                 let id = format!("transfer-{}", index / 2 * 2 + index % 2 * usize::from(index < 2));
-                sim.spawn(format!("transfers {index} as {id}"), transactions::run(scene.clone(), id));
+                sim.spawn(format!("transfers {index} as {id}"), transactions::run(context.clone(), id));
             }
         }
-        Clients::Classic => start_members(scene, "classic", classic_member::run),
+        Clients::Classic => start_members(context, "classic", classic_member::run),
         Clients::Consumer => {
-            start_members(scene, "consumer", consumer_member::run::<ConsumerGroupHeartbeatRequest>)
+            start_members(context, "consumer", consumer_member::run::<ConsumerGroupHeartbeatRequest>)
         }
-        Clients::Share => start_members(scene, "share", share_member::run),
+        Clients::Share => start_members(context, "share", share_member::run),
         Clients::Streams => {
-            start_members(scene, "streams", consumer_member::run::<StreamsGroupHeartbeatRequest>)
+            start_members(context, "streams", consumer_member::run::<StreamsGroupHeartbeatRequest>)
         }
-        Clients::Readers => start_readers(scene),
-        Clients::Churn => sim.spawn("churn", churn::run(scene.clone())),
-        Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(scene.clone())),
-        Clients::Admin => sim.spawn("operator", operator::run(scene.clone())),
+        Clients::Readers => start_readers(context),
+        Clients::Churn => sim.spawn("churn", churn::run(context.clone())),
+        Clients::Admin if sim.nodes() > 1 => sim.spawn("administrator", admin::run(context.clone())),
+        Clients::Admin => sim.spawn("operator", operator::run(context.clone())),
     }
 }
 
-fn start_members<F: Future<Output = ()> + 'static>(scene: &Scene, group: &str, run: fn(Scene, usize) -> F) {
+fn start_members<F: Future<Output = ()> + 'static>(context: &ClientContext, group: &str, run: fn(ClientContext, usize) -> F) {
     for index in 0..3 {
-        scene.sim.spawn(format!("{group} member {index}"), run(scene.clone(), index));
+        context.sim.spawn(format!("{group} member {index}"), run(context.clone(), index));
     }
 }
 
-fn start_producers(scene: &Scene) {
-    let sim = &scene.sim;
+fn start_producers(context: &ClientContext) {
+    let sim = &context.sim;
     for partition in 0..EVENTS_PARTITIONS {
-        let promise = [Promise::ExactlyOnce, Promise::AtLeastOnce, Promise::ExactlyOnce, Promise::Nothing];
+        let guarantee = [Guarantee::ExactlyOnce, Guarantee::AtLeastOnce, Guarantee::ExactlyOnce, Guarantee::None];
         for index in 0..2 {
-            let promise = promise[(partition as usize + index) % 4];
+            let guarantee = guarantee[(partition as usize + index) % 4];
             sim.spawn(
                 format!("producer {partition}.{index}"),
-                producer::run(scene.clone(), promise, EVENTS, partition),
+                producer::run(context.clone(), guarantee, EVENTS, partition),
             );
         }
     }
 }
 
-fn start_pipeline(scene: &Scene) {
-    let sim = &scene.sim;
+fn start_pipeline(context: &ClientContext) {
+    let sim = &context.sim;
     for partition in 0..2 {
         sim.spawn(
             format!("orders {partition}"),
-            producer::run(scene.clone(), Promise::ExactlyOnce, ORDERS, partition),
+            producer::run(context.clone(), Guarantee::ExactlyOnce, ORDERS, partition),
         );
         for instance in 0..2 {
             sim.spawn(
                 format!("pipeline {partition}.{instance}"),
-                pipeline::run(scene.clone(), partition, instance),
+                pipeline::run(context.clone(), partition, instance),
             );
         }
     }
 }
 
-fn start_readers(scene: &Scene) {
-    let sim = &scene.sim;
+fn start_readers(context: &ClientContext) {
+    let sim = &context.sim;
     for (topic, partition) in [(TRANSFERS, 0), (TRANSFERS, 1), (TRANSFERS, 2), (INVOICES, 0)] {
-        sim.spawn(format!("watcher {topic} {partition}"), watcher::run(scene.clone(), topic, partition));
+        sim.spawn(format!("watcher {topic} {partition}"), watcher::run(context.clone(), topic, partition));
     }
-    // With one node, readers see records before they are on the disk (docs/decisions/0003).
+    // With one node, consumers see records before they are synced (docs/decisions/0003).
     for partition in (0..EVENTS_PARTITIONS).filter(|_| sim.nodes() > 1) {
-        sim.spawn(format!("witness {partition}"), witness::run(scene.clone(), EVENTS, partition));
+        sim.spawn(format!("witness {partition}"), witness::run(context.clone(), EVENTS, partition));
     }
 }

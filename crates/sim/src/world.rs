@@ -1,4 +1,4 @@
-//! The loop that lets things happen, and the phases of a seed's life.
+//! The event loop and the phases of a run.
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
@@ -7,136 +7,137 @@ use std::rc::Rc;
 use ottla_broker::peer::PeerError;
 use ottla_storage::io::simulated::Survival;
 
-use crate::event::{Event, Relief, Work};
-use crate::faults::Disaster;
+use crate::event::{Event, FaultEnd, Work};
+use crate::faults::ClusterFault;
 use crate::feature_change::FeatureChange;
-use crate::history::{History, Scene, Violation};
-use crate::inspector::Inspector;
+use crate::history::{History, ClientContext, Violation};
+use crate::invariants::InvariantChecker;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
-use crate::machine::{Design, Duty, Machine, Quorum, VOTERS_MAX};
-use crate::network::{Caller, Frame, LinkId, Lost, Weather};
+use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX};
+use crate::network::{Caller, Frame, LinkId, RequestError, NetworkConditions};
 use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
-use crate::rot::Rot;
+use crate::bit_flip::BitFlip;
 use crate::workload;
 
-/// How long a phase may take before somebody is found to wait for ever.
-const PATIENCE: u64 = 180 * SECOND;
-/// Events of one seed: a world with more runs hot.
+/// Maximum duration of the finishing and audit phases. Exceeding it is a liveness violation.
+const PHASE_TIMEOUT: u64 = 180 * SECOND;
+/// Maximum number of events per seed. Exceeding it indicates a livelock.
 const EVENTS_MAX: u64 = 40_000_000;
 
-/// What came of a seed.
+/// The result of running one seed.
 #[derive(Clone, Debug)]
 pub struct Outcome {
     /// The seed.
     pub seed: u64,
-    /// Virtual nanoseconds that it took.
+    /// Duration in virtual nanoseconds.
     pub virtual_time: u64,
-    /// Events that happened.
+    /// Number of events handled.
     pub events: u64,
-    /// How often things of each kind went wrong.
+    /// Number of injected faults, by kind.
     pub faults: BTreeMap<&'static str, u64>,
-    /// The faults and the kinds of clients that it had, each with a line for people.
+    /// The faults and client kinds that ran, each with its log line.
     pub parts: Vec<(Part, String)>,
-    /// What the workloads achieved.
-    pub achieved: BTreeMap<&'static str, u64>,
-    /// Stands for everything that happened: the same for the same seed.
+    /// Number of completed workload operations, by kind.
+    pub operations: BTreeMap<&'static str, u64>,
+    /// Hash of the trace. The same seed gives the same hash.
     pub hash: u64,
-    /// The rule that was broken, if one was.
+    /// The first violated invariant, if any.
     pub violation: Option<Violation>,
 }
 
-/// Machines, clients, and what is between them.
+/// The simulated machines, clients and network.
 pub struct World {
     pub(crate) sim: Sim,
-    pub(crate) scene: Scene,
-    /// Says when faults come, and gives each a generator of its own: leaving one out does not change the others.
-    pub(crate) fate: Random,
+    pub(crate) context: ClientContext,
+    /// Times the faults and gives each its own generator, so that disabling one does not change the others.
+    pub(crate) fault_random: Random,
     pub(crate) machines: Vec<Machine>,
     pub(crate) faults: BTreeMap<&'static str, u64>,
-    pub(crate) disasters: Vec<Disaster>,
-    /// The number of the fault with which a node begins to be replaced, if one does.
+    pub(crate) fault_kinds: Vec<ClusterFault>,
+    /// Number of the fault that starts a node replacement, if any.
     pub(crate) replacing_fault: Option<u32>,
     pub(crate) replacement: Option<Replacement>,
-    pub(crate) rot: Option<Rot>,
+    pub(crate) bit_flip: Option<BitFlip>,
     pub(crate) feature_change: Option<FeatureChange>,
-    pub(crate) inspector: Inspector,
+    pub(crate) checker: InvariantChecker,
 }
 
-/// What kind of world a seed lives in.
+/// The options of a run, apart from its seed.
 #[derive(Clone, Copy, Debug)]
-pub struct Setting {
-    /// Nodes of the cluster, each with a broker, and the first three with a controller.
+pub struct RunOptions {
+    /// Number of nodes. Each is a broker, and the first three are also controllers.
     pub nodes: usize,
-    /// Nothing goes wrong.
-    pub is_calm: bool,
-    /// How many times longer than usual clients take over everything.
-    pub leisure: u64,
-    /// The faults and clients that are not left out.
+    /// Whether faults are injected.
+    pub has_faults: bool,
+    /// Multiplier of the clients' think times.
+    pub think_time_factor: u64,
+    /// The enabled faults and client kinds.
     pub only: Parts,
 }
 
-impl Setting {
-    /// One node, in trouble.
-    pub const NODE: Self = Self { nodes: 1, is_calm: false, leisure: 1, only: Parts::ALL };
-    /// A cluster of three nodes, in trouble.
-    pub const CLUSTER: Self = Self { nodes: 3, is_calm: false, leisure: 1, only: Parts::ALL };
+impl RunOptions {
+    /// One node, with faults.
+    pub const NODE: Self = Self { nodes: 1, has_faults: true, think_time_factor: 1, only: Parts::ALL };
+    /// Three nodes, with faults.
+    pub const CLUSTER: Self = Self { nodes: 3, has_faults: true, think_time_factor: 1, only: Parts::ALL };
 
-    /// The command that lives through a seed in this world.
+    /// Returns the command line that runs `seed` with these options.
     #[must_use]
     pub fn command(self, seed: u64) -> String {
-        let Self { nodes, is_calm, leisure, only } = self;
-        let calm = if is_calm { " --calm" } else { "" };
+        let Self { nodes, has_faults, think_time_factor, only } = self;
+        let faults = if has_faults { "" } else { " --no-faults" };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
-        format!("cargo xtask sim --nodes {nodes} --leisure {leisure}{calm} --seed {seed}{only}")
+        let factor = format!("--think-time-factor {think_time_factor}");
+format!("cargo xtask sim --nodes {nodes} {factor}{faults} --seed {seed}{only}")
     }
 }
 
-/// Lives through a seed in such a world. A loud one prints what happens.
+/// Runs one seed. If `is_verbose`, prints the trace.
 #[must_use]
-pub fn run(setting: Setting, seed: u64, is_loud: bool) -> Outcome {
-    let sim = Kernel::new(seed, setting, is_loud);
-    let scene = Scene::new(&sim);
-    let mut world = World::new(&sim, &scene);
-    if setting.is_calm {
-        world.disasters.clear();
+pub fn run(options: RunOptions, seed: u64, is_verbose: bool) -> Outcome {
+    let sim = Kernel::new(seed, options, is_verbose);
+    let context = ClientContext::new(&sim);
+    let mut world = World::new(&sim, &context);
+    if !options.has_faults {
+        world.fault_kinds.clear();
     }
     let mut events = 0;
-    let lived = std::panic::catch_unwind(AssertUnwindSafe(|| world.live(&mut events)));
-    if let Err(panic) = lived {
+    let result = std::panic::catch_unwind(AssertUnwindSafe(|| world.run(&mut events)));
+    if let Err(panic) = result {
         let text = panic.downcast_ref::<String>().cloned();
         let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-        scene.history().fail("no assertion fails", text.unwrap_or_default());
+        context.history().fail("no assertion fails", text.unwrap_or_default());
     }
-    if !scene.history().is_clean() {
-        world.tell_replicas();
+    if !context.history().is_clean() {
+        world.log_replicas();
     }
-    // What the clients hold and what holds them.
+    // The tasks and the kernel hold each other.
     let _ = std::panic::catch_unwind(AssertUnwindSafe(|| sim.drop_tasks()));
     let network = sim.network.borrow();
     let mut faults = std::mem::take(&mut world.faults);
     faults.insert("late requests", network.late);
     faults.insert("repeated requests", network.repeated);
-    let mut history = scene.history();
+    let mut history = context.history();
     Outcome {
         seed,
         virtual_time: sim.now(),
         events,
         faults,
         parts: sim.parts.take(),
-        achieved: std::mem::take(&mut history.achieved),
+        operations: std::mem::take(&mut history.operations),
         hash: sim.hash(),
         violation: history.violation.take(),
     }
 }
 
 impl World {
-    fn new(sim: &Sim, scene: &Scene) -> Self {
-        // Where it is short, several nodes want to lead at once.
+    fn new(sim: &Sim, context: &ClientContext) -> Self {
+        // A short timeout makes several nodes start elections at once.
         let election_timeout_ms = if sim.nodes() > 1 { [20, 200, 1000][sim.index(3)] } else { 1000 };
-        // Each way of keeping acknowledged records has its share of the seeds (docs/decisions/0029).
+        // Each durability mechanism gets a share of the seeds (docs/decisions/0029).
         let (isr_size_min, has_elr, changes_feature) = match if sim.nodes() > 1 { sim.index(20) } else { 0 } {
             0..11 => (2, true, false),
             11..15 => (1, true, false),
@@ -144,7 +145,7 @@ impl World {
             16 => (2, false, true),
             _ => (2, true, true),
         };
-        let mut design = Design {
+        let mut cluster_config = ClusterConfig {
             election_timeout_ms,
             quorum: Quorum::Static,
             has_short_metadata_log: false,
@@ -153,56 +154,56 @@ impl World {
         };
         let replacing_fault = (sim.nodes() >= VOTERS_MAX && sim.chance(250)).then(|| sim.index(5) as u32);
         if replacing_fault.is_some() {
-            design.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
-            design.has_short_metadata_log = sim.chance(500);
+            cluster_config.quorum = [Quorum::Static, Quorum::Dynamic, Quorum::AutoJoin][sim.index(3)];
+            cluster_config.has_short_metadata_log = sim.chance(500);
         }
-        sim.say(|| format!("{design:?}"));
-        let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, design)).collect();
-        let mut disasters = Disaster::choose(sim);
+        sim.log(|| format!("{cluster_config:?}"));
+        let machines = (0..sim.nodes()).map(|index| Machine::new(index, sim, cluster_config)).collect();
+        let mut fault_kinds = ClusterFault::choose(sim);
         // Synced data may be destroyed only where a second replica is always eligible to lead.
         let has_second_copy = sim.nodes() >= VOTERS_MAX && isr_size_min > 1 && has_elr && !changes_feature;
-        // Two operators would stop and start nodes behind each other's backs.
+        // Two operators would interfere with each other when they stop and start nodes.
         if has_second_copy && replacing_fault.is_none() && sim.chance(400) {
-            disasters.extend([Disaster::BitFlip; 2]);
+            fault_kinds.extend([ClusterFault::BitFlip; 2]);
         }
         if has_second_copy && sim.chance(400) {
-            disasters.extend([Disaster::RemovedReplica; 3]);
+            fault_kinds.extend([ClusterFault::RemovedReplica; 3]);
         }
         if changes_feature {
-            disasters.extend([Disaster::FeatureChange, Disaster::Outage].repeat(4));
+            fault_kinds.extend([ClusterFault::FeatureChange, ClusterFault::Outage].repeat(4));
         }
         Self {
             sim: Rc::clone(sim),
-            scene: scene.clone(),
-            fate: sim.random(Random::split),
+            context: context.clone(),
+            fault_random: sim.random(Random::split),
             machines,
             faults: BTreeMap::new(),
-            disasters,
+            fault_kinds,
             replacing_fault,
             replacement: None,
-            rot: None,
+            bit_flip: None,
             feature_change: None,
-            inspector: Inspector::default(),
+            checker: InvariantChecker::default(),
         }
     }
 
-    fn live(&mut self, events: &mut u64) {
+    fn run(&mut self, events: &mut u64) {
         let sim = Rc::clone(&self.sim);
         for machine in 0..self.machines.len() {
             sim.after(MS, Event::Start(machine));
         }
-        workload::begin(&self.scene);
-        let trouble = sim.range(40 * SECOND, 100 * SECOND);
+        workload::begin(&self.context);
+        let fault_duration = sim.range(40 * SECOND, 100 * SECOND);
         sim.after(sim.range(4 * SECOND, 10 * SECOND), Event::Fault(0));
-        sim.after(trouble, Event::NextPhase);
+        sim.after(fault_duration, Event::NextPhase);
         let mut entered = 0;
         loop {
             sim.run_tasks();
-            if self.scene.history().violation.is_some() {
+            if self.context.history().violation.is_some() {
                 return;
             }
             match sim.phase() {
-                // What arrives late would change what is audited.
+                // A late request would change the logs during the audit.
                 Phase::Finishing
                     if !sim.has_unfinished()
                         && sim.now() > sim.network.borrow().all_arrived_at
@@ -210,16 +211,16 @@ impl World {
                 {
                     sim.enter(Phase::Audit);
                     entered = sim.now();
-                    workload::audit(&self.scene);
+                    workload::audit(&self.context);
                     continue;
                 }
-                Phase::Audit if !sim.has_unfinished() && self.is_settled() => {
-                    return self.scene.history().judge();
+                Phase::Audit if !sim.has_unfinished() && self.has_converged() => {
+                    return self.context.history().final_check();
                 }
-                Phase::Finishing | Phase::Audit if entered > 0 && sim.now() > entered + PATIENCE => {
-                    let waiting = self.is_wanting().or_else(|| self.unfinished_operation());
+                Phase::Finishing | Phase::Audit if entered > 0 && sim.now() > entered + PHASE_TIMEOUT => {
+                    let waiting = self.unhealthy_reason().or_else(|| self.unfinished_operation());
                     let waiting = waiting.unwrap_or_else(|| sim.unfinished().join(", "));
-                    self.scene.history().fail("everything ends after healing", waiting);
+                    self.context.history().fail("all operations complete after healing", waiting);
                     return;
                 }
                 _ => {}
@@ -227,41 +228,42 @@ impl World {
             let Some(event) = sim.next_event() else { return };
             *events += 1;
             if *events > EVENTS_MAX {
-                self.scene.history().fail("the world does not run hot", format!("{events} events"));
+                self.context.history().fail("no livelock", format!("{events} events"));
                 return;
             }
             if let Event::NextPhase = event {
                 entered = sim.now();
             }
-            self.happen(event);
+            self.handle_event(event);
         }
     }
 
-    /// What an operator has begun and not ended.
+    /// Describes an operator's unfinished replacement or repair, if there is one.
     fn unfinished_operation(&self) -> Option<String> {
-        self.unfinished_replacement().or_else(|| self.rot.as_ref().map(Rot::to_string))
+        self.unfinished_replacement().or_else(|| self.bit_flip.as_ref().map(BitFlip::to_string))
     }
 
-    /// The machines that belong to the cluster, with their indexes.
+    /// Returns the machines that belong to the cluster, with their indexes.
     pub(crate) fn present(&self) -> impl Iterator<Item = (usize, &Machine)> {
-        self.machines.iter().enumerate().filter(|(_, machine)| machine.duty != Duty::Gone)
+        self.machines.iter().enumerate().filter(|(_, machine)| machine.desired_state != DesiredState::Removed)
     }
 
-    /// Whether all nodes are together again, if there are several: then their logs are compared.
-    fn is_settled(&self) -> bool {
+    /// Returns `true` if there is one node or the cluster is healthy. In a healthy cluster it also compares
+    /// the replicas' logs.
+    fn has_converged(&self) -> bool {
         if self.machines.len() > 1 {
-            if self.is_wanting().is_some() {
+            if self.unhealthy_reason().is_some() {
                 return false;
             }
-            self.compare_logs(&workload::TOPICS, &mut self.scene.history());
+            self.compare_logs(&workload::TOPICS, &mut self.context.history());
         }
         true
     }
 
-    fn happen(&mut self, event: Event) {
+    fn handle_event(&mut self, event: Event) {
         let sim = Rc::clone(&self.sim);
-        if let Some(until) = sim.held_until(&event, self.takes_from(&event)) {
-            return sim.put_off(until, event);
+        if let Some(until) = sim.held_until(&event, self.receivable_at(&event)) {
+            return sim.postpone(until, event);
         }
         match event {
             Event::Wake(task) => sim.wake(task),
@@ -269,34 +271,34 @@ impl World {
             Event::HangUp(link) => self.hang_up(link),
             Event::Response { link, bytes } => {
                 sim.mix(u64::from(crc32c::crc32c(&bytes)));
-                self.check_undamaged(&bytes);
+                self.check_not_corrupt(&bytes);
                 self.response(link, bytes);
             }
             Event::Reset(link) => self.reset(link),
-            Event::Peers { machine, life } => {
+            Event::Peers { machine, incarnation } => {
                 let until = self.machines[machine].paused_until;
                 if until > sim.now() {
-                    return sim.after(until - sim.now(), Event::Peers { machine, life });
+                    return sim.after(until - sim.now(), Event::Peers { machine, incarnation });
                 }
-                if let Some(process) = self.process(machine, life) {
+                if let Some(process) = self.process(machine, incarnation) {
                     process.tick_peers(&sim);
                 }
             }
-            Event::Thread { machine, life, thread } => self.thread(machine, life, thread),
-            Event::Job { machine, life, work } => self.job(machine, life, work),
-            Event::Message { machine, life, thread, message } => {
-                if let Some(process) = self.process(machine, life) {
-                    process.tell(&sim, thread, message);
+            Event::Thread { machine, incarnation, thread } => self.thread(machine, incarnation, thread),
+            Event::Job { machine, incarnation, work } => self.job(machine, incarnation, work),
+            Event::Message { machine, incarnation, thread, message } => {
+                if let Some(process) = self.process(machine, incarnation) {
+                    process.send_message(&sim, thread, message);
                 }
             }
             Event::Start(machine) => self.start(machine),
             Event::Fault(number) => self.fault(number),
-            Event::Relief(relief) => self.relieve(relief),
+            Event::FaultEnd(fault_end) => self.end_fault(fault_end),
             Event::Replace => self.replace(),
-            Event::Mend => self.mend(),
+            Event::Repair => self.repair(),
             Event::ChangeFeature => self.change_feature(),
             Event::NextPhase => match sim.phase() {
-                Phase::Trouble => {
+                Phase::Faults => {
                     sim.enter(Phase::Healed);
                     self.heal();
                     sim.after(15 * SECOND, Event::NextPhase);
@@ -306,15 +308,15 @@ impl World {
         }
     }
 
-    /// When the machine for which something arrives takes it, if that is not at once.
-    fn takes_from(&self, event: &Event) -> u64 {
+    /// Returns the time at which the destination machine can receive `event`, or 0 if it can now.
+    fn receivable_at(&self, event: &Event) -> u64 {
         let sim = &self.sim;
         match event {
             Event::Request { link, .. } => {
                 let machine = sim.network.borrow_mut().link(*link).map(|link| link.machine);
-                // It is sent again until somebody takes it.
-                let is_dark = machine.is_some_and(|machine| self.machines[machine].is_dark);
-                if is_dark { sim.now() + SECOND } else { 0 }
+                // TCP retransmits until the machine has power again.
+                let is_powered_off = machine.is_some_and(|machine| self.machines[machine].is_powered_off);
+                if is_powered_off { sim.now() + SECOND } else { 0 }
             }
             Event::Response { link, .. } | Event::Reset(link) => match sim.caller(*link) {
                 Some(Caller::Node { machine, .. }) => self.machines[machine].paused_until,
@@ -324,20 +326,20 @@ impl World {
         }
     }
 
-    /// A node's process, if it is still in this life.
-    fn process(&mut self, machine: usize, life: u64) -> Option<&mut Process> {
-        self.machines[machine].process.as_mut().filter(|process| process.life() == life)
+    /// Returns a node's process, if this incarnation is still running.
+    fn process(&mut self, machine: usize, incarnation: u64) -> Option<&mut Process> {
+        self.machines[machine].process.as_mut().filter(|process| process.incarnation() == incarnation)
     }
 
     fn request(&mut self, link: LinkId, frame: Frame) {
         let sim = Rc::clone(&self.sim);
         let Some(machine) = sim.arrived(link, &frame) else { return };
-        let known = sim.network.borrow_mut().link(link).map(|link| (link.server, link.door));
-        let Some((server, door)) = known else { return };
+        let known = sim.network.borrow_mut().link(link).map(|link| (link.server, link.listener_id));
+        let Some((server, listener_id)) = known else { return };
         let process = self.machines[machine].process.as_mut();
         let process = process.filter(|process| match server {
-            Some((life, _)) => process.life() == life && process.exit.is_none(),
-            None => process.listens(door),
+            Some((incarnation, _)) => process.incarnation() == incarnation && process.exit.is_none(),
+            None => process.listens(listener_id),
         });
         let Some(process) = process else {
             if let Some(link) = sim.network.borrow_mut().link(link) {
@@ -345,32 +347,32 @@ impl World {
             }
             return sim.after(100 * MICRO, Event::Reset(link));
         };
-        sim.say(|| format!("node {} gets {} by connection {link}", machine + 1, frame.api));
-        let id = process.accept(&sim, (link, door), server.map(|(_, id)| id), frame);
-        let life = process.life();
+        sim.log(|| format!("node {} receives {} on connection {link}", machine + 1, frame.api));
+        let id = process.accept(&sim, (link, listener_id), server.map(|(_, id)| id), frame);
+        let incarnation = process.incarnation();
         if let Some(link) = sim.network.borrow_mut().link(link) {
-            link.server = Some((life, id));
+            link.server = Some((incarnation, id));
         }
     }
 
-    /// A response reaches whoever has opened the connection.
+    /// Delivers a response to the initiator of the connection.
     fn response(&mut self, link: LinkId, bytes: Vec<u8>) {
         let sim = Rc::clone(&self.sim);
         let Some(caller) = sim.caller(link) else { return };
-        let Caller::Node { machine, life } = caller else { return sim.receive(link, bytes) };
-        if let Some(process) = self.process(machine, life) {
-            process.peer_answered(&sim, link, &bytes);
+        let Caller::Node { machine, incarnation } = caller else { return sim.receive(link, bytes) };
+        if let Some(process) = self.process(machine, incarnation) {
+            process.on_peer_response(&sim, link, &bytes);
         }
     }
 
-    /// Whoever has opened a connection learns that it is gone.
+    /// Notifies the initiator of a connection that it was reset.
     fn reset(&mut self, link: LinkId) {
         let sim = Rc::clone(&self.sim);
         let Some(caller) = sim.caller(link) else { return };
-        let Caller::Node { machine, life } = caller else { return sim.close(link) };
+        let Caller::Node { machine, incarnation } = caller else { return sim.close(link) };
         let is_refused = sim.network.borrow_mut().link(link).is_some_and(|link| link.is_refused);
         sim.close(link);
-        if let Some(process) = self.process(machine, life) {
+        if let Some(process) = self.process(machine, incarnation) {
             let error = if is_refused { PeerError::Refused } else { PeerError::Unreachable };
             process.peer_closed(&sim, link, error);
         }
@@ -379,51 +381,51 @@ impl World {
     fn hang_up(&mut self, link: LinkId) {
         let Some(link) = self.sim.forget(link) else { return };
         let sim = Rc::clone(&self.sim);
-        if let Some((life, id)) = link.server
-            && let Some(process) = self.process(link.machine, life)
+        if let Some((incarnation, id)) = link.server
+            && let Some(process) = self.process(link.machine, incarnation)
         {
             process.hung_up(&sim, id);
         }
     }
 
-    fn thread(&mut self, index: usize, life: u64, thread: usize) {
+    fn thread(&mut self, index: usize, incarnation: u64, thread: usize) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
         let machine = &mut self.machines[index];
         if machine.paused_until > sim.now() {
-            let event = Event::Thread { machine: index, life, thread };
+            let event = Event::Thread { machine: index, incarnation, thread };
             return sim.after(machine.paused_until - sim.now(), event);
         }
         let wall = machine.wall(&sim);
         machine.disk.set_time(wall);
-        let Some(process) = machine.process.as_mut().filter(|process| process.life() == life) else { return };
+        let Some(process) = machine.process.as_mut().filter(|process| process.incarnation() == incarnation) else { return };
         let now = process.clock(sim.now(), wall);
         process.run(&sim, thread, now);
         if self.machines.len() > 1
             && let Some(process) = &self.machines[index].process
         {
-            let mut history = self.scene.history();
+            let mut history = self.context.history();
             match thread {
                 0 => {
-                    if let Some(committed) = self.inspector.look_at_node(index, process, &sim, &mut history) {
+                    if let Some(committed) = self.checker.check_node(index, process, &sim, &mut history) {
                         self.check_synced(committed, &mut history);
                     }
                 }
-                _ => self.inspector.look_at_partitions(index, process, sim.now(), &mut history),
+                _ => self.checker.check_partitions(index, process, sim.now(), &mut history),
             }
         }
         self.after_disk_work(index);
     }
 
-    fn job(&mut self, index: usize, life: u64, work: Work) {
+    fn job(&mut self, index: usize, incarnation: u64, work: Work) {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
         let machine = &mut self.machines[index];
-        if machine.process.as_ref().is_none_or(|process| process.life() != life) {
+        if machine.process.as_ref().is_none_or(|process| process.incarnation() != incarnation) {
             return;
         }
         if machine.paused_until > sim.now() {
-            return sim.after(machine.paused_until - sim.now(), Event::Job { machine: index, life, work });
+            return sim.after(machine.paused_until - sim.now(), Event::Job { machine: index, incarnation, work });
         }
         machine.disk.set_time(machine.wall(&sim));
         let (thread, message) = match work {
@@ -433,21 +435,21 @@ impl World {
             }
         };
         let delay = sim.range(20 * MICRO, machine.disk_delay);
-        sim.after(delay, Event::Message { machine: index, life, thread, message });
+        sim.after(delay, Event::Message { machine: index, incarnation, thread, message });
         self.after_disk_work(index);
     }
 
-    /// The power may have failed meanwhile, or the process ended.
+    /// Handles a planned crash or a process exit that the preceding work has triggered.
     fn after_disk_work(&mut self, index: usize) {
         let machine = &mut self.machines[index];
-        if let Some(cut) = machine.cut.filter(|cut| machine.disk.operations() >= cut.operation) {
-            return self.crash(index, cut.survival, cut.down);
+        if let Some(planned_crash) = machine.planned_crash.filter(|planned_crash| machine.disk.operations() >= planned_crash.operation) {
+            return self.crash(index, planned_crash.survival, planned_crash.down);
         }
         let exit = machine.process.as_ref().and_then(|process| process.exit.clone());
         match exit {
             None => {}
             Some(Exit::Stopped) => {
-                self.sim.say(|| format!("node {} has stopped cleanly", index + 1));
+                self.sim.log(|| format!("node {} has stopped cleanly", index + 1));
                 self.crash(index, Survival::Everything, 200 * MS);
             }
             Some(Exit::PowerLoss) => {
@@ -455,13 +457,13 @@ impl World {
                 self.crash(index, Survival::Nothing, down);
             }
             Some(Exit::Failed(reason)) => {
-                self.sim.say(|| format!("node {} gives up: {reason}", index + 1));
-                *self.faults.entry("broker gave up").or_default() += 1;
-                // After a failed sync the page cache cannot be trusted: the machine is started anew, too.
+                self.sim.log(|| format!("node {} exits with an error: {reason}", index + 1));
+                *self.faults.entry("fatal broker error").or_default() += 1;
+                // After a failed sync the page cache cannot be trusted, so the machine is rebooted too.
                 let machine = &self.machines[index];
-                let is_disk = self.machines.len() == 1 || machine.has_trouble || machine.disk.has_failed();
+                let is_disk = self.machines.len() == 1 || machine.has_disk_fault || machine.disk.has_failed();
                 if !is_disk && !reason.starts_with("no controller") {
-                    self.scene.history().fail("no broker gives up without a reason", reason);
+                    self.context.history().fail("no fatal error without a disk fault", reason);
                 }
                 let survival = if is_disk { Survival::Nothing } else { Survival::Everything };
                 self.crash(index, survival, SECOND);
@@ -469,25 +471,26 @@ impl World {
         }
     }
 
-    /// The process ends without a word, and the disk keeps what survives. It is started again later.
+    /// Ends a process abruptly and schedules its restart after `down` nanoseconds. `survival` selects the
+    /// unsynced data that the disk keeps.
     pub(crate) fn crash(&mut self, index: usize, survival: Survival, down: u64) {
         let machine = &mut self.machines[index];
-        machine.cut = None;
+        machine.planned_crash = None;
         machine.disk.crash(survival);
-        machine.has_forgotten |= survival != Survival::Everything;
+        machine.has_lost_data |= survival != Survival::Everything;
         let Some(process) = machine.process.take() else { return };
-        let life = process.life();
-        self.sim.say(|| format!("node {} is down, of its unsynced bytes {survival:?} is left", index + 1));
+        let incarnation = process.incarnation();
+        self.sim.log(|| format!("node {} is down; surviving unsynced data: {survival:?}", index + 1));
         drop(process);
-        let tells_clients = survival == Survival::Everything;
-        self.machines[index].is_dark = self.machines.len() > 1 && !tells_clients;
-        let links = self.sim.network.borrow().of_life(index, life);
-        for link in links.into_iter().filter(|_| tells_clients) {
+        let resets_connections = survival == Survival::Everything;
+        self.machines[index].is_powered_off = self.machines.len() > 1 && !resets_connections;
+        let links = self.sim.network.borrow().accepted_by(index, incarnation);
+        for link in links.into_iter().filter(|_| resets_connections) {
             self.sim.after(self.sim.range(50 * MICRO, 5 * MS), Event::Reset(link));
         }
-        let links = self.sim.network.borrow().from_caller(Caller::Node { machine: index, life });
+        let links = self.sim.network.borrow().from_caller(Caller::Node { machine: index, incarnation });
         for link in links {
-            if tells_clients {
+            if resets_connections {
                 self.sim.close(link);
             } else {
                 self.sim.abandon(link);
@@ -500,80 +503,80 @@ impl World {
         let _logs_of = tracing::info_span!("node", id = index + 1).entered();
         let sim = Rc::clone(&self.sim);
         let machine = &mut self.machines[index];
-        machine.is_dark = false;
-        if machine.process.is_some() || machine.duty != Duty::Serving {
+        machine.is_powered_off = false;
+        if machine.process.is_some() || machine.desired_state != DesiredState::Running {
             return;
         }
         self.maybe_remove_replica(index);
         self.maybe_flip(index);
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
-        let was_cut = machine.cut.is_some_and(|cut| machine.disk.operations() >= cut.operation);
+        let has_crashed = machine.planned_crash.is_some_and(|planned_crash| machine.disk.operations() >= planned_crash.operation);
         match started {
             Ok(()) => {
-                sim.say(|| format!("node {} starts, life {}", index + 1, machine.lives));
+                sim.log(|| format!("node {} starts, incarnation {}", index + 1, machine.incarnations));
                 self.after_disk_work(index);
             }
             Err(reason) => {
-                sim.say(|| format!("node {} does not start: {reason}", index + 1));
-                let has_excuse = was_cut || machine.has_trouble || machine.disk.has_failed();
+                sim.log(|| format!("node {} fails to start: {reason}", index + 1));
+                let is_expected = has_crashed || machine.has_disk_fault || machine.disk.has_failed();
                 machine.process = None;
-                let survival = machine.cut.take().map_or(Survival::Everything, |cut| cut.survival);
+                let survival = machine.planned_crash.take().map_or(Survival::Everything, |planned_crash| planned_crash.survival);
                 machine.disk.crash(survival);
-                machine.has_forgotten |= survival != Survival::Everything;
-                if has_excuse {
+                machine.has_lost_data |= survival != Survival::Everything;
+                if is_expected {
                     sim.after(SECOND, Event::Start(index));
                 } else {
-                    self.scene.history().fail("a broker starts on what is left of its disk", reason);
+                    self.context.history().fail("a broker restarts after a crash", reason);
                 }
             }
         }
     }
 
-    fn relieve(&mut self, relief: Relief) {
-        self.sim.say(|| format!("over: {relief:?}"));
-        match relief {
-            Relief::Room(index) => {
+    fn end_fault(&mut self, fault_end: FaultEnd) {
+        self.sim.log(|| format!("fault ends: {fault_end:?}"));
+        match fault_end {
+            FaultEnd::DiskFull(index) => {
                 let machine = &mut self.machines[index];
                 machine.disk.set_capacity(u64::MAX);
-                machine.has_trouble = machine.disk.has_faults();
+                machine.has_disk_fault = machine.disk.has_faults();
             }
-            Relief::Speed(index) => self.machines[index].disk_delay = 2 * MS,
-            Relief::Calm => self.sim.network.borrow_mut().weather = Weather::Calm,
+            FaultEnd::SlowDisk(index) => self.machines[index].disk_delay = 2 * MS,
+            FaultEnd::Normal => self.sim.network.borrow_mut().conditions = NetworkConditions::Normal,
         }
     }
 
-    /// Nothing goes wrong from here on, and what is wrong is put right.
+    /// Ends all current faults and stops injecting new ones.
     fn heal(&mut self) {
-        self.disasters.clear();
-        self.relieve(Relief::Calm);
-        self.sim.network.borrow_mut().mend();
+        self.fault_kinds.clear();
+        self.end_fault(FaultEnd::Normal);
+        self.sim.network.borrow_mut().heal();
         for index in 0..self.machines.len() {
             self.machines[index].disk.lift_faults();
-            self.relieve(Relief::Room(index));
-            self.relieve(Relief::Speed(index));
+            self.end_fault(FaultEnd::DiskFull(index));
+            self.end_fault(FaultEnd::SlowDisk(index));
             let machine = &mut self.machines[index];
-            machine.cut = None;
+            machine.planned_crash = None;
             machine.paused_until = 0;
             if let Some(process) = &mut machine.process {
-                process.falls_with = None;
+                process.power_loss_after = None;
             }
         }
     }
 }
 
-/// What clients know of a lost answer.
-impl std::fmt::Display for Lost {
+/// Formats the reason for the trace.
+impl std::fmt::Display for RequestError {
     fn fmt(&self, formatter: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         formatter.write_str(match self {
-            Self::TimedOut => "no answer in time",
+            Self::TimedOut => "timed out",
             Self::Disconnected => "disconnected",
         })
     }
 }
 
 impl History {
-    /// Whether nothing is wrong so far.
+    /// Returns `true` if no invariant has been violated so far.
     #[must_use]
     pub const fn is_clean(&self) -> bool {
         self.violation.is_none()

@@ -1,5 +1,5 @@
-//! One broker of either kind, started through `compat/lib/broker`: nearly as the compatibility suites start it, but with as
-//! many shards as it chooses.
+//! A single broker of either kind. It is started as in the compatibility suites, but with its default number
+//! of shards.
 
 use std::fmt;
 use std::fs;
@@ -9,20 +9,20 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 use clap::ValueEnum;
 
-/// Which broker.
+/// A broker implementation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, ValueEnum)]
 pub enum Kind {
-    /// This project's.
+    /// Ottla.
     Ottla,
-    /// The real Apache Kafka.
+    /// Apache Kafka.
     Kafka,
-    /// ActiveMQ Artemis, which runs beside them where messages are sent one at a time.
+    /// ActiveMQ Artemis. It takes part only in the cases that send one message at a time.
     #[value(skip)]
     Artemis,
 }
 
 impl Kind {
-    /// The broker of this name, as `Display` writes it.
+    /// Parses the name that `Display` writes.
     pub fn named(name: &str) -> Option<Self> {
         [Self::Ottla, Self::Kafka, Self::Artemis].into_iter().find(|kind| kind.to_string() == name)
     }
@@ -41,28 +41,28 @@ impl fmt::Display for Kind {
 /// A running broker; dropping it stops it and deletes its data.
 pub struct Broker {
     kind: Kind,
-    folder: PathBuf,
+    dir: PathBuf,
     port: u16,
-    settings: Vec<String>,
-    /// Its process.
+    configs: Vec<String>,
+    /// The process id.
     pub pid: u32,
-    /// Where clients connect.
+    /// The address of the client listener.
     pub address: String,
-    /// From the start of the process to the first answered Metadata, seconds.
+    /// Seconds from process start to the first Metadata response.
     pub ready_seconds: f64,
 }
 
 impl Broker {
-    /// Starts on a fresh folder.
-    pub fn start(kind: Kind, folder: &Path, port: u16, settings: &[&str]) -> anyhow::Result<Self> {
-        if folder.exists() {
-            fs::remove_dir_all(folder)?;
+    /// Starts a broker on an empty directory.
+    pub fn start(kind: Kind, dir: &Path, port: u16, configs: &[&str]) -> anyhow::Result<Self> {
+        if dir.exists() {
+            fs::remove_dir_all(dir)?;
         }
         let mut broker = Self {
             kind,
-            folder: folder.to_owned(),
+            dir: dir.to_owned(),
             port,
-            settings: settings.iter().map(|setting| (*setting).to_owned()).collect(),
+            configs: configs.iter().map(|config| (*config).to_owned()).collect(),
             pid: 0,
             address: String::new(),
             ready_seconds: 0.0,
@@ -73,28 +73,28 @@ impl Broker {
 
     fn launch(&mut self) -> anyhow::Result<()> {
         let port = self.port.to_string();
-        let (kind, folder) = (self.kind.to_string(), self.folder.to_string_lossy().into_owned());
-        let mut arguments = vec!["start", &kind, &folder, &port];
-        arguments.extend(self.settings.iter().map(String::as_str));
-        let said = adapter(&arguments)?;
-        for pair in said.split_whitespace() {
-            match pair.split_once('=').with_context(|| format!("`{said}` from the broker's start"))? {
+        let (kind, dir) = (self.kind.to_string(), self.dir.to_string_lossy().into_owned());
+        let mut arguments = vec!["start", &kind, &dir, &port];
+        arguments.extend(self.configs.iter().map(String::as_str));
+        let printed = adapter(&arguments)?;
+        for pair in printed.split_whitespace() {
+            match pair.split_once('=').with_context(|| format!("unexpected output `{printed}`"))? {
                 ("pid", pid) => self.pid = pid.parse()?,
                 ("address", address) => self.address = address.to_owned(),
                 ("ready_s", seconds) => self.ready_seconds = seconds.parse()?,
                 _ => {}
             }
         }
-        ensure!(self.pid != 0, "`{said}` names no process");
+        ensure!(self.pid != 0, "no process id in `{printed}`");
         Ok(())
     }
 
-    /// Which broker it is.
+    /// Returns the broker's implementation.
     pub const fn kind(&self) -> Kind {
         self.kind
     }
 
-    /// Gives a topic a config, by `ottla topic alter`.
+    /// Sets a topic config with `ottla topic alter`.
     pub fn set_topic_config(&self, topic: &str, config: &str) -> anyhow::Result<()> {
         let built = || crate::root().join("target/release/ottla").into_os_string();
         let program = std::env::var_os("OTTLA_BIN").unwrap_or_else(built);
@@ -104,33 +104,33 @@ impl Broker {
         Ok(())
     }
 
-    /// Clean stop and start; seconds that the stop took.
+    /// Stops the broker cleanly and starts it again. Returns the duration of the stop in seconds.
     pub fn restart(&mut self) -> anyhow::Result<f64> {
-        let said = adapter(&["stop", &self.folder.to_string_lossy()])?;
+        let printed = adapter(&["stop", &self.dir.to_string_lossy()])?;
         self.launch()?;
-        said.trim()
+        printed.trim()
             .strip_prefix("seconds=")
             .and_then(|seconds| seconds.parse().ok())
-            .context("no time of the stop")
+            .context("no duration in the output of stop")
     }
 
-    /// SIGKILL and start.
+    /// Kills the broker with SIGKILL and starts it again.
     pub fn restart_after_kill(&mut self) -> anyhow::Result<()> {
-        adapter(&["kill", &self.folder.to_string_lossy()])?;
+        adapter(&["kill", &self.dir.to_string_lossy()])?;
         self.launch()
     }
 
-    /// Memory in RAM now, MB of 1,000,000 bytes.
+    /// Returns the resident set size in MB (1,000,000 bytes).
     pub fn rss_mb(&self) -> anyhow::Result<f64> {
         self.memory("VmRSS:")
     }
 
-    /// The most memory in RAM that the process ever had, MB.
+    /// Returns the peak resident set size in MB.
     pub fn rss_peak_mb(&self) -> anyhow::Result<f64> {
         self.memory("VmHWM:")
     }
 
-    /// Files, sockets and the like that the process has open.
+    /// Returns the number of open file descriptors.
     pub fn open_files(&self) -> anyhow::Result<f64> {
         Ok(fs::read_dir(format!("/proc/{}/fd", self.pid))?.count() as f64)
     }
@@ -142,7 +142,7 @@ impl Broker {
         Ok(kib * 1024.0 / 1e6)
     }
 
-    /// User and system time that the process has used, seconds.
+    /// Returns the user and system CPU time in seconds.
     pub fn cpu_seconds(&self) -> anyhow::Result<f64> {
         let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid))?;
         let (_, fields) = stat.rsplit_once(')').context("no fields in the stat")?;
@@ -154,9 +154,9 @@ impl Broker {
 
 impl Drop for Broker {
     fn drop(&mut self) {
-        // A broker that does not stop, or files that stay, must not hide the result.
-        let _ = adapter(&["stop", &self.folder.to_string_lossy()]);
-        let _ = fs::remove_dir_all(&self.folder);
+        // A failed cleanup must not hide the result.
+        let _ = adapter(&["stop", &self.dir.to_string_lossy()]);
+        let _ = fs::remove_dir_all(&self.dir);
     }
 }
 

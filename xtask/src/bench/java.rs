@@ -1,4 +1,4 @@
-//! The suites of Kafka's own Java tools.
+//! The suites that use Kafka's own Java tools.
 
 use std::process::Command;
 
@@ -12,7 +12,7 @@ const LATENCY: &str = "org.apache.kafka.tools.EndToEndLatency";
 const PRODUCER: &str = "org.apache.kafka.tools.ProducerPerformance";
 const CONSUMER: &str = "org.apache.kafka.tools.ConsumerPerformance";
 
-/// Runs a tool of the real Kafka; what it printed.
+/// Runs one of Kafka's tools and returns its stdout.
 fn tool(main: &str, broker: &Broker, arguments: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(crate::root().join("compat/kafka/run"))
         .arg(main)
@@ -20,26 +20,26 @@ fn tool(main: &str, broker: &Broker, arguments: &[&str]) -> anyhow::Result<Strin
         .args(arguments)
         .env("KAFKA_HEAP_OPTS", "-Xmx1g")
         .output()?;
-    let said = String::from_utf8_lossy(&output.stdout).into_owned();
-    ensure!(output.status.success(), "{main}: {said}{}", String::from_utf8_lossy(&output.stderr));
-    Ok(said)
+    let printed = String::from_utf8_lossy(&output.stdout).into_owned();
+    ensure!(output.status.success(), "{main}: {printed}{}", String::from_utf8_lossy(&output.stderr));
+    Ok(printed)
 }
 
-/// The numbers in a text.
+/// Extracts all numbers from a text.
 fn numbers(text: &str) -> Vec<f64> {
     let is_part = |letter: char| letter.is_ascii_digit() || letter == '.';
     text.split(|letter| !is_part(letter)).filter_map(|word| word.trim_matches('.').parse().ok()).collect()
 }
 
-/// EndToEndLatency: one record at a time, from the producer to the consumer.
+/// Runs EndToEndLatency: one record at a time, from the producer to the consumer.
 pub fn latency(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker(kind)?;
     let count = bench.scaled(5_000).max(1_000).to_string();
     for acks in ["1", "all"] {
         let name = format!("100 B, acks {acks}");
-        for turn in 0..=bench.options.repetitions {
-            let topic = format!("latency-{acks}-{turn}");
-            let said = tool(
+        for round in 0..=bench.options.repetitions {
+            let topic = format!("latency-{acks}-{round}");
+            let printed = tool(
                 LATENCY,
                 &broker,
                 &[
@@ -53,12 +53,12 @@ pub fn latency(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::
                     "100",
                 ],
             )?;
-            let average = said.lines().find_map(|line| line.strip_prefix("Avg latency: "));
-            let shares = said.lines().find_map(|line| line.strip_prefix("Percentiles: "));
+            let average = printed.lines().find_map(|line| line.strip_prefix("Avg latency: "));
+            let percentiles = printed.lines().find_map(|line| line.strip_prefix("Percentiles: "));
             let average = *numbers(average.context("no average")?).first().context("no average")?;
             // "50th = 1, 99th = 2, 99.9th = 3"
-            let shares = numbers(shares.context("no percentiles")?);
-            if let ([_, p50, _, p99, _, p999], true) = (&shares[..], turn > 0) {
+            let percentiles = numbers(percentiles.context("no percentiles")?);
+            if let ([_, p50, _, p99, _, p999], true) = (&percentiles[..], round > 0) {
                 let figures = [("mean_ms", average), ("p50_ms", *p50), ("p99_ms", *p99), ("p999_ms", *p999)];
                 results.add("latency", &name, kind, &figures);
             }
@@ -67,22 +67,22 @@ pub fn latency(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::
     Ok(())
 }
 
-/// ProducerPerformance with its usual batch sizes, then ConsumerPerformance on what it wrote.
+/// Runs ProducerPerformance with common batch sizes, then ConsumerPerformance on the same data.
 pub fn perf(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker(kind)?;
-    let mut made = 0;
-    // The tools are new processes each time: only the broker must be warm, and is after the first.
+    let mut topic_count = 0;
+    // The tools are new processes each time, so only the broker needs a warm-up, and one run is enough.
     let mut is_warm = false;
     for (count, size) in [(1_500_000, 100), (400_000, 1024)] {
         let count = bench.scaled(count);
         for (batch, acks) in [(16_384, "1"), (16_384, "all"), (65_536, "1"), (65_536, "all")] {
             let name = format!("{size} B records, {} KiB batches, acks {acks}", batch / 1024);
-            if !bench.is_wanted(&name) {
+            if !bench.is_selected(&name) {
                 continue;
             }
             for _ in u32::from(is_warm)..=bench.options.repetitions {
-                made += 1;
-                let topic = format!("perf-{made}");
+                topic_count += 1;
+                let topic = format!("perf-{topic_count}");
                 create(bench, &broker, &topic)?;
                 let produced = produce(&broker, &topic, [count, size, batch], acks)?;
                 let consumed = consume(&broker, &topic, count, size)?;
@@ -113,7 +113,7 @@ fn produce(
     let before = broker.cpu_seconds()?;
     let [records, bytes] = [count.to_string(), size.to_string()];
     let [acks, batch] = [format!("acks={acks}"), format!("batch.size={batch}")];
-    let said = tool(
+    let printed = tool(
         PRODUCER,
         broker,
         &[
@@ -134,9 +134,9 @@ fn produce(
     let cpu = broker.cpu_seconds()? - before;
     // "N records sent, N records/sec (N MB/sec), N ms avg latency, N ms max latency, N ms 50th, …, N ms 99th, …"
     let last =
-        said.lines().rfind(|line| line.contains("99th")).context("no summary of ProducerPerformance")?;
+        printed.lines().rfind(|line| line.contains("99th")).context("no summary of ProducerPerformance")?;
     let found = numbers(last);
-    ensure!(found.len() >= 13, "`{last}` is not what ProducerPerformance prints");
+    ensure!(found.len() >= 13, "unexpected output of ProducerPerformance: `{last}`");
     let gb = (count * size) as f64 / 1e9;
     Ok([
         ("cpu_s_per_gb", cpu / gb),
@@ -149,12 +149,12 @@ fn produce(
 fn consume(broker: &Broker, topic: &str, count: u64, size: u64) -> anyhow::Result<Figures> {
     let before = broker.cpu_seconds()?;
     let records = count.to_string();
-    let said = tool(CONSUMER, broker, &["--topic", topic, "--num-records", &records, "--timeout", "30000"])?;
+    let printed = tool(CONSUMER, broker, &["--topic", topic, "--num-records", &records, "--timeout", "30000"])?;
     let cpu = broker.cpu_seconds()? - before;
     let last =
-        said.lines().rfind(|line| line.starts_with("20")).context("no summary of ConsumerPerformance")?;
+        printed.lines().rfind(|line| line.starts_with("20")).context("no summary of ConsumerPerformance")?;
     let fields: Vec<f64> = last.split(", ").skip(2).filter_map(|field| field.trim().parse().ok()).collect();
-    ensure!(fields.len() == 8, "`{last}` is not what ConsumerPerformance prints");
+    ensure!(fields.len() == 8, "unexpected output of ConsumerPerformance: `{last}`");
     let gb = (count * size) as f64 / 1e9;
     Ok([
         ("cpu_s_per_gb", cpu / gb),

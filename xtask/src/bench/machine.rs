@@ -1,4 +1,4 @@
-//! The machine: what it is, and what it can do without a broker.
+//! The machine's description, and its limits without a broker.
 
 use std::fs;
 use std::process::Command;
@@ -6,17 +6,18 @@ use std::process::Command;
 use super::Bench;
 use super::results::Results;
 
-/// What a broker must at least do for a case: take requests, check their bytes and write them, answer with bytes of a file.
+/// The minimum work for a case: receive requests, checksum and write their bytes, and respond with bytes from
+/// a file.
 struct Exchange {
     suite: &'static str,
-    /// Beginning of the cases' names.
+    /// Prefix of the names of the cases that it applies to.
     case: &'static str,
     connections: &'static str,
     depth: &'static str,
     requests: u64,
     request_bytes: &'static str,
     is_written: bool,
-    answer_bytes: &'static str,
+    response_bytes: &'static str,
 }
 
 const fn exchange(
@@ -24,9 +25,9 @@ const fn exchange(
     [connections, depth]: [&'static str; 2],
     requests: u64,
     (request_bytes, is_written): (&'static str, bool),
-    answer_bytes: &'static str,
+    response_bytes: &'static str,
 ) -> Exchange {
-    Exchange { suite, case, connections, depth, requests, request_bytes, is_written, answer_bytes }
+    Exchange { suite, case, connections, depth, requests, request_bytes, is_written, response_bytes }
 }
 
 /// The shapes of the wire suites' cases.
@@ -39,27 +40,27 @@ const EXCHANGES: [Exchange; 7] = [
     exchange(("requests", "one record"), ["10", "1"], 100_000, ("215", true), "0"),
     exchange(("requests", "ApiVersions"), ["10", "1"], 100_000, ("30", false), "0"),
 ];
-/// Answers come from a file of this size: larger than any cache.
-const ANSWERS_BYTES: u64 = 1 << 30;
+/// Size of the file that responses are read from. It is larger than any CPU cache.
+const RESPONSE_FILE_BYTES: u64 = 1 << 30;
 
-/// Measures the limit of a case, if it has one: its bytes moved by one thread that does nothing else. To be called directly before the
-/// broker's turn: the speed of a rented machine changes by the minute, and only what was measured together can be compared.
+/// Measures the limit of a case, if it has one: one thread that only moves the case's bytes. Call it right
+/// before the broker's run, because the speed of a cloud machine changes by the minute.
 pub fn limit(bench: &Bench<'_>, results: &mut Results, suite: &str, case: &str) -> anyhow::Result<()> {
     let Some(limit) = EXCHANGES.iter().find(|limit| limit.suite == suite && case.starts_with(limit.case))
     else {
         return Ok(());
     };
-    let file = bench.folder.join("limit");
-    if !limit.is_written && fs::metadata(&file).map_or(0, |file| file.len()) < ANSWERS_BYTES {
-        fs::write(&file, vec![1; ANSWERS_BYTES as usize])?;
+    let file = bench.dir.join("limit");
+    if !limit.is_written && fs::metadata(&file).map_or(0, |file| file.len()) < RESPONSE_FILE_BYTES {
+        fs::write(&file, vec![1; RESPONSE_FILE_BYTES as usize])?;
     }
     let (path, requests) = (file.to_string_lossy(), bench.scaled(limit.requests).to_string());
     let written = if limit.is_written { "1" } else { "0" };
-    let said = bench.load(
+    let printed = bench.load(
         &[
             &["exchange", "--file", &path, "--connections", limit.connections, "--depth", limit.depth][..],
             &["--requests", &requests, "--request-bytes", limit.request_bytes, "--written", written],
-            &["--answer-bytes", limit.answer_bytes],
+            &["--response-bytes", limit.response_bytes],
         ]
         .concat(),
     )?;
@@ -67,21 +68,22 @@ pub fn limit(bench: &Bench<'_>, results: &mut Results, suite: &str, case: &str) 
         fs::remove_file(&file)?;
     }
     let metric = if suite == "requests" { "cpu_s_per_million" } else { "cpu_s_per_gb" };
-    results.limit(&format!("{suite}: {case}"), metric, &said);
+    results.limit(&format!("{suite}: {case}"), metric, &printed);
     Ok(())
 }
 
-/// Memory that a case and its limit fill with files, in bytes.
-const TOUCHED: usize = 3 << 30;
+/// Page cache that a case and its limit fill, in bytes.
+const TOUCHED_BYTES: usize = 3 << 30;
 const PAGE: usize = 4096;
 
-/// Uses as much memory as a case will, and gives it back. A virtual machine may have handed what was free back to its host, and whoever
-/// writes to it first pays for getting it again: five times what writing costs. A server's page cache is never free.
+/// Touches and frees as much memory as a case will use. A virtual machine may have returned free memory to
+/// its host, and the first write to it then costs five times as much. A real server's page cache is never
+/// free.
 pub fn touch_memory() {
     std::thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
-                let mut memory = vec![0_u8; TOUCHED / 2];
+                let mut memory = vec![0_u8; TOUCHED_BYTES / 2];
                 memory.iter_mut().step_by(PAGE).for_each(|byte| *byte = 1);
                 std::hint::black_box(&memory);
             });
@@ -89,7 +91,7 @@ pub fn touch_memory() {
     });
 }
 
-/// The machine and the programs in (name, value) pairs; what cannot be found out is left out.
+/// Describes the machine and the programs as name-value pairs. Unavailable values are omitted.
 pub fn description() -> Vec<(&'static str, String)> {
     let mut found = Vec::new();
     let mut add = |name, value: Option<String>| {
@@ -99,23 +101,23 @@ pub fn description() -> Vec<(&'static str, String)> {
     };
     let cpuinfo = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
     let model = cpuinfo.lines().find_map(|line| line.strip_prefix("model name")?.split_once(": "));
-    add("processor", model.map(|(_, name)| name.to_owned()));
+    add("CPU", model.map(|(_, name)| name.to_owned()));
     add("cores", Some(cpuinfo.lines().filter(|line| line.starts_with("processor")).count().to_string()));
     let meminfo = fs::read_to_string("/proc/meminfo").unwrap_or_default();
     let memory = meminfo.lines().find_map(|line| line.strip_prefix("MemTotal:"));
     add("memory", memory.map(|size| size.trim().to_owned()));
-    add("kernel", said("uname", &["-sr"]));
+    add("kernel", stdout_of("uname", &["-sr"]));
     add("load before", fs::read_to_string("/proc/loadavg").ok().map(|load| load.trim().to_owned()));
-    add("file system", said("df", &["--output=fstype,size,avail", "."]).map(|text| text.replace('\n', " ")));
-    add("rustc", said("rustc", &["--version"]));
-    add("java", said("java", &["--version"]).and_then(|text| text.lines().next().map(str::to_owned)));
-    add("commit", said("git", &["rev-parse", "--short", "HEAD"]));
+    add("file system", stdout_of("df", &["--output=fstype,size,avail", "."]).map(|text| text.replace('\n', " ")));
+    add("rustc", stdout_of("rustc", &["--version"]));
+    add("java", stdout_of("java", &["--version"]).and_then(|text| text.lines().next().map(str::to_owned)));
+    add("commit", stdout_of("git", &["rev-parse", "--short", "HEAD"]));
     add("kafka", Some("4.3.1, its own JVM options: -Xmx1g -Xms1g, G1".to_owned()));
     found
 }
 
-/// What a program prints.
-pub fn said(program: &str, arguments: &[&str]) -> Option<String> {
+/// Runs a program and returns its stdout, or `None` if it fails.
+pub fn stdout_of(program: &str, arguments: &[&str]) -> Option<String> {
     let output = Command::new(program).args(arguments).current_dir(crate::root()).output().ok()?;
     output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
 }

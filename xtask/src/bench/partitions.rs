@@ -1,4 +1,4 @@
-//! Many partitions: how long until all are there, what they cost in memory, how long a restart takes.
+//! The suite with many partitions: creation time, memory and restart time.
 
 use anyhow::Context;
 use serde_json::Value;
@@ -7,13 +7,13 @@ use super::Bench;
 use super::broker::{Broker, Kind};
 use super::results::Results;
 
-/// A request creates no more partitions than 10,000, in Kafka as well.
-const OF_ONE_TOPIC_MAX: u64 = 5_000;
+/// Maximum number of partitions per topic. One request can create at most 10,000, as in Kafka.
+const PARTITIONS_PER_TOPIC_MAX: u64 = 5_000;
 
-/// 1,000, 5,000 and 20,000 partitions, each on a fresh broker.
+/// Measures 1,000, 5,000 and 20,000 partitions, each on a fresh broker.
 pub fn run(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     for count in [1_000, 5_000, 20_000] {
-        let many = Many { bench, count: bench.scaled(count) };
+        let many = Partitions { bench, count: bench.scaled(count) };
         let name = format!("{} partitions", many.count);
         for _ in 0..repetitions(bench, kind, count) {
             let mut broker = bench.broker(kind)?;
@@ -46,8 +46,8 @@ pub fn run(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Resu
     Ok(())
 }
 
-/// The real Kafka takes five minutes for each turn with 5,000 partitions: there one is enough to tell seconds from minutes, and with
-/// 20,000 there is none.
+/// Returns the number of rounds. Kafka needs five minutes per round with 5,000 partitions, so it gets one
+/// round there and none with 20,000.
 fn repetitions(bench: &Bench<'_>, kind: Kind, count: u64) -> u32 {
     match (kind, count) {
         (Kind::Kafka, 20_000..) => 0,
@@ -56,22 +56,23 @@ fn repetitions(bench: &Bench<'_>, kind: Kind, count: u64) -> u32 {
     }
 }
 
-/// So many partitions, in as many topics as it takes.
-struct Many<'a> {
+/// `count` partitions, spread over as many topics as necessary.
+struct Partitions<'a> {
     bench: &'a Bench<'a>,
     count: u64,
 }
 
-impl Many<'_> {
-    /// Creates the topics, or waits until every partition takes a record; seconds.
+impl Partitions<'_> {
+    /// Runs the load generator's `create` or `writable` for every topic. Returns the seconds until all
+    /// partitions accepted a record.
     fn all(&self, command: &str, broker: &Broker) -> anyhow::Result<f64> {
         let mut seconds = 0.0;
-        for first in (0..self.count).step_by(OF_ONE_TOPIC_MAX as usize) {
-            let partitions = OF_ONE_TOPIC_MAX.min(self.count - first).to_string();
+        for first in (0..self.count).step_by(PARTITIONS_PER_TOPIC_MAX as usize) {
+            let partitions = PARTITIONS_PER_TOPIC_MAX.min(self.count - first).to_string();
             let topic = format!("many-{first}");
             let arguments = ["--broker", &broker.address, "--topic", &topic, "--partitions", &partitions];
-            let said: Value = self.bench.load(&[&[command], &arguments[..]].concat())?;
-            seconds += said["writable_s"].as_f64().with_context(|| format!("no writable_s in {said}"))?;
+            let printed: Value = self.bench.load(&[&[command], &arguments[..]].concat())?;
+            seconds += printed["writable_s"].as_f64().with_context(|| format!("no writable_s in {printed}"))?;
         }
         Ok(seconds)
     }

@@ -1,4 +1,4 @@
-//! The figures of a run: medians, how many times better Ottla is, the limit and the goal beside them.
+//! The results of a run, and its report: medians, Ottla's ratio to Kafka, limits and goals.
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
@@ -11,10 +11,10 @@ use serde_json::{Value, json};
 use super::broker::Kind;
 use super::machine;
 
-/// The metric that a suite is judged by comes first; larger is better only for these.
+/// The metrics for which a larger value is better. A case's first metric is its main one.
 const LARGER_IS_BETTER: [&str; 4] = ["mb_per_s", "requests_per_s", "records_per_s", "messages_per_s"];
 
-/// (suite, start of the case's name, metric, goal): what this project wants to reach.
+/// The project's goals: suite, prefix of the case name, metric and target value.
 const GOALS: [(&str, &str, &str, f64); 15] = [
     ("start", "fresh", "ready_ms", 25.0),
     ("start", "restart", "ready_ms", 20.0),
@@ -35,11 +35,11 @@ const GOALS: [(&str, &str, &str, f64); 15] = [
 
 #[derive(Default)]
 struct Case {
-    /// Metrics in the order in which they were measured, each with its values by kind.
+    /// The metrics in the order of measurement, each with its values per broker.
     metrics: Vec<(String, BTreeMap<Kind, Vec<f64>>)>,
 }
 
-/// All figures of a run, in the order in which they came.
+/// All figures of a run, in the order of measurement.
 #[derive(Default)]
 pub struct Results {
     cases: Vec<((String, String), Case)>,
@@ -47,10 +47,10 @@ pub struct Results {
 }
 
 impl Results {
-    /// What today's run of this name has measured.
+    /// Loads today's run of this name.
     pub fn of_today(name: &str) -> anyhow::Result<Self> {
         let path = path_of_today(name).with_extension("json");
-        let text = fs::read(&path).with_context(|| format!("no run to go on with: {}", path.display()))?;
+        let text = fs::read(&path).with_context(|| format!("no run to resume: {}", path.display()))?;
         let run: Value = serde_json::from_slice(&text)?;
         let mut results = Self { limits: serde_json::from_value(run["limits"].clone())?, ..Self::default() };
         for case in run["cases"].as_array().into_iter().flatten() {
@@ -63,13 +63,13 @@ impl Results {
         Ok(results)
     }
 
-    /// Drops what was measured of these suites.
+    /// Removes the results of these suites.
     pub fn forget(&mut self, suites: &[String]) {
         self.cases.retain(|((suite, _), _)| !suites.contains(suite));
         self.limits.retain(|name, _| !suites.iter().any(|suite| name.starts_with(&format!("{suite}: "))));
     }
 
-    /// Adds one run's figures of a case, and prints them.
+    /// Adds and prints the figures of one round of a case.
     pub fn add(&mut self, suite: &str, name: &str, kind: Kind, figures: &[(&str, f64)]) {
         let shown: Vec<String> =
             figures.iter().map(|(metric, value)| format!("{metric} {}", short(*value))).collect();
@@ -93,30 +93,30 @@ impl Results {
         }
     }
 
-    /// Adds what the load generator said, these metrics of it.
-    pub fn measured(&mut self, suite: &str, name: &str, kind: Kind, said: &Value, metrics: &[&str]) {
+    /// Adds the listed metrics from the load generator's output.
+    pub fn measured(&mut self, suite: &str, name: &str, kind: Kind, printed: &Value, metrics: &[&str]) {
         let figures: Vec<(&str, f64)> =
-            metrics.iter().filter_map(|metric| Some((*metric, said[*metric].as_f64()?))).collect();
+            metrics.iter().filter_map(|metric| Some((*metric, printed[*metric].as_f64()?))).collect();
         self.add(suite, name, kind, &figures);
     }
 
     /// Adds one measured limit.
-    pub fn limit(&mut self, name: &str, metric: &str, said: &Value) {
-        println!("{name}: {said}");
-        if let Some(value) = said[metric].as_f64() {
+    pub fn limit(&mut self, name: &str, metric: &str, printed: &Value) {
+        println!("{name}: {printed}");
+        if let Some(value) = printed[metric].as_f64() {
             self.limits.entry(name.to_owned()).or_default().push(value);
         }
     }
 
-    /// Prints the table and writes it, and every single figure, to bench/runs/.
+    /// Prints the report, and saves it and all raw values in `bench/.cache/runs/`.
     pub fn write(&self, name: &str, repetitions: u32, scale: f64) -> anyhow::Result<()> {
         let date = today();
         let machine = machine::description();
         let mut text = format!("# {date}: {name}\n\nMedians of {repetitions}");
         if (scale - 1.0).abs() > f64::EPSILON {
-            let _ = write!(text, "; only {scale} of the usual size, so a first look and no result");
+            let _ = write!(text, "; only {scale} of the usual size, so not comparable with full runs");
         }
-        text.push_str(". One broker at a time.\n\n");
+        text.push_str(".\n\n");
         for (what, value) in &machine {
             let _ = writeln!(text, "* {what}: {value}");
         }
@@ -135,21 +135,22 @@ impl Results {
     }
 
     fn limits_table(&self) -> String {
-        let mut text = "\n## What the machine can do without a broker\n\n| limit | |\n|---|---|\n".to_owned();
+        let mut text = "\n## Limits of the machine without a broker\n\n| limit | |\n|---|---|\n".to_owned();
         for (name, values) in &self.limits {
             let unit = match name.as_str() {
                 "sequential writes, synced" => "MB/s",
                 "fdatasync of 1 KiB" => "ms (p50)",
                 name if name.starts_with("durability") => "MB/s",
-                name if name.starts_with("requests") => "CPU-s a million",
-                _ => "CPU-s a GB",
+                name if name.starts_with("requests") => "CPU-s per million",
+                _ => "CPU-s per GB",
             };
             let _ = writeln!(text, "| {name} | {} {unit} |", short(median(values)));
         }
         text
     }
 
-    /// One table a suite: each metric of each case with both brokers, how many times better Ottla is, limit and goal.
+    /// Formats one table per suite: each metric of each case for both brokers, with the ratio, limit and
+    /// goal.
     fn tables(&self) -> String {
         let (mut text, mut last) = (String::new(), "");
         for ((suite, name), case) in &self.cases {
@@ -210,31 +211,31 @@ impl Results {
 }
 
 fn today() -> String {
-    machine::said("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default()
+    machine::stdout_of("date", &["-u", "+%Y-%m-%d"]).unwrap_or_default()
 }
 
 fn path_of_today(name: &str) -> PathBuf {
-    crate::root().join("bench/runs").join(format!("{}-{name}", today()))
+    crate::root().join("bench/.cache/runs").join(format!("{}-{name}", today()))
 }
 
 fn goal_of(suite: &str, name: &str, metric: &str) -> Option<f64> {
     let matches =
         |of: &str, start: &str, which: &str| of == suite && name.starts_with(start) && which == metric;
     if name.ends_with("synced") {
-        // The goals are about what Apache Kafka does, too.
+        // The goals apply only where Apache Kafka gives the same guarantee.
         return None;
     }
     GOALS.iter().find(|(of, start, which, _)| matches(of, start, which)).map(|(_, _, _, goal)| *goal)
 }
 
-/// How many times better Ottla is: above 1 is better, whichever way the metric counts.
+/// Returns the factor by which Ottla is better. Above 1 is better, for costs and rates alike.
 fn times_better(metric: &str, ottla: Option<f64>, kafka: Option<f64>) -> Option<f64> {
     let (ottla, kafka) = (ottla?, kafka?);
     let (better, worse) = if LARGER_IS_BETTER.contains(&metric) { (kafka, ottla) } else { (ottla, kafka) };
     (better > 0.0).then(|| worse / better)
 }
 
-/// The middle value, or the mean of the two middle ones.
+/// Returns the middle value, or the mean of the two middle values.
 fn median(values: &[f64]) -> f64 {
     let mut sorted = values.to_vec();
     sorted.sort_by(f64::total_cmp);
@@ -245,7 +246,7 @@ fn median(values: &[f64]) -> f64 {
     }
 }
 
-/// About three digits.
+/// Formats a value with about three significant digits.
 fn short(value: f64) -> String {
     match value.abs() {
         size if size >= 100.0 => format!("{value:.0}"),
@@ -260,13 +261,13 @@ mod tests {
     use super::{goal_of, median, short, times_better};
 
     #[test]
-    fn the_median_is_the_middle_value() {
+    fn median_is_middle_value() {
         assert_eq!(median(&[3.0, 1.0, 2.0]), 2.0);
         assert_eq!(median(&[4.0, 1.0, 2.0, 3.0]), 2.5);
     }
 
     #[test]
-    fn better_counts_the_right_way_for_costs_and_for_rates() {
+    fn ratio_is_above_one_for_lower_cost_and_higher_rate() {
         assert_eq!(times_better("cpu_s_per_gb", Some(1.0), Some(7.0)), Some(7.0));
         assert_eq!(times_better("mb_per_s", Some(300.0), Some(100.0)), Some(3.0));
         assert_eq!(times_better("p99_ms", Some(0.0), Some(100.0)), None);
@@ -274,7 +275,7 @@ mod tests {
     }
 
     #[test]
-    fn goals_belong_to_one_metric_of_a_case() {
+    fn goal_applies_to_one_metric_of_case() {
         assert_eq!(goal_of("produce", "64 KB batches of 100 B, acks 1", "cpu_s_per_gb"), Some(0.75));
         assert_eq!(goal_of("produce", "64 KB batches of 100 B, acks 1", "p99_ms"), None);
         assert_eq!(goal_of("rate", "5000 requests/s, one record, acks 1", "p99_ms"), Some(1.0));

@@ -1,4 +1,4 @@
-//! The suites that the load generator drives: it speaks the protocol itself and costs little.
+//! The suites that use the load generator, which implements the protocol itself and needs little CPU.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::broker::{Broker, Kind};
 use super::machine;
 use super::results::Results;
 
-/// One case: what the load generator is asked for.
+/// The load generator's parameters for one case.
 struct Case {
     name: &'static str,
     partitions: u32,
@@ -44,8 +44,8 @@ const PRODUCE: [Case; 10] = [
     case("1 MB batches of 1 KiB, acks all, synced", [4, 4, 3], 1_000, [950, 1024], "-1"),
 ];
 
-/// Those that are read again.
-const READ_AGAIN: [&str; 2] = ["64 KB batches of 100 B, acks 1", "1 MB batches of 1 KiB, acks 1"];
+/// The produce cases whose data the fetch suite reads.
+const FETCHED: [&str; 2] = ["64 KB batches of 100 B, acks 1", "1 MB batches of 1 KiB, acks 1"];
 
 const REQUESTS: [Case; 9] = [
     case("one record, 1 connection", [10, 1, 1], 40_000, [1, 100], "1"),
@@ -56,13 +56,13 @@ const REQUESTS: [Case; 9] = [
     case("one record, 100 connections", [10, 100, 1], 100_000, [1, 100], "1"),
     case("one record, 512 connections", [10, 512, 1], 100_000, [1, 100], "1"),
     case("one record, 1000 connections", [10, 1000, 1], 100_000, [1, 100], "1"),
-    case("20 partitions a request", [100, 5, 1], 20_000, [1, 100], "1"),
+    case("20 partitions per request", [100, 5, 1], 20_000, [1, 100], "1"),
 ];
-/// How the names of cases end that tell what acks=all waits for.
+/// Suffixes of case names that state the durability of acks=all.
 const PAGE_CACHE: &str = "page cache";
 const SYNCED: &str = "synced";
-/// Partitions in one request of the last case above.
-const EACH: &str = "20";
+/// Number of partitions per request in the last case above.
+const PARTITIONS_PER_REQUEST: &str = "20";
 const API_REQUESTS: u64 = 100_000;
 const RATE_SECONDS: u64 = 5;
 
@@ -70,16 +70,16 @@ const COSTS: [&str; 6] = ["cpu_s_per_gb", "mb_per_s", "p50_ms", "p99_ms", "p999_
 const SMALL_COSTS: [&str; 6] =
     ["cpu_s_per_million", "requests_per_s", "p50_ms", "p99_ms", "p999_ms", "client_cpu_s"];
 
-/// A topic that is deleted again.
+/// Creates and deletes the topics of one broker.
 struct Topics<'a> {
     bench: &'a Bench<'a>,
     broker: &'a Broker,
-    made: u32,
+    created: u32,
 }
 
 impl Topics<'_> {
-    /// A topic for a case. Apache Kafka acknowledges from the page cache; so does Ottla, unless the case is about what its default promises
-    /// where there is a single replica.
+    /// Creates the topic of a case. Apache Kafka acknowledges from the page cache, and so does Ottla in the
+    /// page cache cases. In the others it keeps its default, which syncs if there is a single replica.
     fn create_for(&mut self, name: &str, partitions: u32) -> anyhow::Result<String> {
         let topic = self.create(partitions)?;
         if name.ends_with(PAGE_CACHE) && self.broker.kind() == Kind::Ottla {
@@ -89,8 +89,8 @@ impl Topics<'_> {
     }
 
     fn create(&mut self, partitions: u32) -> anyhow::Result<String> {
-        self.made += 1;
-        let name = format!("bench-{}", self.made);
+        self.created += 1;
+        let name = format!("bench-{}", self.created);
         let partitions = partitions.to_string();
         let broker = &self.broker.address;
         self.bench.load(&["create", "--broker", broker, "--topic", &name, "--partitions", &partitions])?;
@@ -103,42 +103,43 @@ impl Topics<'_> {
     }
 }
 
-/// The suite about durability measures Kafka with syncs.
+/// Returns `true` if the case applies to this broker. The durability suite measures Kafka with syncs.
 fn is_for(kind: Kind, name: &str) -> bool {
     kind == Kind::Ottla || !name.ends_with(SYNCED)
 }
 
-/// Batches of several sizes. The files of a case are gone before the next one begins: removing them costs the broker time as well.
+/// Measures several batch sizes. Each case's files are deleted before the next one starts, because deletion
+/// also costs the broker time.
 pub fn produce(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker_with(kind, &["log.segment.delete.delay.ms=500"])?;
-    let mut topics = Topics { bench, broker: &broker, made: 0 };
-    for case in PRODUCE.iter().filter(|case| is_for(kind, case.name) && bench.is_wanted(case.name)) {
+    let mut topics = Topics { bench, broker: &broker, created: 0 };
+    for case in PRODUCE.iter().filter(|case| is_for(kind, case.name) && bench.is_selected(case.name)) {
         repeat(bench, "produce", case, &mut topics, results, &COSTS)?;
     }
     results.add(
         "produce",
-        "memory after all of it",
+        "memory after all cases",
         kind,
         &[("rss_mb", broker.rss_mb()?), ("rss_peak_mb", broker.rss_peak_mb()?)],
     );
     Ok(())
 }
 
-/// One record a request, and the cheapest request of all.
+/// Measures single-record requests, and ApiVersions as the cheapest request.
 pub fn requests(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker(kind)?;
-    let mut topics = Topics { bench, broker: &broker, made: 0 };
-    for case in REQUESTS.iter().filter(|case| is_for(kind, case.name) && bench.is_wanted(case.name)) {
+    let mut topics = Topics { bench, broker: &broker, created: 0 };
+    for case in REQUESTS.iter().filter(|case| is_for(kind, case.name) && bench.is_selected(case.name)) {
         repeat(bench, "requests", case, &mut topics, results, &SMALL_COSTS)?;
     }
     let name = "ApiVersions, 10 connections";
-    if bench.is_wanted(name) {
+    if bench.is_selected(name) {
         let (requests, pid) = (bench.scaled(API_REQUESTS).to_string(), broker.pid.to_string());
-        for turn in 0..=bench.options.repetitions {
-            if turn > 0 && kind == Kind::Ottla {
+        for round in 0..=bench.options.repetitions {
+            if round > 0 && kind == Kind::Ottla {
                 machine::limit(bench, results, "requests", name)?;
             }
-            let said = bench.load(&[
+            let printed = bench.load(&[
                 "api",
                 "--broker",
                 &broker.address,
@@ -149,21 +150,21 @@ pub fn requests(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow:
                 "--pid",
                 &pid,
             ])?;
-            if turn > 0 {
-                results.measured("requests", name, kind, &said, &SMALL_COSTS);
+            if round > 0 {
+                results.measured("requests", name, kind, &printed, &SMALL_COSTS);
             }
         }
     }
     results.add(
         "requests",
-        "memory after all of it",
+        "memory after all cases",
         kind,
         &[("rss_mb", broker.rss_mb()?), ("rss_peak_mb", broker.rss_peak_mb()?)],
     );
     Ok(())
 }
 
-/// Runs a case once uncounted and then counted, each time on a topic of its own.
+/// Runs a case once as a warm-up and then for the measured rounds, each on a new topic.
 fn repeat(
     bench: &Bench<'_>,
     suite: &str,
@@ -173,16 +174,16 @@ fn repeat(
     metrics: &[&str],
 ) -> anyhow::Result<()> {
     let kind = topics.broker.kind();
-    for turn in 0..=bench.options.repetitions {
+    for round in 0..=bench.options.repetitions {
         let topic = topics.create_for(case.name, case.partitions)?;
-        if turn > 0 && kind == Kind::Ottla {
-            bench.settle()?;
+        if round > 0 && kind == Kind::Ottla {
+            bench.quiesce()?;
             machine::limit(bench, results, suite, case.name)?;
         }
-        bench.settle()?;
-        let said = send(bench, case, topics.broker, &topic, case.requests, &[])?;
-        if turn > 0 {
-            results.measured(suite, case.name, kind, &said, metrics);
+        bench.quiesce()?;
+        let printed = send(bench, case, topics.broker, &topic, case.requests, &[])?;
+        if round > 0 {
+            results.measured(suite, case.name, kind, &printed, metrics);
         }
         topics.delete(&topic)?;
         std::thread::sleep(Duration::from_secs(1));
@@ -209,7 +210,7 @@ fn send(
     ]
     .map(|number| number.to_string());
     let [partitions, connections, depth, requests, records, size, pid] = &numbers;
-    let each = if case.partitions > 10 { EACH } else { "1" };
+    let each = if case.partitions > 10 { PARTITIONS_PER_REQUEST } else { "1" };
     let mut arguments = vec!["produce", "--broker", &broker.address, "--topic", topic, "--acks", case.acks];
     arguments.extend([
         "--partitions",
@@ -226,26 +227,26 @@ fn send(
     bench.load(&arguments)
 }
 
-/// Everything that was produced, read by as many consumers as there are partitions.
+/// Measures reading all produced data, with one consumer per partition.
 pub fn fetch(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker(kind)?;
-    let mut topics = Topics { bench, broker: &broker, made: 0 };
+    let mut topics = Topics { bench, broker: &broker, created: 0 };
     let pid = broker.pid.to_string();
-    bench.settle()?;
-    for written in PRODUCE.iter().filter(|case| READ_AGAIN.contains(&case.name)) {
+    bench.quiesce()?;
+    for written in PRODUCE.iter().filter(|case| FETCHED.contains(&case.name)) {
         let topic = topics.create(written.partitions)?;
         send(bench, written, &broker, &topic, written.requests, &[])?;
-        for (at_a_time, bytes_max) in [("1 MiB a fetch", "1048576"), ("64 KiB a fetch", "65536")] {
+        for (at_a_time, bytes_max) in [("1 MiB per fetch", "1048576"), ("64 KiB per fetch", "65536")] {
             let name = format!("{at_a_time}, of {}", written.name.split(", ").next().unwrap_or_default());
-            for turn in 0..=bench.options.repetitions {
-                if !bench.is_wanted(&name) {
+            for round in 0..=bench.options.repetitions {
+                if !bench.is_selected(&name) {
                     continue;
                 }
                 let partitions = written.partitions.to_string();
-                if turn > 0 && kind == Kind::Ottla {
+                if round > 0 && kind == Kind::Ottla {
                     machine::limit(bench, results, "fetch", &name)?;
                 }
-                let said = bench.load(&[
+                let printed = bench.load(&[
                     "fetch",
                     "--broker",
                     &broker.address,
@@ -260,8 +261,8 @@ pub fn fetch(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Re
                     "--pid",
                     &pid,
                 ])?;
-                if turn > 0 {
-                    results.measured("fetch", &name, kind, &said, &COSTS);
+                if round > 0 {
+                    results.measured("fetch", &name, kind, &printed, &COSTS);
                 }
             }
         }
@@ -270,29 +271,29 @@ pub fn fetch(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Re
     Ok(())
 }
 
-/// Latency at a constant rate, counted from when each request was due.
+/// Measures latency at a constant rate, from the time at which each request was due.
 pub fn rate(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
     let broker = bench.broker(kind)?;
-    let mut topics = Topics { bench, broker: &broker, made: 0 };
+    let mut topics = Topics { bench, broker: &broker, created: 0 };
     let synced = format!("all, {SYNCED}");
     let page_cache = format!("all, {PAGE_CACHE}");
     for (rate, acks) in [(1_000_u64, "1"), (5_000, "1"), (5_000, &page_cache), (5_000, &synced)] {
         let name = format!("{rate} requests/s, one record, acks {acks}");
-        if !is_for(kind, &name) || !bench.is_wanted(&name) {
+        if !is_for(kind, &name) || !bench.is_selected(&name) {
             continue;
         }
         let acks = if acks == "1" { "1" } else { "-1" };
         let case = case("", [10, 10, 1], rate * RATE_SECONDS, [1, 100], acks);
         let per_second = rate.to_string();
-        for turn in 0..=bench.options.repetitions {
+        for round in 0..=bench.options.repetitions {
             let topic = topics.create_for(&name, case.partitions)?;
-            let said = send(bench, &case, &broker, &topic, case.requests, &["--rate", &per_second])?;
-            if turn > 0 {
+            let printed = send(bench, &case, &broker, &topic, case.requests, &["--rate", &per_second])?;
+            if round > 0 {
                 results.measured(
                     "rate",
                     &name,
                     kind,
-                    &said,
+                    &printed,
                     &["p50_ms", "p99_ms", "p999_ms", "max_ms", "cpu_s_per_million"],
                 );
             }

@@ -1,11 +1,11 @@
-//! The generators of random values: only for tests, fuzzers and oracles.
+//! Generates the code that creates random messages, for tests, fuzzers and oracles.
 
 use std::fmt::Write;
 
 use super::schema::{Field, Message, Shape, Struct, Type};
 use super::{names, types};
 
-/// `fuzzing/arbitrary.rs`: a random value of every struct in every version.
+/// Generates `fuzzing/arbitrary.rs`, which creates a random value of every struct in every version.
 pub fn module(messages: &[Message]) -> String {
     let mut text = "//! A random value of every message in every version.
 
@@ -34,7 +34,7 @@ fn implementation(text: &mut String, module: &str, structure: &Struct) {
             None => value,
             Some(condition) => format!("if {condition} {{ {value} }} else {{ {} }}", default(field, &path)),
         };
-        writeln!(fields, "{name}: {value},").expect("text takes all");
+        writeln!(fields, "{name}: {value},").expect("writing to a String cannot fail");
     }
     let version = if types::needs_version(structure) { "version" } else { "_version" };
     let source = if structure.fields.is_empty() { "_random" } else { "random" };
@@ -47,7 +47,7 @@ fn implementation(text: &mut String, module: &str, structure: &Struct) {
         }}\n\n",
         path(&structure.name)
     )
-    .expect("text takes all");
+    .expect("writing to a String cannot fail");
 }
 
 fn default(field: &Field, path: &dyn Fn(&str) -> String) -> String {
@@ -58,7 +58,7 @@ fn default(field: &Field, path: &dyn Fn(&str) -> String) -> String {
     }
 }
 
-/// The expression that makes a random value of the field, in the versions that have it.
+/// Returns the expression for a random value of the field, in the versions that have it.
 fn random(field: &Field, path: &dyn Fn(&str) -> String) -> String {
     let plain = match &field.shape {
         Shape::One(Type::Struct(name)) => format!("{}::arbitrary(random, version)", path(name)),
@@ -67,7 +67,7 @@ fn random(field: &Field, path: &dyn Fn(&str) -> String) -> String {
         Shape::Array(Type::Struct(name)) => format!("random.array(version, {}::arbitrary)", path(name)),
         Shape::Array(kind) => format!("random.list(Random::{})", method(kind)),
     };
-    // A tagged field at its default is not on the wire: make both cases common.
+    // A tagged field with its default value is omitted on the wire, so make both cases common.
     let plain = match field.tag {
         Some(_) if field.nullable.is_none() => {
             format!("if random.bool() {{ {plain} }} else {{ {} }}", default(field, path))

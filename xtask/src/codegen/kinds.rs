@@ -1,4 +1,4 @@
-//! What is written once over all messages: the list of modules, the dispatch enums, the catalogue.
+//! Generates the files that span all messages: the module list, the dispatch enums and the catalog.
 
 use std::fmt::Write;
 
@@ -12,7 +12,7 @@ fn of_kind(messages: &[Message], kind: Kind) -> Vec<&Message> {
     chosen
 }
 
-/// `messages.rs`: one module a message.
+/// Generates `messages.rs`, which declares one module per message.
 pub fn index(messages: &[Message]) -> String {
     let mut names: Vec<String> = messages.iter().map(|message| names::snake(&message.name)).collect();
     names.extend(["metadata_record", "request", "response"].map(str::to_owned));
@@ -24,18 +24,18 @@ pub use crate::message::{Message, Request, Response, StoredRecord};
 "
     .to_owned();
     for name in names {
-        writeln!(text, "pub mod {name};").expect("text takes all");
+        writeln!(text, "pub mod {name};").expect("writing to a String cannot fail");
     }
     text
 }
 
-/// `messages/request.rs`: a request of any API.
+/// Generates `messages/request.rs`, the enum of all requests.
 pub fn requests(messages: &[Message]) -> String {
     let requests = of_kind(messages, Kind::Request);
     dispatch("request", "Request", &requests)
 }
 
-/// `messages/response.rs`: a response of any API.
+/// Generates `messages/response.rs`, the enum of all responses.
 pub fn responses(messages: &[Message]) -> String {
     let responses = of_kind(messages, Kind::Response);
     dispatch("response", "Response", &responses)
@@ -105,7 +105,7 @@ impl {suffix}Kind {{
     )
 }
 
-/// `messages/metadata_record.rs`: a metadata record of any type, with its frame.
+/// Generates `messages/metadata_record.rs`, the enum of all metadata records and their framing.
 pub fn metadata_records(messages: &[Message]) -> String {
     let records = of_kind(messages, Kind::Metadata);
     let arms = |arm: &dyn Fn(&str, &str) -> String| -> String {
@@ -183,7 +183,7 @@ fn variant(message: &Message) -> &str {
     message.name.strip_suffix("Record").unwrap_or(&message.name)
 }
 
-/// `fuzzing/catalog.rs`: every message as a value, for the fuzzers and oracles.
+/// Generates `fuzzing/catalog.rs`, the list of all messages for the fuzzers and oracles.
 pub fn catalog(messages: &[Message]) -> String {
     let entries: String = messages
         .iter()

@@ -1,4 +1,4 @@
-//! One message's module: its structs and how they are read and written.
+//! Generates one message's module: its structs, decoders and encoders.
 
 use std::fmt::Write;
 
@@ -7,7 +7,7 @@ use anyhow::Context;
 use super::schema::{Field, Kind, Message, Struct, Type, Versions};
 use super::{names, types};
 
-/// The text of the message's module.
+/// Returns the source of the message's module.
 pub fn module(message: &Message) -> anyhow::Result<String> {
     let mut text = format!("//! `{}` and what it holds.\n\n", message.name);
     text.push_str(&imports(message));
@@ -59,7 +59,7 @@ fn imports(message: &Message) -> String {
     if message.kind == Kind::Request {
         let response = message.name.replace("Request", "Response");
         writeln!(text, "use crate::messages::{}::{response};", names::snake(&response))
-            .expect("text takes all");
+            .expect("writing to a String cannot fail");
     }
     if uses(&Type::Uuid) {
         text.push_str("use crate::types::Uuid;\n");
@@ -68,7 +68,7 @@ fn imports(message: &Message) -> String {
     text
 }
 
-/// What the message is, in one line without a full stop.
+/// Describes the message in one line, without a final period.
 pub fn describe(message: &Message) -> String {
     let number = message.number.unwrap_or_default();
     let what = match message.kind {
@@ -107,14 +107,14 @@ fn definition(text: &mut String, doc: &str, structure: &Struct) {
     for field in &structure.fields {
         let name = names::field(&field.name);
         let doc = field_doc(field, structure);
-        writeln!(fields, "/// {doc}\npub {name}: {},", types::rust_type(field)).expect("text takes all");
+        writeln!(fields, "/// {doc}\npub {name}: {},", types::rust_type(field)).expect("writing to a String cannot fail");
     }
     let name = &structure.name;
     write!(
         text,
         "/// {doc}\n#[derive(Clone, Debug, PartialEq{derive})]\npub struct {name} {{\n{fields}}}\n\n"
     )
-    .expect("text takes all");
+    .expect("writing to a String cannot fail");
     if is_derived {
         return;
     }
@@ -124,36 +124,36 @@ fn definition(text: &mut String, doc: &str, structure: &Struct) {
         .map(|field| format!("{}: {},\n", names::field(&field.name), types::default(field).0))
         .collect();
     write!(text, "impl Default for {name} {{\nfn default() -> Self {{\nSelf {{\n{defaults}}}\n}}\n}}\n\n")
-        .expect("text takes all");
+        .expect("writing to a String cannot fail");
 }
 
-/// Kafka's name of the field and what its Rust type does not say.
+/// Returns a field's doc comment: Kafka's name, and the properties that its Rust type does not show.
 fn field_doc(field: &Field, structure: &Struct) -> String {
     let mut doc = format!("`{}`", field.name);
     if let Some(part) = part_of(field.versions, structure.versions) {
-        write!(doc, ", {part}").expect("text takes all");
+        write!(doc, ", {part}").expect("writing to a String cannot fail");
     }
     if let Some(tag) = field.tag {
-        write!(doc, ", tag {tag}").expect("text takes all");
+        write!(doc, ", tag {tag}").expect("writing to a String cannot fail");
     }
     if let Some(part) = field.nullable.and_then(|nullable| part_of(nullable, field.versions)) {
-        write!(doc, ", null {part}").expect("text takes all");
+        write!(doc, ", null {part}").expect("writing to a String cannot fail");
     }
     if field.is_key {
         doc.push_str(", key");
     }
     match types::default(field).0.as_str() {
         "None" => {}
-        // An empty text, not null: easily missed.
-        default if field.nullable.is_some() => write!(doc, ", default `{default}`").expect("text takes all"),
-        default if field.default.is_some() => write!(doc, ", default {default}").expect("text takes all"),
+        // The default is an empty value and not null, which is easy to miss.
+        default if field.nullable.is_some() => write!(doc, ", default `{default}`").expect("writing to a String cannot fail"),
+        default if field.default.is_some() => write!(doc, ", default {default}").expect("writing to a String cannot fail"),
         _ => {}
     }
     doc.push('.');
     doc
 }
 
-/// Which of the versions `all` are meant, or `None` if each is.
+/// Describes `part` as a subrange of `all`, or returns `None` if it covers all of it.
 fn part_of(part: Versions, all: Versions) -> Option<String> {
     match (part.first > all.first, part.last < all.last) {
         (false, false) => None,
@@ -187,7 +187,7 @@ fn message_impl(text: &mut String, message: &Message, top: &Struct) {
             }}
         }}\n\n"
     )
-    .expect("text takes all");
+    .expect("writing to a String cannot fail");
     let number = message.number.unwrap_or_default();
     match message.kind {
         Kind::Request => {
@@ -201,20 +201,20 @@ fn message_impl(text: &mut String, message: &Message, top: &Struct) {
                 }}\n\n",
                 message.latest_unstable
             )
-            .expect("text takes all");
+            .expect("writing to a String cannot fail");
         }
         Kind::Response => {
             let api = api_name(message);
             write!(text, "impl Response for {name} {{\nconst API_KEY: ApiKey = ApiKey::{api};\n}}\n\n")
-                .expect("text takes all");
+                .expect("writing to a String cannot fail");
         }
         Kind::Header | Kind::Data => {}
         _ => write!(text, "impl StoredRecord for {name} {{\nconst RECORD_TYPE: i16 = {number};\n}}\n\n")
-            .expect("text takes all"),
+            .expect("writing to a String cannot fail"),
     }
 }
 
-/// The API's name: the message's without `Request` or `Response` at its end.
+/// Returns the API's name: the message's name without the `Request` or `Response` suffix.
 pub fn api_name(message: &Message) -> &str {
     let name = message.name.as_str();
     name.strip_suffix("Request").or_else(|| name.strip_suffix("Response")).unwrap_or(name)
@@ -230,7 +230,7 @@ fn decode_body(message: &Message, structure: &Struct) -> String {
             None => types::read(field),
             Some(condition) => format!("if {condition} {{ {} }} else {{ {default} }}", types::read(field)),
         };
-        writeln!(fields, "{name}: {value},").expect("text takes all");
+        writeln!(fields, "{name}: {value},").expect("writing to a String cannot fail");
     }
     if message.flexible_from.is_none() {
         return format!("Ok(Self {{\n{fields}}})");
@@ -247,7 +247,7 @@ fn decode_body(message: &Message, structure: &Struct) -> String {
             Some(condition) => format!(" if {condition}"),
         };
         let name = names::field(&field.name);
-        writeln!(arms, "{tag}{guard} => this.{name} = {},", types::read(field)).expect("text takes all");
+        writeln!(arms, "{tag}{guard} => this.{name} = {},", types::read(field)).expect("writing to a String cannot fail");
     }
     format!(
         "let mut this = Self {{\n{fields}}};
@@ -262,13 +262,13 @@ fn decode_body(message: &Message, structure: &Struct) -> String {
     )
 }
 
-/// The versions in which the struct has tagged fields.
+/// Returns the versions in which the struct has tagged fields.
 fn flexible_versions(message: &Message, structure: &Struct) -> Versions {
     let flexible_from = message.flexible_from.unwrap_or(i16::MAX);
     Versions { first: flexible_from.max(structure.versions.first), last: structure.versions.last }
 }
 
-/// The tagged fields, by ascending tag: the order on the wire.
+/// Returns the tagged fields in ascending tag order, as on the wire.
 fn tagged_fields(structure: &Struct) -> Vec<(u32, &Field)> {
     let mut tagged: Vec<_> = structure.fields.iter().filter_map(|field| Some((field.tag?, field))).collect();
     tagged.sort_by_key(|(tag, _)| *tag);
@@ -282,7 +282,7 @@ fn encode_body(message: &Message, structure: &Struct) -> String {
         let writes: String = run.iter().map(|field| types::write(field) + "\n").collect();
         match types::condition(run[0].versions, structure.versions) {
             None => text.push_str(&writes),
-            Some(condition) => writeln!(text, "if {condition} {{ {writes} }}").expect("text takes all"),
+            Some(condition) => writeln!(text, "if {condition} {{ {writes} }}").expect("writing to a String cannot fail"),
         }
     }
     if message.flexible_from.is_none() {
@@ -295,7 +295,7 @@ fn encode_body(message: &Message, structure: &Struct) -> String {
     }
     let flexible_from = message.flexible_from.filter(|from| *from > structure.versions.first);
     if let Some(from) = flexible_from {
-        writeln!(text, "if version < {from} {{ return; }}").expect("text takes all");
+        writeln!(text, "if version < {from} {{ return; }}").expect("writing to a String cannot fail");
     }
     text.push_str(&encode_tagged(flexible_versions(message, structure), &tagged));
     text
@@ -312,7 +312,7 @@ fn encode_tagged(flexible: Versions, tagged: &[(u32, &Field)]) -> String {
             Some(condition) => format!("{condition} && {differs}"),
         };
         let name = format!("has_{}", names::snake(&field.name));
-        writeln!(text, "let {name} = {condition};").expect("text takes all");
+        writeln!(text, "let {name} = {condition};").expect("writing to a String cannot fail");
         write!(
             writes,
             "if {name} {{
@@ -322,10 +322,10 @@ fn encode_tagged(flexible: Versions, tagged: &[(u32, &Field)]) -> String {
             }}\n",
             types::write(field)
         )
-        .expect("text takes all");
+        .expect("writing to a String cannot fail");
         counts.push(format!("u32::from({name})"));
     }
-    writeln!(text, "writer.unsigned_varint({});", counts.join(" + ")).expect("text takes all");
+    writeln!(text, "writer.unsigned_varint({});", counts.join(" + ")).expect("writing to a String cannot fail");
     text.push_str(&writes);
     text
 }

@@ -1,6 +1,6 @@
-//! From Kafka's names to Rust's.
+//! Conversion of Kafka's names to Rust's.
 
-/// Kafka's `CamelCase` or `camelCase` name in `snake_case`. `KRaft` and `2Pc` are words.
+/// Converts a `CamelCase` or `camelCase` name to `snake_case`. `KRaft` and `2Pc` count as single words.
 pub fn snake(name: &str) -> String {
     let name = name.replace("KRaft", "Kraft").replace("2Pc", "2pc");
     let characters: Vec<char> = name.chars().collect();
@@ -13,7 +13,7 @@ pub fn snake(name: &str) -> String {
             Some(before) if character.is_ascii_uppercase() => {
                 !before.is_ascii_uppercase() || after.is_some_and(char::is_ascii_lowercase)
             }
-            // A number that begins a word of its own: `enable_2pc`, but `v3_and_below`.
+            // A digit can start a word: `enable_2pc`, but `v3_and_below`.
             Some(before) => {
                 character.is_ascii_digit()
                     && before.is_ascii_lowercase()
@@ -28,7 +28,7 @@ pub fn snake(name: &str) -> String {
     snake
 }
 
-/// The Rust name of a field; a keyword is written raw.
+/// Returns the Rust name of a field. Keywords become raw identifiers.
 pub fn field(name: &str) -> String {
     match snake(name) {
         name if matches!(name.as_str(), "type" | "match") => format!("r#{name}"),

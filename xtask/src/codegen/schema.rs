@@ -1,10 +1,10 @@
-//! The schema files as values. Their notation is described in `crates/protocol/schema/README.md`.
+//! Parser of the schema files. `crates/protocol/schema/README.md` describes their notation.
 
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail, ensure};
 
-/// What a message is for.
+/// The category of a message.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Kind {
     Request,
@@ -48,7 +48,7 @@ pub struct Field {
     /// The versions in which the field may be null.
     pub nullable: Option<Versions>,
     pub tag: Option<u32>,
-    /// As written: `-1`, `true`, `null`, ...
+    /// The default as written in the schema: `-1`, `true`, `null`, ...
     pub default: Option<String>,
     pub is_key: bool,
     pub is_ignorable: bool,
@@ -88,7 +88,7 @@ pub struct Versions {
 }
 
 impl Versions {
-    /// Reads `4`, `4-7` or `4+`, whose open end is `last`.
+    /// Parses `4`, `4-7` or `4+`. An open range ends at `last`.
     fn parse(text: &str, last: i16) -> anyhow::Result<Self> {
         let (first, last) = if let Some(first) = text.strip_suffix('+') {
             (first.parse()?, last)
@@ -97,7 +97,7 @@ impl Versions {
         } else {
             (text.parse()?, text.parse()?)
         };
-        ensure!(first <= last, "versions {text} are none");
+        ensure!(first <= last, "empty version range {text}");
         Ok(Self { first, last })
     }
 
@@ -106,7 +106,7 @@ impl Versions {
     }
 }
 
-/// Every message of one schema file.
+/// Parses one schema file. Errors: a line is malformed or a message is inconsistent.
 pub fn parse(text: &str) -> anyhow::Result<Vec<Message>> {
     let mut messages: Vec<Message> = Vec::new();
     let mut parents: Vec<Parent> = Vec::new();
@@ -156,22 +156,23 @@ fn parse_message(line: &str) -> anyhow::Result<Message> {
     };
     let number = words.next_if(|word| word.starts_with(|c: char| c.is_ascii_digit()));
     let number = number.map(str::parse).transpose()?;
-    ensure!(number.is_none() == matches!(kind, Kind::Header | Kind::Data), "number missing or not wanted");
+    ensure!(number.is_none() == matches!(kind, Kind::Header | Kind::Data), "missing or unexpected number");
     let name = words.next().context("no name")?.to_owned();
     let versions = words.next().and_then(|word| word.strip_prefix('v')).context("no versions")?;
     let versions = Versions::parse(versions, 0)?;
     let flexible = words.next().and_then(|word| word.strip_prefix("flex")).context("no flexible versions")?;
     let flexible_from = match flexible {
         "none" => None,
-        _ => Some(flexible.strip_suffix('+').context("flexible versions have no end")?.parse()?),
+        _ => Some(flexible.strip_suffix('+').context("flexible versions must end with +")?.parse()?),
     };
     let latest_unstable = words.next_if_eq(&"unstable").is_some();
-    ensure!(words.next().is_none(), "words too many");
+    ensure!(words.next().is_none(), "too many words");
     let structs = vec![Struct { name: name.clone(), versions, fields: Vec::new() }];
     Ok(Message { kind, number, name, versions, flexible_from, latest_unstable, structs })
 }
 
-/// Adds the line's field or struct to `message`; gives the parent of the lines below it, if it can have any.
+/// Adds the line's field or struct to `message`. Returns the parent of the lines below it, if it can have
+/// any.
 fn parse_line(line: &str, message: &mut Message, parent: Parent) -> anyhow::Result<Option<Parent>> {
     if let Some(name) = line.strip_prefix("struct ") {
         return Ok(Some(add_struct(message, name, message.versions)));
@@ -186,7 +187,7 @@ fn parse_line(line: &str, message: &mut Message, parent: Parent) -> anyhow::Resu
     Ok(nested.map(|name| add_struct(message, &name, versions)))
 }
 
-/// The struct of this name, made if it is not there. One that several fields use occurs in all versions.
+/// Finds or creates the struct of this name. A struct that several fields use occurs in all versions.
 fn add_struct(message: &mut Message, name: &str, versions: Versions) -> Parent {
     let found = message.structs.iter().position(|structure| structure.name == name);
     let structure = found.unwrap_or_else(|| {
@@ -233,7 +234,7 @@ fn parse_field(line: &str, last: i16, parent: Versions) -> anyhow::Result<Field>
                 "null" => {
                     let versions = words.next().and_then(|word| word.strip_prefix('v'));
                     field.nullable =
-                        Some(Versions::parse(versions.context("null in which versions?")?, last)?);
+                        Some(Versions::parse(versions.context("null needs a version range")?, last)?);
                 }
                 "key" => field.is_key = true,
                 "ign" => field.is_ignorable = true,
@@ -266,17 +267,17 @@ fn parse_type(name: &str) -> Type {
     }
 }
 
-/// What the generated code relies on.
+/// Checks the invariants that the generated code relies on.
 fn check(message: &Message) -> anyhow::Result<()> {
     let mut names = BTreeSet::new();
     for structure in &message.structs {
-        ensure!(names.insert(&structure.name), "struct {} is there twice", structure.name);
+        ensure!(names.insert(&structure.name), "struct {} is defined twice", structure.name);
         for field in &structure.fields {
             let name = &field.name;
             ensure!(structure.versions.contains(field.versions), "{name}: versions beyond its parent's");
             ensure!(
                 field.nullable.is_none_or(|null| field.versions.contains(null)),
-                "{name}: null beyond it"
+                "{name}: nullable outside its versions"
             );
             if field.tag.is_some() {
                 let flexible_from = message.flexible_from.context("a tagged field, but never flexible")?;
@@ -284,13 +285,13 @@ fn check(message: &Message) -> anyhow::Result<()> {
             }
         }
     }
-    // A nested struct without a byte on the wire would let an array's count promise any number of elements.
+    // If a nested struct took no bytes on the wire, an array's count could claim any number of elements.
     for structure in &message.structs[1..] {
         ensure!(!structure.fields.is_empty(), "struct {} is used, but has no fields", structure.name);
         for version in structure.versions.first..=structure.versions.last {
             let is_flexible = message.flexible_from.is_some_and(|from| from <= version);
             let has_field = |field: &Field| (field.versions.first..=field.versions.last).contains(&version);
-            ensure!(is_flexible || structure.fields.iter().any(has_field), "{}: no byte", structure.name);
+            ensure!(is_flexible || structure.fields.iter().any(has_field), "{} is empty on the wire", structure.name);
         }
     }
     Ok(())
@@ -315,7 +316,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_notation_does_not_know_is_refused() {
+    fn invalid_notation_is_rejected() {
         for text in [
             "request 7 A v1 flex0+\n B:i32 odd",
             "request 7 A v1 flex0+\n   B:i32",

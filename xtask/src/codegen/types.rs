@@ -3,7 +3,7 @@
 use super::names;
 use super::schema::{Field, Shape, Struct, Type, Versions};
 
-/// The Rust type of one value of `kind`.
+/// Returns the Rust type of one value of `kind`.
 fn element(kind: &Type) -> &str {
     match kind {
         Type::Bool => "bool",
@@ -21,7 +21,7 @@ fn element(kind: &Type) -> &str {
     }
 }
 
-/// The reader's and writer's method for values of `kind`, which is no struct.
+/// Returns the name of the reader's and writer's method for `kind`, which must not be a struct.
 fn method(kind: &Type) -> &str {
     match kind {
         Type::Uuid => "uuid",
@@ -31,7 +31,7 @@ fn method(kind: &Type) -> &str {
     }
 }
 
-/// The Rust type of the field.
+/// Returns the Rust type of the field.
 pub fn rust_type(field: &Field) -> String {
     let plain = match &field.shape {
         Shape::One(kind) => element(kind).to_owned(),
@@ -40,13 +40,13 @@ pub fn rust_type(field: &Field) -> String {
     if field.nullable.is_some() { format!("Option<{plain}>") } else { plain }
 }
 
-/// Whether the field is of the type `kind`, or an array of it.
+/// Returns `true` if the field has type `kind`, or is an array of it.
 pub fn uses(field: &Field, kind: &Type) -> bool {
     let (Shape::One(used) | Shape::Array(used)) = &field.shape;
     used == kind
 }
 
-/// The field's default as an expression, and whether Rust's own default of the type is the same.
+/// Returns the field's default as an expression, and whether it equals the Rust type's `Default`.
 pub fn default(field: &Field) -> (String, bool) {
     let is_optional = field.nullable.is_some();
     let is_records = matches!(field.shape, Shape::One(Type::Records));
@@ -66,11 +66,11 @@ pub fn default(field: &Field) -> (String, bool) {
     if is_optional {
         return (format!("Some({plain})"), false);
     }
-    let is_rusts = field.default.is_none();
-    (plain, is_rusts)
+    let is_rust_default = field.default.is_none();
+    (plain, is_rust_default)
 }
 
-/// The number, with Rust's name for the extremes and underscores in long ones.
+/// Formats a number, with Rust's constants for the extremes and underscores in long numbers.
 fn number(text: &str) -> String {
     match text {
         "0x7fffffff" => "i32::MAX".to_owned(),
@@ -81,7 +81,7 @@ fn number(text: &str) -> String {
     }
 }
 
-/// The condition under which a version within `all` lies in `versions`, or `None` if each does.
+/// Returns the condition under which a version within `all` lies in `versions`, or `None` if it always does.
 pub fn condition(versions: Versions, all: Versions) -> Option<String> {
     match (versions.first > all.first, versions.last < all.last) {
         (false, false) => None,
@@ -92,7 +92,7 @@ pub fn condition(versions: Versions, all: Versions) -> Option<String> {
     }
 }
 
-/// The expression that reads the field in the versions that have it.
+/// Returns the expression that reads the field in the versions that have it.
 pub fn read(field: &Field) -> String {
     let plain = read_plain(field);
     let Some(nullable) = field.nullable else { return plain };
@@ -124,7 +124,7 @@ fn read_nullable(field: &Field) -> String {
     }
 }
 
-/// The statements that write the field in the versions that have it.
+/// Returns the statements that write the field in the versions that have it.
 pub fn write(field: &Field) -> String {
     let value = format!("self.{}", names::field(&field.name));
     let Some(nullable) = field.nullable else { return write_plain(field, &value, &format!("&{value}")) };
@@ -170,14 +170,14 @@ fn write_nullable(field: &Field, value: &str) -> String {
     }
 }
 
-/// The condition under which the field differs from its default.
+/// Returns the condition under which the field differs from its default.
 pub fn differs_from_default(field: &Field) -> String {
     let value = format!("self.{}", names::field(&field.name));
-    let (default, is_rusts) = default(field);
+    let (default, is_rust_default) = default(field);
     match &field.shape {
         _ if default == "None" => format!("{value}.is_some()"),
         _ if field.nullable.is_some() => format!("{value} != {default}"),
-        Shape::Array(_) | Shape::One(Type::String | Type::Bytes | Type::Records) if is_rusts => {
+        Shape::Array(_) | Shape::One(Type::String | Type::Bytes | Type::Records) if is_rust_default => {
             format!("!{value}.is_empty()")
         }
         Shape::One(Type::Bool) => format!("{}{value}", if default == "true" { "!" } else { "" }),
@@ -186,7 +186,7 @@ pub fn differs_from_default(field: &Field) -> String {
     }
 }
 
-/// Whether reading or writing the struct asks for the version.
+/// Returns `true` if reading or writing the struct depends on the version.
 pub fn needs_version(structure: &Struct) -> bool {
     structure.fields.iter().any(|field| {
         uses_struct(field)

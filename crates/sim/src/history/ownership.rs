@@ -1,50 +1,51 @@
-//! Who owns which partition of a group, as far as its members know: never two at once.
+//! Checks that no two members of a group own a partition at the same time.
 //!
-//! A member that hears nothing from the coordinator believes in what it was last told, and the coordinator must let it be until its
-//! session has ended: counted from the *sending* of its last heartbeat that was answered, no broker can have counted from earlier.
+//! A member that cannot reach the coordinator keeps its last assignment, and the coordinator must respect
+//! that until the session expires. The lease is counted from the *sending* of the last successful heartbeat,
+//! because no broker can have started its timer earlier.
 
 use std::collections::BTreeMap;
 
-use super::{History, Place};
+use super::{History, TopicPartition};
 
-/// A member's belief in its partitions.
+/// A member's claim to a partition.
 #[derive(Clone, Debug)]
 pub struct Lease {
-    /// Who it is.
+    /// The member id.
     pub member: String,
-    /// When nobody else may have its partitions before, in virtual nanoseconds.
+    /// Virtual time, in nanoseconds, before which no other member may own the partition.
     pub until: u64,
 }
 
 /// The leases of all groups.
 #[derive(Default)]
-pub(super) struct Leases(BTreeMap<(String, Place), Lease>);
+pub(super) struct Leases(BTreeMap<(String, TopicPartition), Lease>);
 
-/// How far a group is with giving every partition an owner after healing.
+/// A group's progress toward assigning every partition after healing.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Coverage {
-    /// Leases count that last until then: those of the dead end before.
+    /// Only leases that last until this time count. Those of dead members expire earlier.
     Awaited(u64),
     Reached,
 }
 
 impl History {
-    /// A member is told that a partition is its own.
-    pub fn own(&mut self, group: &str, place: &Place, lease: &Lease, now: u64) {
-        let key = (group.to_owned(), place.clone());
+    /// Records that a member was assigned a partition, and checks that no other lease on it is valid.
+    pub fn own(&mut self, group: &str, topic_partition: &TopicPartition, lease: &Lease, now: u64) {
+        let key = (group.to_owned(), topic_partition.clone());
         let other = self.leases.0.insert(key, lease.clone()).filter(|other| other.member != lease.member);
         self.count("partitions assigned", 1);
         if let Some(other) = other.filter(|other| other.until > now) {
             let rest = (other.until - now) / 1_000_000;
             let detail = format!(
-                "{group} {place:?} is given to {}, while {} has it for another {rest} ms",
+                "{group} {topic_partition:?} is given to {}, while {} has it for another {rest} ms",
                 lease.member, other.member
             );
             self.fail("one owner at a time", detail);
         }
     }
 
-    /// A member's session goes on: everything that it has is its own until then.
+    /// Extends all leases of a member to `until`.
     pub fn renew(&mut self, group: &str, member: &str, until: u64) {
         for ((of, _), lease) in &mut self.leases.0 {
             if of == group && lease.member == member {
@@ -53,8 +54,9 @@ impl History {
         }
     }
 
-    /// The same for a member of a classic group, whose heartbeat was sent at `since`. A coordinator that is being loaded answers all of
-    /// them well, without knowing who is a member: that means nothing for a session that may have ended before.
+    /// Extends the leases of a classic member whose heartbeat was sent at `since`. A loading coordinator
+    /// accepts every heartbeat without knowing the members, so a session that may already have expired is not
+    /// extended.
     /// Source: Kafka `GroupCoordinatorService.heartbeat`.
     pub fn renew_classic(&mut self, group: &str, member: &str, (since, until): (u64, u64)) {
         let is_its = |of: &str, lease: &Lease| of == group && lease.member == member;
@@ -63,7 +65,8 @@ impl History {
         }
     }
 
-    /// Whether all `count` partitions of a group have had owners at once, whose leases last until the time that was first asked for.
+    /// Returns `true` once all `count` partitions of a group have had leases at the same time that last until
+    /// the `until` of the first call.
     pub fn has_owned_all(&mut self, group: &'static str, count: usize, until: u64) -> bool {
         let coverage = self.coverage.entry(group).or_insert(Coverage::Awaited(until));
         if let Coverage::Awaited(until) = *coverage
@@ -75,10 +78,10 @@ impl History {
         matches!(coverage, Coverage::Reached)
     }
 
-    /// A member gives a partition up, or all of them.
-    pub fn release(&mut self, group: &str, member: &str, place: Option<&Place>) {
+    /// Releases one partition of a member, or all of them.
+    pub fn release(&mut self, group: &str, member: &str, topic_partition: Option<&TopicPartition>) {
         self.leases.0.retain(|(of, at), lease| {
-            !(of == group && lease.member == member && place.is_none_or(|place| place == at))
+            !(of == group && lease.member == member && topic_partition.is_none_or(|topic_partition| topic_partition == at))
         });
     }
 }

@@ -1,35 +1,35 @@
-//! What consumers have read below high watermarks: the same for everybody, for ever.
+//! Checks that records read below the high watermark are the same on every replica and never change.
 
 use std::collections::BTreeMap;
 
-use super::{History, Logs, Place, Value};
+use super::{History, Logs, TopicPartition, Value};
 
 /// Values by their offsets.
-pub(super) type Witnessed = BTreeMap<Place, BTreeMap<i64, Value>>;
+pub(super) type Witnessed = BTreeMap<TopicPartition, BTreeMap<i64, Value>>;
 
 impl History {
-    /// Somebody has read a record from some replica.
-    pub fn testify(&mut self, place: &Place, offset: i64, value: Value) {
+    /// Records a read from any replica, and checks it against earlier reads.
+    pub fn record_replica_read(&mut self, topic_partition: &TopicPartition, offset: i64, value: Value) {
         self.count("records witnessed", 1);
-        let known = self.witnessed.entry(place.clone()).or_default().insert(offset, value);
+        let known = self.witnessed.entry(topic_partition.clone()).or_default().insert(offset, value);
         if let Some(known) = known.filter(|known| *known != value) {
-            let detail = format!("{place:?} {offset} was {known}, and is {value}");
+            let detail = format!("{topic_partition:?} {offset} was {known}, and is {value}");
             self.fail("no two committed values at one offset", detail);
         }
     }
 
-    /// What was read once is still there.
-    pub(super) fn judge_witnessed(&mut self, logs: &Logs) {
+    /// Checks that every record that was read is still in the log.
+    pub(super) fn check_witnessed(&mut self, logs: &Logs) {
         let mut gone = None;
-        for (place, values) in &self.witnessed {
-            let Some([records, _]) = logs.get(place) else { continue };
+        for (topic_partition, values) in &self.witnessed {
+            let Some([records, _]) = logs.get(topic_partition) else { continue };
             let found: BTreeMap<i64, Value> =
                 records.iter().map(|(offset, value, _)| (*offset, *value)).collect();
             let lost = values.iter().find(|(offset, value)| found.get(offset) != Some(value));
-            gone = gone.or(lost.map(|(offset, value)| format!("{value} was read at {place:?} {offset}")));
+            gone = gone.or(lost.map(|(offset, value)| format!("{value} was read at {topic_partition:?} {offset}")));
         }
         if let Some(detail) = gone {
-            self.fail("what was read stays", detail);
+            self.fail("records that were read are not lost", detail);
         }
     }
 }

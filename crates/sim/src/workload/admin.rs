@@ -1,4 +1,5 @@
-//! An administrator who moves replicas, and gives leaderships back: nobody else notices.
+//! An admin client that reassigns replicas and triggers preferred leader elections. Other clients must be
+//! unaffected.
 
 use ottla_protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -7,19 +8,19 @@ use ottla_protocol::messages::elect_leaders_request::{ElectLeadersRequest, Topic
 
 use super::TOPICS;
 use crate::client::Client;
-use crate::history::Scene;
+use crate::history::ClientContext;
 use crate::kernel::{Kernel, SECOND};
 use crate::machine::broker_id;
 
-/// Replicas that a partition has.
+/// The replication factor.
 const REPLICAS: usize = 3;
 
-/// Moves partitions about until the work is over.
-pub async fn run(scene: Scene) {
-    let sim = scene.sim.clone();
-    let mut client = Client::new(&scene, "administrator");
+/// Reassigns partitions until the workload ends.
+pub async fn run(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "administrator");
     while sim.is_working() {
-        sim.doze(SECOND, 20 * SECOND).await;
+        sim.think(SECOND, 20 * SECOND).await;
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
         let partition = sim.index(partitions as usize) as i32;
         let node = client.any_node();
@@ -30,8 +31,8 @@ pub async fn run(scene: Scene) {
                 topic_partitions: Some(vec![partitions]),
                 timeout_ms: 5_000,
             };
-            if client.ask(node, &request).await.is_ok() {
-                scene.history().count("elections asked for", 1);
+            if client.call(node, &request).await.is_ok() {
+                context.history().count("elections requested", 1);
             }
             continue;
         }
@@ -42,17 +43,17 @@ pub async fn run(scene: Scene) {
             topics: vec![topic],
             ..Default::default()
         };
-        let answer = client.ask(node, &request).await;
+        let response = client.call(node, &request).await;
         let error =
-            answer.ok().and_then(|answer| Some(answer.responses.first()?.partitions.first()?.error_code));
+            response.ok().and_then(|response| Some(response.responses.first()?.partitions.first()?.error_code));
         if error == Some(0) {
-            scene.history().count("partitions reassigned", 1);
+            context.history().count("partitions reassigned", 1);
         }
     }
     client.disconnect_all();
 }
 
-/// Some nodes, in some order.
+/// Returns a random replica assignment.
 fn replicas(sim: &Kernel) -> Vec<i32> {
     let mut nodes: Vec<i32> = sim.members().into_iter().map(|index| broker_id(index).0).collect();
     let mut chosen = Vec::new();

@@ -1,4 +1,4 @@
-//! Topics that come and go under one name: no record of one is in the next.
+//! A client that repeatedly creates and deletes a topic of one name. No record may leak into the next topic.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
@@ -6,54 +6,54 @@ use ottla_protocol::types::Uuid;
 
 use super::create;
 use super::producer::{Sender, batch, produce, produced};
-use super::reading::{Isolation, fetch};
+use super::fetch::{Isolation, fetch};
 use crate::client::Client;
-use crate::history::{Promise, Scene, Value};
+use crate::history::{Guarantee, ClientContext, Value};
 use crate::kernel::{MS, Phase, SECOND};
 
 const NAME: &str = "fleeting";
-/// How long records may be hidden when nothing goes wrong: a leader that has just started knows what is committed when its followers
-/// have fetched, and there are enough of them.
-const HIDDEN: u64 = 40 * SECOND;
+/// Maximum time for which records may be invisible without faults. A new leader learns the high watermark
+/// only after enough followers have fetched.
+const VISIBILITY_TIMEOUT: u64 = 40 * SECOND;
 
-/// Creates, fills, reads and deletes the topic until the work is over.
-pub async fn run(scene: Scene) {
-    let sim = scene.sim.clone();
-    let mut client = Client::new(&scene, "churn");
+/// Creates, fills, reads and deletes the topic until the workload ends.
+pub async fn run(context: ClientContext) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, "churn");
     while sim.is_working() {
         let partitions = 1 + sim.index(3) as i32;
         let request = create(NAME, partitions, &[]);
-        settle(
+        retry_until_done(
             &mut client,
             |code| matches!(code, ErrorCode::NONE | ErrorCode::TOPIC_ALREADY_EXISTS),
             &request,
-            |answer| answer.topics.first().map_or(-1, |topic| topic.error_code),
+            |response| response.topics.first().map_or(-1, |topic| topic.error_code),
         )
         .await;
-        scene.history().count("topics created", 1);
+        context.history().count("topics created", 1);
         client.refresh();
-        let producer = scene.history().new_producer(Promise::AtLeastOnce);
-        let topic_id = fill(&scene, &mut client, producer, 0).await;
-        sim.doze(0, 3 * SECOND).await;
-        look_through(&scene, &mut client, producer, topic_id).await;
-        // By its id: a request that comes late must not take the next topic of the name.
+        let producer = context.history().new_producer(Guarantee::AtLeastOnce);
+        let topic_id = fill(&context, &mut client, producer, 0).await;
+        sim.think(0, 3 * SECOND).await;
+        verify_records(&context, &mut client, producer, topic_id).await;
+        // Delete by id, so that a delayed request cannot delete the next topic of this name.
         let topic = DeleteTopicState { topic_id, ..Default::default() };
         let request = DeleteTopicsRequest { topics: vec![topic], timeout_ms: 20_000, ..Default::default() };
-        settle(
+        retry_until_done(
             &mut client,
             |code| matches!(code, ErrorCode::NONE | ErrorCode::UNKNOWN_TOPIC_ID),
             &request,
-            |answer| answer.responses.first().map_or(-1, |topic| topic.error_code),
+            |response| response.responses.first().map_or(-1, |topic| topic.error_code),
         )
         .await;
         client.refresh();
-        sim.doze(0, 5 * SECOND).await;
+        sim.think(0, 5 * SECOND).await;
     }
     client.disconnect_all();
 }
 
-/// Asks until it is done, by this request or an earlier one.
-async fn settle<R: ottla_protocol::message::Request>(
+/// Repeats a request until it, or an earlier attempt, has taken effect.
+async fn retry_until_done<R: ottla_protocol::message::Request>(
     client: &mut Client,
     is_done: impl Fn(ErrorCode) -> bool,
     request: &R,
@@ -61,88 +61,88 @@ async fn settle<R: ottla_protocol::message::Request>(
 ) {
     loop {
         let node = client.any_node();
-        if let Ok(answer) = client.ask_for(node, request, 25 * SECOND).await
-            && is_done(ErrorCode(code(&answer)))
+        if let Ok(response) = client.call_with_timeout(node, request, 25 * SECOND).await
+            && is_done(ErrorCode(code(&response)))
         {
             return;
         }
-        client.pause().await;
+        client.backoff().await;
     }
 }
 
 /// Writes a few records. Returns the id of the topic that has the last of them.
-async fn fill(scene: &Scene, client: &mut Client, producer: u32, partition: i32) -> Uuid {
-    let place = (NAME.to_owned(), partition);
+async fn fill(context: &ClientContext, client: &mut Client, producer: u32, partition: i32) -> Uuid {
+    let topic_partition = (NAME.to_owned(), partition);
     let mut filled = Uuid::default();
     for number in 0..1 + client.sim.index(5) as u32 {
         let value = Value { producer, number };
-        scene.history().send(value, &place, None);
+        context.history().send(value, &topic_partition, None);
         let sender =
             Sender { producer_id: -1, producer_epoch: -1, base_sequence: -1, is_transactional: false };
         let records = batch(&client.sim, sender, &[(None, value)]);
         loop {
             let (topic_id, node) = client.leader(NAME, partition).await;
-            let request = produce(&place, topic_id, -1, records.clone());
-            let answer = client.ask(node, &request).await;
-            if matches!(answer.as_ref().map(produced), Ok((ErrorCode::NONE, _))) {
+            let request = produce(&topic_partition, topic_id, -1, records.clone());
+            let response = client.call(node, &request).await;
+            if matches!(response.as_ref().map(produced), Ok((ErrorCode::NONE, _))) {
                 filled = topic_id;
                 break;
             }
             client.refresh();
-            client.pause().await;
+            client.backoff().await;
         }
-        client.sim.doze(0, 100 * MS).await;
+        client.sim.think(0, 100 * MS).await;
     }
     filled
 }
 
-async fn look_through(scene: &Scene, client: &mut Client, producer: u32, topic_id: Uuid) {
-    let place = (NAME.to_owned(), 0);
+async fn verify_records(context: &ClientContext, client: &mut Client, producer: u32, topic_id: Uuid) {
+    let topic_partition = (NAME.to_owned(), 0);
     let (mut next, mut found) = (0, 0);
-    // Since when nothing has gone wrong and the leader answers.
-    let mut answers_since = None;
+    // Start of the current period in which there are no faults and the leader responds.
+    let mut responsive_since = None;
     loop {
         if client.leader(NAME, 0).await.0 != topic_id {
-            // A node that is cut off still tells of the former topic of this name.
+            // An isolated node still reports the previous topic of this name.
             client.refresh();
-            client.pause().await;
+            client.backoff().await;
             continue;
         }
-        match fetch(client, &place, next, Isolation::Uncommitted).await {
+        match fetch(client, &topic_partition, next, Isolation::Uncommitted).await {
             Ok(Some(fetched)) => {
                 for read in &fetched.records {
-                    scene.history().read(&place, read.offset, read.value);
+                    context.history().read(&topic_partition, read.offset, read.value);
                     if read.value.producer != producer {
                         let detail = format!("{} is in the topic of p{producer}", read.value);
-                        scene.history().fail("a new topic is empty", detail);
+                        context.history().fail("a new topic is empty", detail);
                     }
                     found += 1;
                 }
                 let has_ended = fetched.next_offset == next;
                 next = fetched.next_offset;
                 let now = client.sim.now();
-                let since = *answers_since.get_or_insert(now);
-                if client.sim.phase() == Phase::Trouble {
-                    answers_since = None;
+                let since = *responsive_since.get_or_insert(now);
+                if client.sim.phase() == Phase::Faults {
+                    responsive_since = None;
                 }
-                if has_ended && (found > 0 || now > since + HIDDEN) {
+                if has_ended && (found > 0 || now > since + VISIBILITY_TIMEOUT) {
                     break;
                 }
                 if has_ended {
-                    client.pause().await;
+                    client.backoff().await;
                 }
             }
             Ok(None) => {
-                answers_since = None;
-                client.pause().await;
+                responsive_since = None;
+                client.backoff().await;
             }
             Err(error) => {
                 let detail = format!("at {next}: {}", error.name());
-                return scene.history().fail("a topic can be read from its beginning", detail);
+                return context.history().fail("a topic can be read from its beginning", detail);
             }
         }
     }
     if found == 0 {
-        scene.history().fail("lost write", format!("nothing of p{producer} is in its topic"));
+        context.history().fail("lost write", format!("no record of p{producer} is in its topic"));
     }
 }

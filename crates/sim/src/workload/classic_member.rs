@@ -1,4 +1,5 @@
-//! A member of a group of the classic protocol: joins, is given partitions by the leader, consumes, and sometimes dies.
+//! A member of a classic group. It joins, receives an assignment from the group leader, consumes, and
+//! sometimes crashes.
 
 use std::collections::BTreeMap;
 
@@ -16,8 +17,8 @@ use ottla_protocol::wire::Reader;
 
 use super::EVENTS;
 use super::consumer::{Consumer, Membership};
-use crate::client::{Client, Coordinated};
-use crate::history::{Lease, Place, Scene};
+use crate::client::{Client, CoordinatorType};
+use crate::history::{Lease, TopicPartition, ClientContext};
 use crate::kernel::{MS, SECOND};
 
 const GROUP: &str = "classic";
@@ -25,46 +26,47 @@ const PARTITIONS: i32 = 4;
 const SESSION_MS: u64 = 6_000;
 const REBALANCE_MS: u64 = 9_000;
 
-/// Is a member, again and again, until the work is over.
-pub async fn run(scene: Scene, index: usize) {
-    let sim = scene.sim.clone();
-    let mut client = Client::new(&scene, format!("classic-{index}"));
+/// Joins the group repeatedly until the workload ends.
+pub async fn run(context: ClientContext, index: usize) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, format!("classic-{index}"));
     let mut member_id = String::new();
-    sim.doze(0, 5 * SECOND).await;
+    sim.think(0, 5 * SECOND).await;
     while sim.is_working() {
-        scene.history().release(GROUP, &member_id, None);
-        let Some((membership, assigned, since)) = join(&scene, &mut client, &mut member_id).await else {
-            client.pause().await;
+        context.history().release(GROUP, &member_id, None);
+        let Some((membership, assigned, since)) = join(&context, &mut client, &mut member_id).await else {
+            client.backoff().await;
             continue;
         };
         let until = since + SESSION_MS * MS;
-        for place in &assigned {
+        for topic_partition in &assigned {
             let lease = Lease { member: member_id.clone(), until };
-            scene.history().own(GROUP, place, &lease, sim.now());
+            context.history().own(GROUP, topic_partition, &lease, sim.now());
         }
-        if consume(&scene, &mut client, &membership, &assigned).await {
+        if consume(&context, &mut client, &membership, &assigned).await {
             continue;
         }
-        // It dies, and comes back as somebody else.
+        // The member crashes and returns with a new member id.
         client.disconnect_all();
         member_id.clear();
-        sim.doze(SECOND, 15 * SECOND).await;
+        sim.think(SECOND, 15 * SECOND).await;
     }
-    scene.history().release(GROUP, &member_id, None);
+    context.history().release(GROUP, &member_id, None);
     let member = MemberIdentity { member_id, ..Default::default() };
     let request =
         LeaveGroupRequest { group_id: GROUP.to_owned(), members: vec![member], ..Default::default() };
-    // Whoever does not hear it waits for the session to end.
-    let _ = client.ask_coordinator(Coordinated::Group, GROUP, &request, |answer| answer.error_code).await;
+    // If the request is lost, the coordinator waits for the session to expire.
+    let _ = client.call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code).await;
     client.disconnect_all();
 }
 
-/// The membership, the partitions, and when the member last gave a sign of life. `None` if it has to begin anew.
+/// Joins and syncs. Returns the membership, the assignment and the time at which SyncGroup was sent, or
+/// `None` if the member must join again.
 async fn join(
-    scene: &Scene,
+    context: &ClientContext,
     client: &mut Client,
     member_id: &mut String,
-) -> Option<(Membership, Vec<Place>, u64)> {
+) -> Option<(Membership, Vec<TopicPartition>, u64)> {
     let subscription = ConsumerProtocolSubscription {
         topics: vec![EVENTS.to_owned()],
         generation_id: -1,
@@ -83,8 +85,8 @@ async fn join(
         protocols: vec![protocol],
         ..Default::default()
     };
-    let node = client.coordinator(Coordinated::Group, GROUP).await;
-    let joined = client.ask_for(node, &request, (REBALANCE_MS + 6_000) * MS).await;
+    let node = client.coordinator(CoordinatorType::Group, GROUP).await;
+    let joined = client.call_with_timeout(node, &request, (REBALANCE_MS + 6_000) * MS).await;
     let Ok(joined) = joined else {
         client.refresh();
         return None;
@@ -97,7 +99,7 @@ async fn join(
         }
         error => {
             client.refresh();
-            client.sim.say(|| format!("{} cannot join: {}", client.name, error.name()));
+            client.sim.log(|| format!("{} cannot join: {}", client.name, error.name()));
             if !error.is_retriable() {
                 member_id.clear();
             }
@@ -112,22 +114,22 @@ async fn join(
         member_id: member_id.clone(),
         protocol_type: Some("consumer".to_owned()),
         protocol_name: Some("range".to_owned()),
-        assignments: if joined.leader == *member_id { share_out(&joined) } else { Vec::new() },
+        assignments: if joined.leader == *member_id { assign_partitions(&joined) } else { Vec::new() },
         ..Default::default()
     };
     let synced =
-        client.ask_coordinator(Coordinated::Group, GROUP, &request, |answer| answer.error_code).await;
+        client.call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code).await;
     let Ok((synced, ErrorCode::NONE)) = synced else { return None };
     let assigned = decode(&synced.assignment);
     let (name, generation) = (&client.name, joined.generation_id);
-    client.sim.say(|| format!("{name} has {assigned:?} in generation {generation}"));
-    scene.history().count("generations joined", 1);
+    client.sim.log(|| format!("{name} has {assigned:?} in generation {generation}"));
+    context.history().count("generations joined", 1);
     let membership = Membership { group: GROUP, member_id: member_id.clone(), generation };
     Some((membership, assigned, since))
 }
 
-/// What the leader gives to each member.
-fn share_out(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
+/// Computes the group leader's assignment for each member.
+fn assign_partitions(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
     let count = joined.members.len().max(1);
     let mut shares: BTreeMap<usize, Vec<i32>> = BTreeMap::new();
     (0..PARTITIONS).for_each(|index| shares.entry(index as usize % count).or_default().push(index));
@@ -144,23 +146,23 @@ fn share_out(joined: &JoinGroupResponse) -> Vec<SyncGroupRequestAssignment> {
     assignments.collect()
 }
 
-fn decode(bytes: &Bytes) -> Vec<Place> {
+fn decode(bytes: &Bytes) -> Vec<TopicPartition> {
     let Some(bytes) = bytes.get(2..) else { return Vec::new() };
     let assignment = ConsumerProtocolAssignment::decode(&mut Reader::new(bytes), 1);
     let topics = assignment.map(|assignment| assignment.assigned_partitions).unwrap_or_default();
-    let places = topics.into_iter().flat_map(|topic| {
+    let topic_partitions = topics.into_iter().flat_map(|topic| {
         let name = topic.topic;
         topic.partitions.into_iter().map(move |partition| (name.clone(), partition))
     });
-    places.collect()
+    topic_partitions.collect()
 }
 
-/// Consumes until the group wants to be joined again (`true`), or the member dies.
-async fn consume(scene: &Scene, client: &mut Client, membership: &Membership, places: &[Place]) -> bool {
-    let sim = scene.sim.clone();
-    let mut consumer = Consumer::new(scene);
-    for place in places {
-        consumer.take(client, GROUP, place).await;
+/// Consumes until the member must rejoin (`true`) or crashes (`false`).
+async fn consume(context: &ClientContext, client: &mut Client, membership: &Membership, topic_partitions: &[TopicPartition]) -> bool {
+    let sim = context.sim.clone();
+    let mut consumer = Consumer::new(context);
+    for topic_partition in topic_partitions {
+        consumer.assign(client, GROUP, topic_partition).await;
     }
     let mut next_heartbeat = sim.now();
     while sim.is_working() {
@@ -174,14 +176,14 @@ async fn consume(scene: &Scene, client: &mut Client, membership: &Membership, pl
             };
             let since = sim.now();
             let beat =
-                client.ask_coordinator(Coordinated::Group, GROUP, &request, |answer| answer.error_code).await;
+                client.call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code).await;
             match beat {
                 Ok((_, ErrorCode::NONE)) => {
                     let until = since + SESSION_MS * MS;
-                    scene.history().renew_classic(GROUP, &membership.member_id, (since, until));
+                    context.history().renew_classic(GROUP, &membership.member_id, (since, until));
                 }
                 Ok((_, ErrorCode::REBALANCE_IN_PROGRESS)) => {
-                    // What is refused now is read again by the next owner.
+                    // If the commit is rejected, the next owner reads those records again.
                     let _ = consumer.commit(client, membership).await;
                     return true;
                 }
@@ -197,7 +199,7 @@ async fn consume(scene: &Scene, client: &mut Client, membership: &Membership, pl
             return true;
         }
         if sim.chance(3) {
-            sim.say(|| format!("{} dies", client.name));
+            sim.log(|| format!("{} crashes", client.name));
             return false;
         }
     }

@@ -1,4 +1,4 @@
-//! What a member of a group does with its partitions: reads on from the committed offset, and commits how far it has come.
+//! The consuming side of a group member: it reads from the committed offsets and commits its positions.
 
 use std::collections::BTreeMap;
 
@@ -9,114 +9,115 @@ use ottla_protocol::messages::offset_commit_request::{
 use ottla_protocol::messages::offset_commit_response::OffsetCommitResponse;
 
 use super::auditor::committed_offset;
-use super::reading::{Isolation, fetch};
-use crate::client::{Client, Coordinated};
-use crate::history::{Place, Scene};
+use super::fetch::{Isolation, fetch};
+use crate::client::{Client, CoordinatorType};
+use crate::history::{TopicPartition, ClientContext};
 use crate::kernel::SECOND;
 
-/// Who commits.
+/// The identity with which a member commits offsets.
 #[derive(Clone, Debug)]
 pub struct Membership {
-    /// The group.
+    /// The group id.
     pub group: &'static str,
-    /// The member.
+    /// The member id.
     pub member_id: String,
-    /// Its generation, or its epoch.
+    /// The generation or member epoch.
     pub generation: i32,
 }
 
-/// How far a member has come with a partition.
+/// A member's position in a partition.
 #[derive(Clone, Copy, Debug)]
 struct Position {
-    /// Where to read on.
+    /// The next offset to read.
     next: i64,
-    /// The epoch of the last record: whoever goes on from there must ask a leader that has it (KIP-320).
+    /// Leader epoch of the last record. The next owner must fetch from a leader that has this epoch
+    /// (KIP-320).
     leader_epoch: i32,
-    /// Up to where it is committed.
+    /// The committed offset.
     committed: i64,
 }
 
-/// The partitions of a member.
+/// The assigned partitions of a member, with their positions.
 pub struct Consumer {
-    scene: Scene,
-    positions: BTreeMap<Place, Position>,
+    context: ClientContext,
+    positions: BTreeMap<TopicPartition, Position>,
 }
 
 impl Consumer {
-    /// A consumer of nothing.
-    pub fn new(scene: &Scene) -> Self {
-        Self { scene: scene.clone(), positions: BTreeMap::new() }
+    /// Creates a consumer without partitions.
+    pub fn new(context: &ClientContext) -> Self {
+        Self { context: context.clone(), positions: BTreeMap::new() }
     }
 
-    /// Partitions that it has.
-    pub fn places(&self) -> impl Iterator<Item = &Place> {
+    /// Returns the assigned partitions.
+    pub fn topic_partitions(&self) -> impl Iterator<Item = &TopicPartition> {
         self.positions.keys()
     }
 
-    /// Lets go of a partition.
-    pub fn drop_place(&mut self, place: &Place) {
-        self.positions.remove(place);
+    /// Removes a partition from the assignment.
+    pub fn revoke(&mut self, topic_partition: &TopicPartition) {
+        self.positions.remove(topic_partition);
     }
 
-    /// Takes a partition, from its committed offset on.
-    pub async fn take(&mut self, client: &mut Client, group: &str, place: &Place) {
-        let asked_at = client.sim.now();
-        let committed = committed_offset(client, group, place).await;
-        self.scene.history().fetch_committed(group, place, committed, asked_at);
+    /// Adds a partition to the assignment, starting at its committed offset.
+    pub async fn assign(&mut self, client: &mut Client, group: &str, topic_partition: &TopicPartition) {
+        let sent_at = client.sim.now();
+        let committed = committed_offset(client, group, topic_partition).await;
+        self.context.history().fetch_committed(group, topic_partition, committed, sent_at);
         let committed = committed.max(0);
-        self.positions.insert(place.clone(), Position { next: committed, leader_epoch: -1, committed });
+        self.positions.insert(topic_partition.clone(), Position { next: committed, leader_epoch: -1, committed });
     }
 
-    /// Reads a little of one partition.
+    /// Fetches once from a random assigned partition.
     pub async fn read(&mut self, client: &mut Client, group: &str) {
-        let Some(place) = self.positions.keys().nth(client.sim.index(self.positions.len().max(1))).cloned()
+        let Some(topic_partition) = self.positions.keys().nth(client.sim.index(self.positions.len().max(1))).cloned()
         else {
-            return client.pause().await;
+            return client.backoff().await;
         };
-        let from = self.positions[&place].next;
-        match fetch(client, &place, from, Isolation::Committed).await {
+        let from = self.positions[&topic_partition].next;
+        match fetch(client, &topic_partition, from, Isolation::Committed).await {
             Ok(Some(fetched)) => {
-                let mut history = self.scene.history();
-                let end = history.settled_end(&place);
+                let mut history = self.context.history();
+                let end = history.durable_end(&topic_partition);
                 for read in fetched.records.iter().take_while(|read| read.offset < end) {
-                    history.read(&place, read.offset, read.value);
-                    history.process(group, &place, read.offset);
-                    if let Some(position) = self.positions.get_mut(&place) {
+                    history.read(&topic_partition, read.offset, read.value);
+                    history.process(group, &topic_partition, read.offset);
+                    if let Some(position) = self.positions.get_mut(&topic_partition) {
                         (position.next, position.leader_epoch) = (read.offset + 1, read.leader_epoch);
                     }
                 }
             }
-            Ok(None) => client.pause().await,
+            Ok(None) => client.backoff().await,
             Err(error) => {
-                let detail = format!("{place:?} at {from}: {}", error.name());
-                self.scene.history().fail("committed offsets can be read from", detail);
+                let detail = format!("{topic_partition:?} at {from}: {}", error.name());
+                self.context.history().fail("committed offsets can be read from", detail);
             }
         }
     }
 
-    /// Stops for a while with what it has read in its hands, and then commits it: others may have its partitions by then, and have
-    /// gone further. Errors: what the coordinator says of the member.
+    /// Reads, stalls, and then commits. By then other members may own the partitions and have advanced
+    /// further. Errors: the coordinator's non-retriable error.
     pub async fn stall(&mut self, client: &mut Client, membership: &Membership) -> Result<(), ErrorCode> {
         self.read(client, membership.group).await;
-        client.sim.say(|| format!("{} stalls", client.name));
-        client.sim.doze(SECOND, 25 * SECOND).await;
+        client.sim.log(|| format!("{} stalls", client.name));
+        client.sim.think(SECOND, 25 * SECOND).await;
         self.commit(client, membership).await
     }
 
-    /// Commits how far it has come with each partition. Errors: what the coordinator says of the member.
+    /// Commits the position of each partition. Errors: the coordinator's non-retriable error.
     pub async fn commit(&mut self, client: &mut Client, membership: &Membership) -> Result<(), ErrorCode> {
         let changed = self.positions.iter().filter(|(_, position)| position.next > position.committed);
-        let changed: Vec<_> = changed.map(|(place, position)| (place.clone(), *position)).collect();
-        for (place, Position { next, leader_epoch, .. }) in changed {
-            let (topic_id, _) = client.leader(&place.0, place.1).await;
+        let changed: Vec<_> = changed.map(|(topic_partition, position)| (topic_partition.clone(), *position)).collect();
+        for (topic_partition, Position { next, leader_epoch, .. }) in changed {
+            let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
             let partition = OffsetCommitRequestPartition {
-                partition_index: place.1,
+                partition_index: topic_partition.1,
                 committed_offset: next,
                 committed_leader_epoch: leader_epoch,
                 ..Default::default()
             };
             let topic =
-                OffsetCommitRequestTopic { name: place.0.clone(), topic_id, partitions: vec![partition] };
+                OffsetCommitRequestTopic { name: topic_partition.0.clone(), topic_id, partitions: vec![partition] };
             let request = OffsetCommitRequest {
                 group_id: membership.group.to_owned(),
                 generation_id_or_member_epoch: membership.generation,
@@ -125,15 +126,15 @@ impl Consumer {
                 topics: vec![topic],
                 ..Default::default()
             };
-            let code = |answer: &OffsetCommitResponse| {
-                let topic = answer.topics.first();
+            let code = |response: &OffsetCommitResponse| {
+                let topic = response.topics.first();
                 topic.and_then(|topic| topic.partitions.first()).map_or(-1, |partition| partition.error_code)
             };
-            let asked_at = client.sim.now();
-            match client.ask_coordinator(Coordinated::Group, membership.group, &request, code).await {
+            let sent_at = client.sim.now();
+            match client.call_coordinator(CoordinatorType::Group, membership.group, &request, code).await {
                 Ok((_, ErrorCode::NONE)) => {
-                    self.scene.history().commit(membership.group, &place, next, (asked_at, client.sim.now()));
-                    if let Some(position) = self.positions.get_mut(&place) {
+                    self.context.history().commit(membership.group, &topic_partition, next, (sent_at, client.sim.now()));
+                    if let Some(position) = self.positions.get_mut(&topic_partition) {
                         position.committed = next;
                     }
                 }

@@ -1,4 +1,5 @@
-//! A member of a group of the KIP-848 protocol, or of a streams group: its heartbeats say what it has, the answers what it shall have.
+//! A member of a consumer group (KIP-848) or a streams group. Its heartbeats report the partitions that it
+//! owns, and the responses carry its assignment.
 
 use std::collections::BTreeSet;
 
@@ -11,187 +12,189 @@ use ottla_protocol::types::Uuid;
 
 use super::consumer::{Consumer, Membership};
 use super::{EVENTS, EVENTS_PARTITIONS, member_id};
-use crate::client::{Client, Coordinated};
-use crate::history::{Lease, Place, Scene};
+use crate::client::{Client, CoordinatorType};
+use crate::history::{Lease, TopicPartition, ClientContext};
 use crate::kernel::{MS, SECOND};
 
 /// `group.consumer.session.timeout.ms`, and that of streams groups.
 const SESSION: u64 = 8 * SECOND;
-/// How long a member may take to give partitions up.
+/// The rebalance timeout: the time that a member may take to revoke partitions.
 pub const REBALANCE_MS: i32 = 20_000;
 
-/// What a member has to say.
-pub struct Beat<'a> {
-    /// Who it is.
+/// The member state that a heartbeat reports.
+pub struct HeartbeatState<'a> {
+    /// The member's identity.
     pub membership: &'a Membership,
-    /// The topic that it reads.
+    /// The subscribed topic.
     pub topic_id: Uuid,
-    /// The partitions that it has.
+    /// The owned partitions.
     pub owned: Vec<i32>,
-    /// Whether it says what has not changed, too.
-    pub says_all: bool,
+    /// Whether to send a full heartbeat, including unchanged fields.
+    pub is_full: bool,
 }
 
-/// The request in which the members of one type of groups say it.
+/// The heartbeat request of one group type.
 pub trait Heartbeat: Request {
-    /// The name of the group of this type.
+    /// The id of the group of this type.
     const GROUP: &str;
-    /// The request.
-    fn of(beat: Beat<'_>) -> Self;
-    /// The error of an answer.
-    fn error_code(answer: &Self::Response) -> i16;
-    /// The member's epoch, and the partitions that it shall have if they are told.
-    fn told(answer: Self::Response) -> (i32, Option<Vec<i32>>);
+    /// Builds the request.
+    fn of(beat: HeartbeatState<'_>) -> Self;
+    /// Returns the error code of a response.
+    fn error_code(response: &Self::Response) -> i16;
+    /// Returns the member epoch, and the assignment if the response has one.
+    fn assignment(response: Self::Response) -> (i32, Option<Vec<i32>>);
 }
 
-/// What came of a member's life.
+/// The way in which a membership ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum End {
-    Died,
+    Crashed,
     Fenced,
     Left,
 }
 
-/// Is a member, again and again, until the work is over.
-pub async fn run<H: Heartbeat>(scene: Scene, index: usize) {
-    let sim = scene.sim.clone();
-    let mut client = Client::new(&scene, format!("{}-{index}", H::GROUP));
-    sim.doze(0, 5 * SECOND).await;
-    while !is_over(&scene, H::GROUP) {
+/// Joins the group repeatedly until the workload ends.
+pub async fn run<H: Heartbeat>(context: ClientContext, index: usize) {
+    let sim = context.sim.clone();
+    let mut client = Client::new(&context, format!("{}-{index}", H::GROUP));
+    sim.think(0, 5 * SECOND).await;
+    while !is_over(&context, H::GROUP) {
         let member_id = member_id(&sim);
-        let end = live::<H>(&scene, &mut client, &member_id).await;
-        sim.say(|| format!("{}: {end:?}", client.name));
-        if end == End::Died {
+        let end = run_membership::<H>(&context, &mut client, &member_id).await;
+        sim.log(|| format!("{}: {end:?}", client.name));
+        if end == End::Crashed {
             client.disconnect_all();
-            sim.doze(SECOND, 15 * SECOND).await;
+            sim.think(SECOND, 15 * SECOND).await;
         } else {
-            scene.history().release(H::GROUP, &member_id, None);
+            context.history().release(H::GROUP, &member_id, None);
         }
     }
     client.disconnect_all();
 }
 
-async fn live<H: Heartbeat>(scene: &Scene, client: &mut Client, member_id: &str) -> End {
-    let sim = scene.sim.clone();
+async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Client, member_id: &str) -> End {
+    let sim = context.sim.clone();
     let topic_id = client.topic(EVENTS).await.id;
-    let mut consumer = Consumer::new(scene);
+    let mut consumer = Consumer::new(context);
     let mut membership = Membership { group: H::GROUP, member_id: member_id.to_owned(), generation: 0 };
-    let (mut says_all, mut next_heartbeat) = (true, sim.now());
-    // When the first heartbeat was sent whose answer may have asked for partitions back.
-    let mut asked_back_at = None;
+    let (mut is_full, mut next_heartbeat) = (true, sim.now());
+    // Send time of the first heartbeat whose response may have revoked partitions.
+    let mut revoked_at = None;
     loop {
-        if is_over(scene, H::GROUP) {
+        if is_over(context, H::GROUP) {
             let _ = consumer.commit(client, &membership).await;
-            scene.history().release(H::GROUP, member_id, None);
+            context.history().release(H::GROUP, member_id, None);
             membership.generation = -1;
             let request =
-                H::of(Beat { membership: &membership, topic_id, owned: Vec::new(), says_all: false });
-            let _ = client.ask_coordinator(Coordinated::Group, H::GROUP, &request, H::error_code).await;
+                H::of(HeartbeatState { membership: &membership, topic_id, owned: Vec::new(), is_full: false });
+            let _ = client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             return End::Left;
         }
         if sim.now() >= next_heartbeat {
-            let owned = consumer.places().map(|place| place.1).collect();
-            let request = H::of(Beat { membership: &membership, topic_id, owned, says_all });
+            let owned = consumer.topic_partitions().map(|topic_partition| topic_partition.1).collect();
+            let request = H::of(HeartbeatState { membership: &membership, topic_id, owned, is_full });
             let since = sim.now();
-            let rebalance_end = *asked_back_at.get_or_insert(since) + REBALANCE_MS as u64 * MS;
-            let answer = client.ask_coordinator(Coordinated::Group, H::GROUP, &request, H::error_code).await;
+            let rebalance_end = *revoked_at.get_or_insert(since) + REBALANCE_MS as u64 * MS;
+            let response = client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             next_heartbeat = sim.now() + 1500 * MS;
-            match answer {
-                Ok((answer, ErrorCode::NONE)) => {
-                    says_all = false;
-                    let (epoch, indexes) = H::told(answer);
+            match response {
+                Ok((response, ErrorCode::NONE)) => {
+                    is_full = false;
+                    let (epoch, indexes) = H::assignment(response);
                     membership.generation = epoch;
-                    // Who must give partitions up is fenced at the rebalance timeout, even if it missed the answers that said so (KIP-848).
+                    // A member that must revoke partitions is fenced at the rebalance timeout, even if it
+                    // missed the responses that revoked them (KIP-848).
                     let keeps_all = indexes
                         .as_ref()
-                        .is_none_or(|kept| consumer.places().all(|place| kept.contains(&place.1)));
+                        .is_none_or(|kept| consumer.topic_partitions().all(|topic_partition| kept.contains(&topic_partition.1)));
                     let until = if keeps_all { since + SESSION } else { rebalance_end.min(since + SESSION) };
-                    asked_back_at = asked_back_at.filter(|_| !keeps_all);
-                    scene.history().renew(H::GROUP, member_id, until);
+                    revoked_at = revoked_at.filter(|_| !keeps_all);
+                    context.history().renew(H::GROUP, member_id, until);
                     let Some(indexes) = indexes else { continue };
-                    let target: BTreeSet<Place> =
+                    let target: BTreeSet<TopicPartition> =
                         indexes.into_iter().map(|index| (EVENTS.to_owned(), index)).collect();
-                    sim.say(|| format!("{} shall have {target:?} in epoch {epoch}", client.name));
-                    if adopt(scene, client, &mut consumer, &membership, &target, since).await {
+                    sim.log(|| format!("{} is assigned {target:?} in epoch {epoch}", client.name));
+                    if reconcile(context, client, &mut consumer, &membership, &target, since).await {
                         next_heartbeat = sim.now();
                     }
                 }
                 Ok((_, error)) if !error.is_retriable() => return End::Fenced,
-                _ => says_all = true,
+                _ => is_full = true,
             }
         }
         consumer.read(client, H::GROUP).await;
         if sim.chance(200) {
-            // A stale epoch is told a new one with the next heartbeat.
+            // If the epoch is stale, the next heartbeat returns the new one.
             let _ = consumer.commit(client, &membership).await;
         }
         if sim.is_working() && sim.chance(15) {
             let _ = consumer.stall(client, &membership).await;
         }
         if sim.is_working() && sim.chance(3) {
-            return End::Died;
+            return End::Crashed;
         }
     }
 }
 
-/// Gives up what is not in `target` and takes what is new. Whether anything has changed.
-async fn adopt(
-    scene: &Scene,
+/// Revokes the partitions that are not in `target` and adds the new ones. Returns `true` if the assignment
+/// changed.
+async fn reconcile(
+    context: &ClientContext,
     client: &mut Client,
     consumer: &mut Consumer,
     membership: &Membership,
-    target: &BTreeSet<Place>,
+    target: &BTreeSet<TopicPartition>,
     since: u64,
 ) -> bool {
-    let owned: BTreeSet<Place> = consumer.places().cloned().collect();
+    let owned: BTreeSet<TopicPartition> = consumer.topic_partitions().cloned().collect();
     if owned == *target {
         return false;
     }
     if owned.difference(target).next().is_some() {
         let _ = consumer.commit(client, membership).await;
     }
-    for place in owned.difference(target) {
-        consumer.drop_place(place);
-        scene.history().release(membership.group, &membership.member_id, Some(place));
+    for topic_partition in owned.difference(target) {
+        consumer.revoke(topic_partition);
+        context.history().release(membership.group, &membership.member_id, Some(topic_partition));
     }
-    for place in target.difference(&owned) {
+    for topic_partition in target.difference(&owned) {
         let lease = Lease { member: membership.member_id.clone(), until: since + SESSION };
-        scene.history().own(membership.group, place, &lease, client.sim.now());
+        context.history().own(membership.group, topic_partition, &lease, client.sim.now());
     }
-    for place in target.difference(&owned) {
-        consumer.take(client, membership.group, place).await;
+    for topic_partition in target.difference(&owned) {
+        consumer.assign(client, membership.group, topic_partition).await;
     }
     true
 }
 
-/// Whether members may leave: the work is over, and since then every partition has had an owner.
-fn is_over(scene: &Scene, group: &'static str) -> bool {
-    !scene.sim.is_working()
-        && scene.history().has_owned_all(group, EVENTS_PARTITIONS as usize, scene.sim.now() + SESSION)
+/// Returns `true` if members may leave: the workload has ended, and every partition has had an owner since.
+fn is_over(context: &ClientContext, group: &'static str) -> bool {
+    !context.sim.is_working()
+        && context.history().has_owned_all(group, EVENTS_PARTITIONS as usize, context.sim.now() + SESSION)
 }
 
 impl Heartbeat for ConsumerGroupHeartbeatRequest {
     const GROUP: &str = "consumer";
 
-    fn of(Beat { membership, topic_id, owned, says_all }: Beat<'_>) -> Self {
+    fn of(HeartbeatState { membership, topic_id, owned, is_full }: HeartbeatState<'_>) -> Self {
         let topic = (!owned.is_empty()).then_some(TopicPartitions { topic_id, partitions: owned });
         Self {
             group_id: Self::GROUP.to_owned(),
             member_id: membership.member_id.clone(),
             member_epoch: membership.generation,
-            rebalance_timeout_ms: if says_all { REBALANCE_MS } else { -1 },
-            subscribed_topic_names: says_all.then(|| vec![EVENTS.to_owned()]),
+            rebalance_timeout_ms: if is_full { REBALANCE_MS } else { -1 },
+            subscribed_topic_names: is_full.then(|| vec![EVENTS.to_owned()]),
             topic_partitions: Some(topic.into_iter().collect()),
             ..Default::default()
         }
     }
 
-    fn error_code(answer: &Self::Response) -> i16 {
-        answer.error_code
+    fn error_code(response: &Self::Response) -> i16 {
+        response.error_code
     }
 
-    fn told(answer: Self::Response) -> (i32, Option<Vec<i32>>) {
-        let topics = answer.assignment.map(|assignment| assignment.topic_partitions.into_iter());
-        (answer.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions).collect()))
+    fn assignment(response: Self::Response) -> (i32, Option<Vec<i32>>) {
+        let topics = response.assignment.map(|assignment| assignment.topic_partitions.into_iter());
+        (response.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions).collect()))
     }
 }

@@ -1,4 +1,5 @@
-//! A producer of one partition, which keeps a few batches in flight and sends them again until they are acknowledged.
+//! A producer for one partition. It keeps a few batches in flight and retries them until they are
+//! acknowledged.
 
 use std::collections::VecDeque;
 
@@ -11,21 +12,21 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{ProducerEpoch, ProducerId, Uuid};
 
-use crate::client::{Answer, Client, TIMEOUT};
-use crate::history::{Place, Promise, Scene, Value};
+use crate::client::{PendingResponse, Client, TIMEOUT};
+use crate::history::{TopicPartition, Guarantee, ClientContext, Value};
 use crate::kernel::{Kernel, MS};
 
-/// Batches in flight: as many as a broker remembers of a producer.
+/// Maximum number of batches in flight. It equals the number that a broker remembers per producer.
 const IN_FLIGHT_MAX: usize = 5;
 
-/// Who sends a batch, and the place of the batch among its own.
+/// The producer fields of a batch header.
 #[derive(Clone, Copy, Debug)]
 pub struct Sender {
-    /// Id and epoch; -1 without idempotence.
+    /// The producer id; -1 without idempotence.
     pub producer_id: i64,
-    /// The epoch of the id.
+    /// The producer epoch; -1 without idempotence.
     pub producer_epoch: i16,
-    /// Number of the first record in the partition.
+    /// Sequence number of the first record.
     pub base_sequence: i32,
     /// Whether the batch belongs to a transaction.
     pub is_transactional: bool,
@@ -34,10 +35,10 @@ pub struct Sender {
 struct Batch {
     records: Bytes,
     values: Vec<Value>,
-    answer: Option<Answer<ProduceRequest>>,
+    response: Option<PendingResponse<ProduceRequest>>,
 }
 
-/// A batch of records with these values, each with a key if it has one.
+/// Builds a batch from pairs of an optional key and a value.
 pub fn batch(sim: &Kernel, sender: Sender, values: &[(Option<Value>, Value)]) -> Bytes {
     let compression = [Compression::None, Compression::None, Compression::Lz4, Compression::Snappy];
     let options = BatchOptions {
@@ -60,14 +61,14 @@ pub fn batch(sim: &Kernel, sender: Sender, values: &[(Option<Value>, Value)]) ->
     Bytes::from(builder.build())
 }
 
-/// A Produce of one batch.
-pub fn produce(place: &Place, topic_id: Uuid, acks: i16, records: Bytes) -> ProduceRequest {
-    let partition = PartitionProduceData { index: place.1, records: Some(records) };
+/// Builds a Produce request for one batch.
+pub fn produce(topic_partition: &TopicPartition, topic_id: Uuid, acks: i16, records: Bytes) -> ProduceRequest {
+    let partition = PartitionProduceData { index: topic_partition.1, records: Some(records) };
     ProduceRequest {
         acks,
         timeout_ms: 5_000,
         topic_data: vec![TopicProduceData {
-            name: place.0.clone(),
+            name: topic_partition.0.clone(),
             topic_id,
             partition_data: vec![partition],
         }],
@@ -75,7 +76,7 @@ pub fn produce(place: &Place, topic_id: Uuid, acks: i16, records: Bytes) -> Prod
     }
 }
 
-/// Error and base offset of the only partition.
+/// Returns the error and base offset of the only partition.
 pub fn produced(response: &ProduceResponse) -> (ErrorCode, i64) {
     let partition = response.responses.first().and_then(|topic| topic.partition_responses.first());
     partition.map_or((ErrorCode::UNKNOWN_SERVER_ERROR, -1), |partition| {
@@ -83,8 +84,8 @@ pub fn produced(response: &ProduceResponse) -> (ErrorCode, i64) {
     })
 }
 
-/// An id for an idempotent producer.
-async fn new_producer_id(scene: &Scene, client: &mut Client) -> (i64, i16) {
+/// Obtains an id and epoch for an idempotent producer.
+async fn new_producer_id(context: &ClientContext, client: &mut Client) -> (i64, i16) {
     let request = InitProducerIdRequest {
         transactional_id: None,
         transaction_timeout_ms: 60_000,
@@ -94,44 +95,45 @@ async fn new_producer_id(scene: &Scene, client: &mut Client) -> (i64, i16) {
     };
     loop {
         let node = client.any_node();
-        if let Ok(answer) = client.ask(node, &request).await
-            && answer.error_code == 0
+        if let Ok(response) = client.call(node, &request).await
+            && response.error_code == 0
         {
-            scene.history().identify(answer.producer_id, answer.producer_epoch);
-            return (answer.producer_id, answer.producer_epoch);
+            context.history().identify(response.producer_id, response.producer_epoch);
+            return (response.producer_id, response.producer_epoch);
         }
-        client.pause().await;
+        client.backoff().await;
     }
 }
 
-/// Sends records to a partition until the work is over, and ends when all are acknowledged.
-pub async fn run(scene: Scene, promise: Promise, topic: &'static str, partition: i32) {
-    let sim = scene.sim.clone();
-    let place = (topic.to_owned(), partition);
-    let producer = scene.history().new_producer(promise);
-    let mut client = Client::new(&scene, format!("producer-{producer}"));
-    let is_idempotent = promise == Promise::ExactlyOnce;
+/// Sends records to a partition until the workload ends, and returns when all are acknowledged.
+pub async fn run(context: ClientContext, guarantee: Guarantee, topic: &'static str, partition: i32) {
+    let sim = context.sim.clone();
+    let topic_partition = (topic.to_owned(), partition);
+    let producer = context.history().new_producer(guarantee);
+    let mut client = Client::new(&context, format!("producer-{producer}"));
+    let is_idempotent = guarantee == Guarantee::ExactlyOnce;
     let (producer_id, producer_epoch) =
-        if is_idempotent { new_producer_id(&scene, &mut client).await } else { (-1, -1) };
-    let acks = if promise == Promise::Nothing { 1 } else { -1 };
-    let most = if is_idempotent { 1 + sim.index(IN_FLIGHT_MAX) } else { 1 };
-    // Some are busy, most are not.
+        if is_idempotent { new_producer_id(&context, &mut client).await } else { (-1, -1) };
+    let acks = if guarantee == Guarantee::None { 1 } else { -1 };
+    let in_flight_max = if is_idempotent { 1 + sim.index(IN_FLIGHT_MAX) } else { 1 };
+    // A few producers are busy; most are not.
     let busy = if sim.nodes() > 1 { 150 * MS } else { 20 * MS };
     let pace = [busy, 400 * MS, 400 * MS, 2000 * MS][sim.index(4)];
     let mut window: VecDeque<Batch> = VecDeque::new();
     let (mut number, mut sequence, mut has_begun) = (0, 0, false);
     loop {
-        // A partition that knows nothing of a producer takes any sequence: the first batch goes alone.
-        let room = if has_begun { most } else { 1 };
-        while sim.is_working() && window.len() < room {
+        // A partition without state for a producer accepts any sequence number, so the first batch is sent
+        // alone.
+        let window_size = if has_begun { in_flight_max } else { 1 };
+        while sim.is_working() && window.len() < window_size {
             let count = 1 + sim.index(4) as u32;
             let values: Vec<Value> =
                 (number..number + count).map(|number| Value { producer, number }).collect();
-            values.iter().for_each(|value| scene.history().send(*value, &place, None));
+            values.iter().for_each(|value| context.history().send(*value, &topic_partition, None));
             let base_sequence = if is_idempotent { sequence } else { -1 };
             let sender = Sender { producer_id, producer_epoch, base_sequence, is_transactional: false };
             let pairs: Vec<_> = values.iter().map(|value| (None, *value)).collect();
-            window.push_back(Batch { records: batch(&sim, sender, &pairs), values, answer: None });
+            window.push_back(Batch { records: batch(&sim, sender, &pairs), values, response: None });
             number += count;
             sequence += count as i32;
         }
@@ -139,42 +141,42 @@ pub async fn run(scene: Scene, promise: Promise, topic: &'static str, partition:
             return client.disconnect_all();
         }
         let (topic_id, node) = client.leader(topic, partition).await;
-        for batch in window.iter_mut().filter(|batch| batch.answer.is_none()) {
-            sim.say(|| format!("{}: {} goes to node {}", client.name, batch.values[0], node + 1));
-            let request = produce(&place, topic_id, acks, batch.records.clone());
-            batch.answer = Some(client.send(node, &request, TIMEOUT));
+        for batch in window.iter_mut().filter(|batch| batch.response.is_none()) {
+            sim.log(|| format!("{}: {} goes to node {}", client.name, batch.values[0], node + 1));
+            let request = produce(&topic_partition, topic_id, acks, batch.records.clone());
+            batch.response = Some(client.send(node, &request, TIMEOUT));
         }
-        let answer = window[0].answer.take().expect("everything is sent").get().await;
-        let outcome = answer.as_ref().map(produced);
+        let response = window[0].response.take().expect("everything is sent").get().await;
+        let outcome = response.as_ref().map(produced);
         match outcome {
             Ok((ErrorCode::NONE, offset)) => {
                 let batch = window.pop_front().expect("it was sent");
-                sim.say(|| {
+                sim.log(|| {
                     let first = batch.values[0];
                     format!("{}: {first} is at {offset} of {topic}-{partition}", client.name)
                 });
-                scene.history().acknowledge(&place, Some(offset), &batch.values);
+                context.history().acknowledge(&topic_partition, Some(offset), &batch.values);
                 has_begun = true;
-                sim.doze(0, pace).await;
+                sim.think(0, pace).await;
             }
             Ok((ErrorCode::DUPLICATE_SEQUENCE_NUMBER, _)) if is_idempotent => {
                 let batch = window.pop_front().expect("it was sent");
-                scene.history().acknowledge(&place, None, &batch.values);
+                context.history().acknowledge(&topic_partition, None, &batch.values);
                 has_begun = true;
             }
             Ok((error, _)) if !error.is_retriable() => {
                 let detail = format!("producer {producer}: {} for {}", error.name(), window[0].values[0]);
-                return scene.history().fail("producers are not refused without a reason", detail);
+                return context.history().fail("producers get no fatal error", detail);
             }
             failure => {
-                sim.say(|| format!("{}: {} again after {failure:?}", client.name, window[0].values[0]));
-                // What is still under way is sent again behind the first.
-                window.iter_mut().for_each(|batch| batch.answer = None);
+                sim.log(|| format!("{}: retries {} after {failure:?}", client.name, window[0].values[0]));
+                // The other batches in flight are sent again after the first.
+                window.iter_mut().for_each(|batch| batch.response = None);
                 if failure.is_err() {
                     client.disconnect(node);
                 }
                 client.refresh();
-                client.pause().await;
+                client.backoff().await;
             }
         }
     }

@@ -1,4 +1,5 @@
-//! A member of a share group (KIP-932): its heartbeats tell it which partitions to fetch, which others may fetch, too.
+//! A member of a share group (KIP-932). Heartbeat responses assign it partitions, which other members may
+//! fetch too.
 
 use std::collections::BTreeMap;
 
@@ -10,34 +11,36 @@ use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 
 use super::share_session::{GROUP, Partitions, Session};
 use super::{EVENTS, TOPICS, TRANSFERS, member_id};
-use crate::client::{Client, Coordinated};
-use crate::history::{Scene, ShareTerms};
+use crate::client::{Client, CoordinatorType};
+use crate::history::{ClientContext, ShareGroupConfig};
 use crate::kernel::{Kernel, MS, SECOND};
 
 const SUBSCRIBED: [&str; 2] = [EVENTS, TRANSFERS];
 /// `ConfigResource.Type.GROUP`
 const GROUP_CONFIG: i8 = 32;
-/// How long the last member waits for a record: longer than sessions, locks, and the retries of share states.
-const PATIENCE: u64 = 70 * SECOND;
+/// Maximum time that the last member waits for a record. It exceeds the session timeout, the lock duration
+/// and the retries of share state writes.
+const DELIVERY_TIMEOUT: u64 = 70 * SECOND;
 
-/// What the group of a seed is promised.
-pub fn choose_terms(sim: &Kernel) -> ShareTerms {
-    ShareTerms { is_committed: sim.chance(700), delivery_count_max: [3, 10, 25, 25][sim.index(4)] }
+/// Draws the share group's configs for a seed.
+pub fn choose_config(sim: &Kernel) -> ShareGroupConfig {
+    ShareGroupConfig { is_committed: sim.chance(700), delivery_count_max: [3, 10, 25, 25][sim.index(4)] }
 }
 
-/// Sets the group's config. It comes before the topics, so that every broker that knows of them knows of it.
-pub async fn configure(scene: &Scene, terms: ShareTerms) {
-    let mut client = Client::new(scene, "share-admin");
+/// Sets the group's config. This precedes topic creation, so every broker that knows the topics knows the
+/// config.
+pub async fn configure(context: &ClientContext, group_config: ShareGroupConfig) {
+    let mut client = Client::new(context, "share-admin");
     let topics = TOPICS.into_iter().filter(|(name, _)| SUBSCRIBED.contains(name));
-    let places = topics.flat_map(|(name, count)| (0..count).map(move |index| (name.to_owned(), index)));
-    scene.history().share(terms, places);
-    let limit = terms.delivery_count_max.to_string();
+    let topic_partitions = topics.flat_map(|(name, count)| (0..count).map(move |index| (name.to_owned(), index)));
+    context.history().share(group_config, topic_partitions);
+    let limit = group_config.delivery_count_max.to_string();
     let configs = [
         ("share.auto.offset.reset", "earliest"),
-        ("share.isolation.level", if terms.is_committed { "read_committed" } else { "read_uncommitted" }),
+        ("share.isolation.level", if group_config.is_committed { "read_committed" } else { "read_uncommitted" }),
         ("share.delivery.count.limit", &limit),
-        ("share.record.lock.duration.ms", ["3000", "12000"][scene.sim.index(2)]),
-        ("share.partition.max.record.locks", ["100", "2000"][scene.sim.index(2)]),
+        ("share.record.lock.duration.ms", ["3000", "12000"][context.sim.index(2)]),
+        ("share.partition.max.record.locks", ["100", "2000"][context.sim.index(2)]),
     ];
     let configs = configs.map(|(name, value)| AlterableConfig {
         name: name.to_owned(),
@@ -52,30 +55,30 @@ pub async fn configure(scene: &Scene, terms: ShareTerms) {
     let request = IncrementalAlterConfigsRequest { resources: vec![resource], ..Default::default() };
     loop {
         let node = client.any_node();
-        let answer = client.ask(node, &request).await;
-        if answer
-            .is_ok_and(|answer| answer.responses.first().is_some_and(|resource| resource.error_code == 0))
+        let response = client.call(node, &request).await;
+        if response
+            .is_ok_and(|response| response.responses.first().is_some_and(|resource| resource.error_code == 0))
         {
             return client.disconnect_all();
         }
-        // Everybody waits for this, so it knows no leisure.
-        scene.sim.sleep(200 * MS).await;
+        // All other clients wait for this, so the think time factor does not apply.
+        context.sim.sleep(200 * MS).await;
     }
 }
 
-/// Is a member, again and again, until the work is over.
-pub async fn run(scene: Scene, index: usize) {
-    let sim = scene.sim.clone();
-    sim.doze(0, 5 * SECOND).await;
+/// Joins the group repeatedly until the workload ends.
+pub async fn run(context: ClientContext, index: usize) {
+    let sim = context.sim.clone();
+    sim.think(0, 5 * SECOND).await;
     while sim.is_working() {
-        let mut member = Member::join(&scene, format!("share-{index}")).await;
+        let mut member = Member::join(&context, format!("share-{index}")).await;
         while sim.is_working() && !sim.chance(10) {
             member.poll().await;
-            // Now and then its locks expire, or its session.
+            // Occasionally sleep long enough for its locks or its session to expire.
             let longest = if sim.chance(15) {
                 15 * SECOND
             } else {
-                (600 * MS).saturating_mul(sim.leisure()).min(3 * SECOND)
+                (600 * MS).saturating_mul(sim.think_time_factor()).min(3 * SECOND)
             };
             sim.sleep(sim.range(0, longest)).await;
         }
@@ -84,44 +87,44 @@ pub async fn run(scene: Scene, index: usize) {
         }
         member.client.disconnect_all();
         if sim.is_working() {
-            sim.doze(0, 10 * SECOND).await;
+            sim.think(0, 10 * SECOND).await;
         }
     }
 }
 
-/// Takes what the others have left of the records that the auditor has found.
-pub async fn drain(scene: &Scene) {
-    let Some(mut awaited) = scene.history().owed_delivery() else { return };
-    let mut member = Member::join(scene, "share-last".to_owned()).await;
-    let mut since = scene.sim.now();
+/// Consumes the audited records that the other members have left undelivered.
+pub async fn drain(context: &ClientContext) {
+    let Some(mut awaited) = context.history().undelivered_record() else { return };
+    let mut member = Member::join(context, "share-last".to_owned()).await;
+    let mut since = context.sim.now();
     loop {
         member.poll().await;
-        let Some(owed) = scene.history().owed_delivery() else { return member.client.disconnect_all() };
-        if owed != awaited {
-            (awaited, since) = (owed, scene.sim.now());
-        } else if scene.sim.now() > since + PATIENCE {
-            return scene.history().fail("every record is delivered until it is accepted", owed);
+        let Some(undelivered) = context.history().undelivered_record() else { return member.client.disconnect_all() };
+        if undelivered != awaited {
+            (awaited, since) = (undelivered, context.sim.now());
+        } else if context.sim.now() > since + DELIVERY_TIMEOUT {
+            return context.history().fail("every record is delivered until it is accepted", undelivered);
         }
     }
 }
 
 struct Member {
-    scene: Scene,
+    context: ClientContext,
     client: Client,
     id: String,
     epoch: i32,
-    /// Whether the next heartbeat says everything, and is told everything.
-    says_all: bool,
+    /// Whether the next heartbeat is a full one, which also returns the full assignment.
+    is_full: bool,
     next_heartbeat: u64,
     subscribed: Partitions,
     assigned: Partitions,
-    /// By node.
+    /// Share sessions, by node.
     sessions: BTreeMap<usize, Session>,
 }
 
 impl Member {
-    async fn join(scene: &Scene, name: String) -> Self {
-        let mut client = Client::new(scene, name);
+    async fn join(context: &ClientContext, name: String) -> Self {
+        let mut client = Client::new(context, name);
         let mut subscribed = Partitions::new();
         for name in SUBSCRIBED {
             let topic = client.topic(name).await;
@@ -129,11 +132,11 @@ impl Member {
             subscribed.extend(indexes.map(|index| ((topic.id, index), (name.to_owned(), index))));
         }
         Self {
-            scene: scene.clone(),
+            context: context.clone(),
             client,
-            id: member_id(&scene.sim),
+            id: member_id(&context.sim),
             epoch: 0,
-            says_all: true,
+            is_full: true,
             next_heartbeat: 0,
             subscribed,
             assigned: Partitions::new(),
@@ -143,14 +146,14 @@ impl Member {
 
     /// Fetches from one of the nodes that lead its partitions.
     async fn poll(&mut self) {
-        let sim = self.scene.sim.clone();
+        let sim = self.context.sim.clone();
         if sim.now() >= self.next_heartbeat {
-            self.beat().await;
+            self.heartbeat().await;
         }
         let mut led: BTreeMap<usize, Partitions> = BTreeMap::new();
-        for (id, place) in &self.assigned {
-            let (_, node) = self.client.leader(&place.0, place.1).await;
-            led.entry(node).or_default().insert(*id, place.clone());
+        for (id, topic_partition) in &self.assigned {
+            let (_, node) = self.client.leader(&topic_partition.0, topic_partition.1).await;
+            led.entry(node).or_default().insert(*id, topic_partition.clone());
         }
         for (_, session) in self.sessions.extract_if(.., |node, _| !led.contains_key(node)) {
             session.close(&mut self.client).await;
@@ -159,41 +162,41 @@ impl Member {
             return sim.sleep(500 * MS).await;
         };
         let session =
-            self.sessions.entry(*node).or_insert_with(|| Session::new(&self.scene, &self.id, *node));
+            self.sessions.entry(*node).or_insert_with(|| Session::new(&self.context, &self.id, *node));
         if session.poll(&mut self.client, wanted).await.is_none() {
             self.client.refresh();
             sim.sleep(300 * MS).await;
         }
     }
 
-    async fn beat(&mut self) {
+    async fn heartbeat(&mut self) {
         let request = ShareGroupHeartbeatRequest {
             group_id: GROUP.to_owned(),
             member_id: self.id.clone(),
             member_epoch: self.epoch,
-            subscribed_topic_names: self.says_all.then(|| SUBSCRIBED.map(str::to_owned).into()),
+            subscribed_topic_names: self.is_full.then(|| SUBSCRIBED.map(str::to_owned).into()),
             ..Default::default()
         };
-        let answer = self
+        let response = self
             .client
-            .ask_coordinator(Coordinated::Group, GROUP, &request, |answer| answer.error_code)
+            .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
             .await;
-        self.next_heartbeat = self.scene.sim.now() + 1500 * MS;
-        self.says_all = !matches!(answer, Ok((_, ErrorCode::NONE)));
-        match answer {
-            Ok((answer, ErrorCode::NONE)) => {
-                self.epoch = answer.member_epoch;
-                let Some(assignment) = answer.assignment else { return };
+        self.next_heartbeat = self.context.sim.now() + 1500 * MS;
+        self.is_full = !matches!(response, Ok((_, ErrorCode::NONE)));
+        match response {
+            Ok((response, ErrorCode::NONE)) => {
+                self.epoch = response.member_epoch;
+                let Some(assignment) = response.assignment else { return };
                 let topics = assignment.topic_partitions.iter();
                 let ids =
                     topics.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
                 self.assigned = ids.map(|id| (id, self.subscribed[&id].clone())).collect();
-                self.scene
+                self.context
                     .sim
-                    .say(|| format!("{} shall fetch {:?}", self.client.name, self.assigned.values()));
+                    .log(|| format!("{} is assigned {:?}", self.client.name, self.assigned.values()));
             }
             Ok((_, error)) if !error.is_retriable() => {
-                self.scene.sim.say(|| format!("{} joins anew: {}", self.client.name, error.name()));
+                self.context.sim.log(|| format!("{} rejoins: {}", self.client.name, error.name()));
                 self.epoch = 0;
                 self.assigned.clear();
             }
@@ -206,6 +209,6 @@ impl Member {
             session.close(&mut self.client).await;
         }
         self.epoch = -1;
-        self.beat().await;
+        self.heartbeat().await;
     }
 }

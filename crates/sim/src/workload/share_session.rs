@@ -1,4 +1,5 @@
-//! What a member of the share group does with one node: fetches records, and says what has become of them, alone or with the next fetch.
+//! A share group member's session with one node. It fetches records and acknowledges them, separately or with
+//! the next fetch.
 
 use std::collections::BTreeMap;
 
@@ -12,55 +13,55 @@ use ottla_protocol::messages::share_fetch_request::{
 use ottla_protocol::messages::share_fetch_response::PartitionData;
 use ottla_protocol::types::Uuid;
 
-use super::reading::values;
+use super::fetch::values;
 use crate::client::Client;
-use crate::history::{Delivery, Exchange, Place, Scene};
+use crate::history::{Delivery, Exchange, TopicPartition, ClientContext};
 
 /// The group's name.
 pub const GROUP: &str = "share";
 
 /// A topic's id, and the index of a partition.
 type Id = (Uuid, i32);
-/// Partitions as the wire names them, and as the history does.
-pub type Partitions = BTreeMap<Id, Place>;
-/// What a member has to say, by partition and offset.
-type Verdicts = BTreeMap<Id, BTreeMap<i64, Verdict>>;
+/// Partitions by their wire id, with their names in the history.
+pub type Partitions = BTreeMap<Id, TopicPartition>;
+/// Acknowledgements by partition and offset.
+type Acknowledgements = BTreeMap<Id, BTreeMap<i64, AcknowledgeType>>;
 
 /// Source: Kafka `AcknowledgeType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
+enum AcknowledgeType {
     Gap = 0,
     Accept = 1,
     Release = 2,
     Reject = 3,
 }
 
-/// A share session, which begins anew whenever it is lost.
+/// A share session. It restarts at epoch 0 whenever it is lost.
 pub struct Session {
-    scene: Scene,
+    context: ClientContext,
     member_id: String,
     node: usize,
-    /// That of the next request.
+    /// The session epoch of the next request.
     epoch: i32,
-    /// All that it has ever fetched.
+    /// Every partition that the session has fetched.
     partitions: Partitions,
-    held: Verdicts,
+    held: Acknowledgements,
 }
 
 impl Session {
-    /// A session that has not begun.
-    pub fn new(scene: &Scene, member_id: &str, node: usize) -> Self {
+    /// Creates a session that has not sent a request yet.
+    pub fn new(context: &ClientContext, member_id: &str, node: usize) -> Self {
         Self {
-            scene: scene.clone(),
+            context: context.clone(),
             member_id: member_id.to_owned(),
             node,
             epoch: 0,
             partitions: Partitions::new(),
-            held: Verdicts::new(),
+            held: Acknowledgements::new(),
         }
     }
 
-    /// Fetches once. `None` if something went wrong: the node may lead no longer.
+    /// Fetches once. Returns `None` on any error, because the node may no longer be the leader.
     pub async fn poll(&mut self, client: &mut Client, wanted: &Partitions) -> Option<()> {
         if self.held.keys().any(|id| !wanted.contains_key(id)) {
             self.acknowledge(client).await?;
@@ -72,7 +73,7 @@ impl Session {
         Some(())
     }
 
-    /// Says the last word.
+    /// Sends the remaining acknowledgements and closes the session.
     pub async fn close(mut self, client: &mut Client) {
         if self.epoch > 0 {
             self.epoch = -1;
@@ -81,36 +82,36 @@ impl Session {
     }
 
     async fn fetch(&mut self, client: &mut Client, wanted: &Partitions) -> Option<()> {
-        let sim = self.scene.sim.clone();
+        let sim = self.context.sim.clone();
         self.partitions.extend(wanted.clone());
-        let settled_end =
-            |place| if sim.nodes() > 1 { i64::MAX } else { self.scene.history().settled_end(place) };
-        let settled: BTreeMap<Id, i64> =
-            self.partitions.iter().map(|(id, place)| (*id, settled_end(place))).collect();
-        let said = self.take_verdicts();
-        let (request, asked_at) = (self.fetch_request(wanted, &said), sim.now());
-        let answer = client.ask(self.node, &request).await.ok();
-        if answer.is_none() {
-            wanted.values().for_each(|place| self.scene.history().miss_delivery(place, sim.now()));
+        let durable_end =
+            |topic_partition| if sim.nodes() > 1 { i64::MAX } else { self.context.history().durable_end(topic_partition) };
+        let durable: BTreeMap<Id, i64> =
+            self.partitions.iter().map(|(id, topic_partition)| (*id, durable_end(topic_partition))).collect();
+        let acks = self.take_acknowledgements();
+        let (request, sent_at) = (self.fetch_request(wanted, &acks), sim.now());
+        let response = client.call(self.node, &request).await.ok();
+        if response.is_none() {
+            wanted.values().for_each(|topic_partition| self.context.history().miss_delivery(topic_partition, sim.now()));
         }
-        let exchange = self.advance(client, answer.as_ref().map(|answer| answer.error_code), asked_at)?;
-        let mut is_well = true;
-        for topic in answer?.responses {
+        let exchange = self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
+        let mut is_ok = true;
+        for topic in response?.responses {
             for partition in topic.partitions {
                 let id = (topic.topic_id, partition.partition_index);
-                self.confirm(client, &said, (id, partition.acknowledge_error_code), exchange);
-                self.receive(client, (id, &partition), settled[&id], exchange);
-                is_well &= partition.error_code == 0;
+                self.confirm(client, &acks, (id, partition.acknowledge_error_code), exchange);
+                self.receive(client, (id, &partition), durable[&id], exchange);
+                is_ok &= partition.error_code == 0;
             }
         }
-        is_well.then_some(())
+        is_ok.then_some(())
     }
 
-    fn fetch_request(&self, wanted: &Partitions, said: &Verdicts) -> ShareFetchRequest {
-        let sim = &self.scene.sim;
+    fn fetch_request(&self, wanted: &Partitions, acks: &Acknowledgements) -> ShareFetchRequest {
+        let sim = &self.context.sim;
         let topics = by_topic(wanted.keys(), |id| {
-            let batches = runs(said, id).into_iter().map(|(first_offset, last_offset, verdict)| {
-                AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![verdict as i8] }
+            let batches = runs(acks, id).into_iter().map(|(first_offset, last_offset, ack_type)| {
+                AcknowledgementBatch { first_offset, last_offset, acknowledge_types: vec![ack_type as i8] }
             });
             FetchPartition { partition_index: id.1, acknowledgement_batches: batches.collect() }
         });
@@ -121,7 +122,7 @@ impl Session {
             group_id: Some(GROUP.to_owned()),
             member_id: Some(self.member_id.clone()),
             share_session_epoch: self.epoch,
-            max_wait_ms: sim.leisure().saturating_mul(200).min(2_000) as i32,
+            max_wait_ms: sim.think_time_factor().saturating_mul(200).min(2_000) as i32,
             min_bytes: 1,
             max_bytes: [4_000, 1 << 20][sim.index(2)],
             max_records: [3, 30, 500][sim.index(3)],
@@ -134,13 +135,13 @@ impl Session {
     }
 
     async fn acknowledge(&mut self, client: &mut Client) -> Option<()> {
-        let said = self.take_verdicts();
-        let topics = by_topic(said.keys(), |id| {
-            let batches = runs(&said, id).into_iter().map(|(first_offset, last_offset, verdict)| {
+        let acks = self.take_acknowledgements();
+        let topics = by_topic(acks.keys(), |id| {
+            let batches = runs(&acks, id).into_iter().map(|(first_offset, last_offset, ack_type)| {
                 share_acknowledge_request::AcknowledgementBatch {
                     first_offset,
                     last_offset,
-                    acknowledge_types: vec![verdict as i8],
+                    acknowledge_types: vec![ack_type as i8],
                 }
             });
             AcknowledgePartition { partition_index: id.1, acknowledgement_batches: batches.collect() }
@@ -152,103 +153,104 @@ impl Session {
             is_renew_ack: false,
             topics: topics.map(|(topic_id, partitions)| AcknowledgeTopic { topic_id, partitions }).collect(),
         };
-        let asked_at = client.sim.now();
-        let answer = client.ask(self.node, &request).await.ok();
-        let exchange = self.advance(client, answer.as_ref().map(|answer| answer.error_code), asked_at)?;
-        for topic in answer?.responses {
+        let sent_at = client.sim.now();
+        let response = client.call(self.node, &request).await.ok();
+        let exchange = self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
+        for topic in response?.responses {
             for partition in topic.partitions {
                 let id = (topic.topic_id, partition.partition_index);
-                self.confirm(client, &said, (id, partition.error_code), exchange);
+                self.confirm(client, &acks, (id, partition.error_code), exchange);
             }
         }
         Some(())
     }
 
-    /// Goes on to the next epoch after a good answer, and begins anew after anything else.
-    fn advance(&mut self, client: &Client, code: Option<i16>, asked_at: u64) -> Option<Exchange> {
+    /// Advances the epoch after a successful response, and resets the session otherwise.
+    fn advance(&mut self, client: &Client, code: Option<i16>, sent_at: u64) -> Option<Exchange> {
         if code != Some(0) {
             client
                 .sim
-                .say(|| format!("{} loses its session on node {}: {code:?}", client.name, self.node + 1));
+                .log(|| format!("{} loses its session on node {}: {code:?}", client.name, self.node + 1));
             self.epoch = 0;
             return None;
         }
         self.epoch += 1;
-        Some(Exchange { node: self.node, asked_at, answered_at: client.sim.now() })
+        Some(Exchange { node: self.node, sent_at, received_at: client.sim.now() })
     }
 
-    /// Takes what was acquired of a partition, and makes up its mind.
+    /// Records the acquired records of a partition and chooses an acknowledgement for each.
     fn receive(
         &mut self,
         client: &Client,
         (id, partition): (Id, &PartitionData),
-        settled_end: i64,
+        durable_end: i64,
         fetch: Exchange,
     ) {
-        let (sim, name, place) = (&client.sim, &client.name, &self.partitions[&id]);
+        let (sim, name, topic_partition) = (&client.sim, &client.name, &self.partitions[&id]);
         if partition.error_code != 0 {
-            sim.say(|| format!("{name} gets {place:?} not: {}", ErrorCode(partition.error_code).name()));
+            sim.log(|| format!("{name} fails to fetch {topic_partition:?}: {}", ErrorCode(partition.error_code).name()));
         }
         let values = values(partition.records.clone());
         for acquired in &partition.acquired_records {
             let (offsets, count) = (acquired.first_offset..=acquired.last_offset, acquired.delivery_count);
-            sim.say(|| {
-                format!("{name} gets {place:?} {offsets:?} from node {}, delivery {count}", self.node + 1)
+            sim.log(|| {
+                format!("{name} acquires {topic_partition:?} {offsets:?} from node {}, delivery {count}", self.node + 1)
             });
-            let is_choosy = sim.is_working() && sim.chance(200);
+            let is_random = sim.is_working() && sim.chance(200);
             for offset in offsets {
                 let value = values.get(&offset).copied();
-                let delivery = Delivery { offset, value, count, is_settled: offset < settled_end };
-                self.scene.history().deliver(place, delivery, fetch);
-                let verdict = match value {
-                    None => Verdict::Gap,
-                    Some(_) if is_choosy => {
-                        [Verdict::Accept, Verdict::Release, Verdict::Reject][sim.index(3)]
+                let delivery = Delivery { offset, value, count, is_durable: offset < durable_end };
+                self.context.history().deliver(topic_partition, delivery, fetch);
+                let ack_type = match value {
+                    None => AcknowledgeType::Gap,
+                    Some(_) if is_random => {
+                        [AcknowledgeType::Accept, AcknowledgeType::Release, AcknowledgeType::Reject][sim.index(3)]
                     }
-                    Some(_) => Verdict::Accept,
+                    Some(_) => AcknowledgeType::Accept,
                 };
-                self.held.entry(id).or_default().insert(offset, verdict);
+                self.held.entry(id).or_default().insert(offset, ack_type);
             }
         }
     }
 
-    /// What is about to be said. It is said once: if that is lost, the records come again.
-    fn take_verdicts(&mut self) -> Verdicts {
-        let said = std::mem::take(&mut self.held);
-        for id in said.keys() {
-            finished(&said, *id)
-                .for_each(|offset| self.scene.history().finish_delivery(&self.partitions[id], offset));
+    /// Takes the pending acknowledgements. They are sent only once: if the request is lost, the records are
+    /// redelivered.
+    fn take_acknowledgements(&mut self) -> Acknowledgements {
+        let acks = std::mem::take(&mut self.held);
+        for id in acks.keys() {
+            finished(&acks, *id)
+                .for_each(|offset| self.context.history().finish_delivery(&self.partitions[id], offset));
         }
-        said
+        acks
     }
 
-    fn confirm(&self, client: &Client, said: &Verdicts, (id, code): (Id, i16), exchange: Exchange) {
-        let (name, place) = (&client.name, &self.partitions[&id]);
-        if said.contains_key(&id) {
+    fn confirm(&self, client: &Client, acks: &Acknowledgements, (id, code): (Id, i16), exchange: Exchange) {
+        let (name, topic_partition) = (&client.name, &self.partitions[&id]);
+        if acks.contains_key(&id) {
             client
                 .sim
-                .say(|| format!("{name} said of {place:?} {:?}: {}", runs(said, id), ErrorCode(code).name()));
+                .log(|| format!("{name} acknowledged {topic_partition:?} {:?}: {}", runs(acks, id), ErrorCode(code).name()));
         }
         if code == 0 {
-            finished(said, id)
-                .for_each(|offset| self.scene.history().confirm_delivery(place, offset, exchange));
+            finished(acks, id)
+                .for_each(|offset| self.context.history().confirm_delivery(topic_partition, offset, exchange));
         }
     }
 }
 
-/// Offsets that are not to come again.
-fn finished(said: &Verdicts, id: Id) -> impl Iterator<Item = i64> {
-    let verdicts = said.get(&id).into_iter().flatten();
-    verdicts.filter(|(_, verdict)| **verdict != Verdict::Release).map(|(offset, _)| *offset)
+/// Returns the offsets that must not be redelivered.
+fn finished(acks: &Acknowledgements, id: Id) -> impl Iterator<Item = i64> {
+    let ack_types = acks.get(&id).into_iter().flatten();
+    ack_types.filter(|(_, ack_type)| **ack_type != AcknowledgeType::Release).map(|(offset, _)| *offset)
 }
 
-/// First and last offset of records side by side of which the same is said.
-fn runs(said: &Verdicts, id: Id) -> Vec<(i64, i64, Verdict)> {
-    let mut runs: Vec<(i64, i64, Verdict)> = Vec::new();
-    for (offset, verdict) in said.get(&id).into_iter().flatten() {
+/// Returns the first and last offset of each run of consecutive records with the same acknowledgement.
+fn runs(acks: &Acknowledgements, id: Id) -> Vec<(i64, i64, AcknowledgeType)> {
+    let mut runs: Vec<(i64, i64, AcknowledgeType)> = Vec::new();
+    for (offset, ack_type) in acks.get(&id).into_iter().flatten() {
         match runs.last_mut() {
-            Some((_, last, same)) if *last + 1 == *offset && same == verdict => *last = *offset,
-            _ => runs.push((*offset, *offset, *verdict)),
+            Some((_, last, same)) if *last + 1 == *offset && same == ack_type => *last = *offset,
+            _ => runs.push((*offset, *offset, *ack_type)),
         }
     }
     runs

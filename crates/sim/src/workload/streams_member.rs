@@ -6,14 +6,14 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{
 use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 
 use super::EVENTS;
-use super::consumer_member::{Beat, Heartbeat, REBALANCE_MS};
+use super::consumer_member::{HeartbeatState, Heartbeat, REBALANCE_MS};
 
 const SUBTOPOLOGY: &str = "0";
 
 impl Heartbeat for StreamsGroupHeartbeatRequest {
     const GROUP: &str = "streams";
 
-    fn of(Beat { membership, owned, says_all, .. }: Beat<'_>) -> Self {
+    fn of(HeartbeatState { membership, owned, is_full, .. }: HeartbeatState<'_>) -> Self {
         let subtopology = Subtopology {
             subtopology_id: SUBTOPOLOGY.to_owned(),
             source_topics: vec![EVENTS.to_owned()],
@@ -25,10 +25,10 @@ impl Heartbeat for StreamsGroupHeartbeatRequest {
             group_id: Self::GROUP.to_owned(),
             member_id: membership.member_id.clone(),
             member_epoch: membership.generation,
-            rebalance_timeout_ms: if says_all { REBALANCE_MS } else { -1 },
+            rebalance_timeout_ms: if is_full { REBALANCE_MS } else { -1 },
             topology: (membership.generation == 0)
                 .then(|| Topology { epoch: 0, subtopologies: vec![subtopology] }),
-            process_id: says_all.then(|| membership.member_id.clone()),
+            process_id: is_full.then(|| membership.member_id.clone()),
             active_tasks: Some(tasks.into_iter().collect()),
             standby_tasks: Some(Vec::new()),
             warmup_tasks: Some(Vec::new()),
@@ -36,13 +36,13 @@ impl Heartbeat for StreamsGroupHeartbeatRequest {
         }
     }
 
-    fn error_code(answer: &StreamsGroupHeartbeatResponse) -> i16 {
-        answer.error_code
+    fn error_code(response: &StreamsGroupHeartbeatResponse) -> i16 {
+        response.error_code
     }
 
-    fn told(answer: StreamsGroupHeartbeatResponse) -> (i32, Option<Vec<i32>>) {
+    fn assignment(response: StreamsGroupHeartbeatResponse) -> (i32, Option<Vec<i32>>) {
         let tasks =
-            answer.active_tasks.map(|tasks| tasks.into_iter().flat_map(|ids| ids.partitions).collect());
-        (answer.member_epoch, tasks)
+            response.active_tasks.map(|tasks| tasks.into_iter().flat_map(|ids| ids.partitions).collect());
+        (response.member_epoch, tasks)
     }
 }

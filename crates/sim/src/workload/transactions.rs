@@ -1,4 +1,5 @@
-//! Transfers: transactions over several partitions, some of which are aborted, abandoned, or ended by others.
+//! The transfer workload: transactions over several partitions, some of which are aborted, abandoned or
+//! fenced.
 
 use std::collections::BTreeMap;
 
@@ -12,27 +13,28 @@ use ottla_protocol::messages::txn_offset_commit_request::{
 
 use super::TRANSFERS;
 use super::producer::{Sender, batch, produce, produced};
-use super::reading::Read;
-use crate::client::{Client, Coordinated};
-use crate::history::{Ending, Place, Promise, Scene, Value};
+use super::fetch::Read;
+use crate::client::{Client, CoordinatorType};
+use crate::history::{TransactionOutcome, TopicPartition, Guarantee, ClientContext, Value};
 use crate::kernel::{MS, SECOND};
 
-/// How long a transaction may stay open, in milliseconds.
+/// The transaction timeout, in milliseconds.
 pub const TRANSACTION_TIMEOUT_MS: i32 = 12_000;
 
-/// A producer in transactions of version 2: the broker adds partitions by itself, and each transaction has an epoch of its own.
+/// A transactional producer that uses transaction version 2: the broker adds partitions implicitly, and each
+/// transaction has its own epoch.
 pub struct Transactional {
     id: String,
     producer_id: i64,
     producer_epoch: i16,
-    sequences: BTreeMap<Place, i32>,
+    sequences: BTreeMap<TopicPartition, i32>,
     /// Whether a commit may have reached the coordinator.
     pub may_be_committed: bool,
 }
 
 impl Transactional {
-    /// Fences whoever had the name before.
-    pub async fn init(scene: &Scene, client: &mut Client, id: &str) -> Self {
+    /// Initializes the producer, which fences the previous holder of the transactional id.
+    pub async fn init(context: &ClientContext, client: &mut Client, id: &str) -> Self {
         let request = InitProducerIdRequest {
             transactional_id: Some(id.to_owned()),
             transaction_timeout_ms: TRANSACTION_TIMEOUT_MS,
@@ -41,13 +43,13 @@ impl Transactional {
             ..Default::default()
         };
         loop {
-            let answer = client
-                .ask_coordinator(Coordinated::Transaction, id, &request, |answer| answer.error_code)
+            let response = client
+                .call_coordinator(CoordinatorType::Transaction, id, &request, |response| response.error_code)
                 .await;
-            if let Ok((answer, ErrorCode::NONE)) = answer {
-                let (producer_id, producer_epoch) = (answer.producer_id, answer.producer_epoch);
-                scene.history().identify(producer_id, producer_epoch);
-                client.sim.say(|| format!("{}: {id} is {producer_id}/{producer_epoch}", client.name));
+            if let Ok((response, ErrorCode::NONE)) = response {
+                let (producer_id, producer_epoch) = (response.producer_id, response.producer_epoch);
+                context.history().identify(producer_id, producer_epoch);
+                client.sim.log(|| format!("{}: {id} is {producer_id}/{producer_epoch}", client.name));
                 return Self {
                     id: id.to_owned(),
                     producer_id,
@@ -56,63 +58,63 @@ impl Transactional {
                     may_be_committed: false,
                 };
             }
-            client.pause().await;
+            client.backoff().await;
         }
     }
 
-    /// Sends one batch until it is acknowledged. Errors: the transaction cannot go on.
+    /// Sends one batch until it is acknowledged. Errors: the transaction cannot continue.
     pub async fn send(
         &mut self,
         client: &mut Client,
-        place: &Place,
+        topic_partition: &TopicPartition,
         values: &[(Option<Value>, Value)],
     ) -> Result<i64, ErrorCode> {
-        let base_sequence = self.sequences.get(place).copied().unwrap_or(0);
+        let base_sequence = self.sequences.get(topic_partition).copied().unwrap_or(0);
         let (producer_id, producer_epoch) = (self.producer_id, self.producer_epoch);
         let sender = Sender { producer_id, producer_epoch, base_sequence, is_transactional: true };
         let records = batch(&client.sim, sender, values);
         loop {
-            let (topic_id, node) = client.leader(&place.0, place.1).await;
+            let (topic_id, node) = client.leader(&topic_partition.0, topic_partition.1).await;
             let request = ProduceRequest {
                 transactional_id: Some(self.id.clone()),
-                ..produce(place, topic_id, -1, records.clone())
+                ..produce(topic_partition, topic_id, -1, records.clone())
             };
-            let answer = client.ask(node, &request).await;
-            let answer = answer.as_ref().map(produced);
-            client.sim.say(|| {
-                let (name, id, value, (topic, partition)) = (&client.name, &self.id, values[0].1, place);
-                format!("{name}: {value} of {id} {producer_id}/{producer_epoch} to {topic}-{partition}: {answer:?}")
+            let response = client.call(node, &request).await;
+            let response = response.as_ref().map(produced);
+            client.sim.log(|| {
+                let (name, id, value, (topic, partition)) = (&client.name, &self.id, values[0].1, topic_partition);
+                format!("{name}: {value} of {id} {producer_id}/{producer_epoch} to {topic}-{partition}: {response:?}")
             });
-            match answer {
+            match response {
                 Ok((ErrorCode::NONE, offset)) => {
-                    self.sequences.insert(place.clone(), base_sequence + values.len() as i32);
+                    self.sequences.insert(topic_partition.clone(), base_sequence + values.len() as i32);
                     return Ok(offset);
                 }
                 Ok((error, _)) if !error.is_retriable() => return Err(error),
                 _ => client.refresh(),
             }
-            client.pause().await;
+            client.backoff().await;
         }
     }
 
-    /// Makes a group's offset behind this record part of the transaction. Errors: the transaction cannot go on.
+    /// Commits the offset after `last` as part of the transaction. Errors: the transaction cannot continue.
     pub async fn commit_offset(
         &self,
         client: &mut Client,
         group: &str,
-        place: &Place,
+        topic_partition: &TopicPartition,
         last: &Read,
     ) -> Result<(), ErrorCode> {
         let partition = TxnOffsetCommitRequestPartition {
-            partition_index: place.1,
+            partition_index: topic_partition.1,
             committed_offset: last.offset + 1,
             committed_leader_epoch: last.leader_epoch,
             ..Default::default()
         };
         loop {
-            let (topic_id, _) = client.leader(&place.0, place.1).await;
+            let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
             let topic = TxnOffsetCommitRequestTopic {
-                name: place.0.clone(),
+                name: topic_partition.0.clone(),
                 topic_id,
                 partitions: vec![partition.clone()],
             };
@@ -126,21 +128,22 @@ impl Transactional {
                 ..Default::default()
             };
             let code =
-                |answer: &ottla_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse| {
-                    let topic = answer.topics.first();
+                |response: &ottla_protocol::messages::txn_offset_commit_response::TxnOffsetCommitResponse| {
+                    let topic = response.topics.first();
                     topic
                         .and_then(|topic| topic.partitions.first())
                         .map_or(-1, |partition| partition.error_code)
                 };
-            match client.ask_coordinator(Coordinated::Group, group, &request, code).await {
+            match client.call_coordinator(CoordinatorType::Group, group, &request, code).await {
                 Ok((_, ErrorCode::NONE)) => return Ok(()),
                 Ok((_, error)) if !error.is_retriable() => return Err(error),
-                _ => client.pause().await,
+                _ => client.backoff().await,
             }
         }
     }
 
-    /// Ends the transaction, asking until the coordinator says how. Errors: it will not say, or somebody else has ended it.
+    /// Ends the transaction, retrying until the coordinator responds. Errors: a non-retriable error, for
+    /// example because the producer was fenced.
     pub async fn end(&mut self, client: &mut Client, committed: bool) -> Result<(), ErrorCode> {
         self.may_be_committed = committed;
         let request = EndTxnRequest {
@@ -151,65 +154,65 @@ impl Transactional {
         };
         loop {
             let id = self.id.clone();
-            let answer = client
-                .ask_coordinator(Coordinated::Transaction, &id, &request, |answer| answer.error_code)
+            let response = client
+                .call_coordinator(CoordinatorType::Transaction, &id, &request, |response| response.error_code)
                 .await;
-            client.sim.say(|| {
+            client.sim.log(|| {
                 let (name, producer_id, epoch) = (&client.name, request.producer_id, request.producer_epoch);
-                let error = answer.as_ref().map(|(_, error)| error.name());
+                let error = response.as_ref().map(|(_, error)| error.name());
                 format!("{name}: end of {id} {producer_id}/{epoch}, committed {committed}: {error:?}")
             });
-            match answer {
-                Ok((answer, ErrorCode::NONE)) => {
-                    (self.producer_id, self.producer_epoch) = (answer.producer_id, answer.producer_epoch);
+            match response {
+                Ok((response, ErrorCode::NONE)) => {
+                    (self.producer_id, self.producer_epoch) = (response.producer_id, response.producer_epoch);
                     self.sequences.clear();
                     self.may_be_committed = false;
                     return Ok(());
                 }
                 Ok((_, error)) if !error.is_retriable() => return Err(error),
-                _ => client.pause().await,
+                _ => client.backoff().await,
             }
         }
     }
 }
 
-/// What a client makes of a transaction.
-enum Made {
-    Ended(Ending),
-    /// The client dies in the middle of it.
+/// The result of one attempt at a transaction.
+enum Attempt {
+    Ended(TransactionOutcome),
+    /// The client crashes in the middle of the transaction.
     Abandoned,
 }
 
-/// Makes transactions under a name until the work is over.
-pub async fn run(scene: Scene, id: String) {
-    let sim = scene.sim.clone();
-    let producer = scene.history().new_producer(Promise::ExactlyOnce);
-    let mut client = Client::new(&scene, format!("transfers-{producer}"));
+/// Runs transactions under one transactional id until the workload ends.
+pub async fn run(context: ClientContext, id: String) {
+    let sim = context.sim.clone();
+    let producer = context.history().new_producer(Guarantee::ExactlyOnce);
+    let mut client = Client::new(&context, format!("transfers-{producer}"));
     let mut number = 0;
     while sim.is_working() {
-        let mut transactional = Transactional::init(&scene, &mut client, &id).await;
+        let mut transactional = Transactional::init(&context, &mut client, &id).await;
         while sim.is_working() {
-            let transaction = scene.history().begin_transaction();
-            let made =
-                transfer(&scene, &mut client, &mut transactional, transaction, producer, &mut number).await;
-            let ending = match &made {
-                Ok(Made::Ended(ending)) => *ending,
-                Ok(Made::Abandoned) => Ending::Aborted,
-                Err(_) if transactional.may_be_committed => Ending::Unknown,
-                Err(_) => Ending::Aborted,
+            let transaction = context.history().begin_transaction();
+            let attempt =
+                transfer(&context, &mut client, &mut transactional, transaction, producer, &mut number).await;
+            let outcome = match &attempt {
+                Ok(Attempt::Ended(outcome)) => *outcome,
+                Ok(Attempt::Abandoned) => TransactionOutcome::Aborted,
+                Err(_) if transactional.may_be_committed => TransactionOutcome::Unknown,
+                Err(_) => TransactionOutcome::Aborted,
             };
-            scene.history().end_transaction(transaction, ending);
-            match made {
-                Ok(Made::Ended(_)) => sim.doze(0, 600 * MS).await,
-                Ok(Made::Abandoned) => {
-                    sim.say(|| format!("{} abandons transaction {transaction}", client.name));
+            context.history().end_transaction(transaction, outcome);
+            match attempt {
+                Ok(Attempt::Ended(_)) => sim.think(0, 600 * MS).await,
+                Ok(Attempt::Abandoned) => {
+                    sim.log(|| format!("{} abandons transaction {transaction}", client.name));
                     client.disconnect_all();
-                    sim.doze(MS, 20 * SECOND).await;
+                    sim.think(MS, 20 * SECOND).await;
                     break;
                 }
                 Err(error) => {
-                    sim.say(|| format!("{}: transaction {transaction}: {}", client.name, error.name()));
-                    sim.doze(100 * MS, 10 * SECOND).await;
+                    sim.log(|| format!("{}: transaction {transaction}: {}", client.name, error.name()));
+                    sim.think(100 * MS, 10 * SECOND).await;
                     break;
                 }
             }
@@ -219,30 +222,30 @@ pub async fn run(scene: Scene, id: String) {
 }
 
 async fn transfer(
-    scene: &Scene,
+    context: &ClientContext,
     client: &mut Client,
     transactional: &mut Transactional,
     transaction: usize,
     producer: u32,
     number: &mut u32,
-) -> Result<Made, ErrorCode> {
-    let sim = scene.sim.clone();
+) -> Result<Attempt, ErrorCode> {
+    let sim = context.sim.clone();
     for _ in 0..=sim.index(4) {
-        let place = (TRANSFERS.to_owned(), sim.index(3) as i32);
+        let topic_partition = (TRANSFERS.to_owned(), sim.index(3) as i32);
         let count = 1 + sim.index(3) as u32;
         let values: Vec<Value> =
             (*number..*number + count).map(|number| Value { producer, number }).collect();
         *number += count;
-        values.iter().for_each(|value| scene.history().send(*value, &place, Some(transaction)));
+        values.iter().for_each(|value| context.history().send(*value, &topic_partition, Some(transaction)));
         let pairs: Vec<_> = values.iter().map(|value| (None, *value)).collect();
-        let offset = transactional.send(client, &place, &pairs).await?;
-        scene.history().acknowledge(&place, Some(offset), &values);
-        sim.doze(0, 20 * MS).await;
+        let offset = transactional.send(client, &topic_partition, &pairs).await?;
+        context.history().acknowledge(&topic_partition, Some(offset), &values);
+        sim.think(0, 20 * MS).await;
     }
     if sim.chance(40) {
-        return Ok(Made::Abandoned);
+        return Ok(Attempt::Abandoned);
     }
     let commits = sim.chance(700);
     transactional.end(client, commits).await?;
-    Ok(Made::Ended(if commits { Ending::Committed } else { Ending::Aborted }))
+    Ok(Attempt::Ended(if commits { TransactionOutcome::Committed } else { TransactionOutcome::Aborted }))
 }

@@ -1,4 +1,4 @@
-//! Programs that look for bugs by running long: built with optimisation and overflow checks.
+//! Builds and runs the long-running test programs, with optimization and overflow checks.
 
 use std::env;
 use std::path::PathBuf;
@@ -6,10 +6,10 @@ use std::process::Command;
 
 use anyhow::ensure;
 
-/// The broker, and the simulation of it: built in one go, so that what is below them is built once.
+/// The broker and the simulator. They are built together, so that their dependencies are built once.
 pub const BROKERS: &[&str] = &["ottla", "ottla-sim"];
 
-/// Builds packages, each with one program of its name, with these features, and says in which folder those are.
+/// Builds `packages` with `features`, and returns the directory of their binaries. Errors: the build failed.
 pub fn build(packages: &[&str], features: &[&str]) -> anyhow::Result<PathBuf> {
     let cargo = env::var_os("CARGO").unwrap_or_else(|| "cargo".into());
     let status = Command::new(cargo)
@@ -18,17 +18,17 @@ pub fn build(packages: &[&str], features: &[&str]) -> anyhow::Result<PathBuf> {
         .args(features.iter().flat_map(|feature| ["--features", *feature]))
         .current_dir(crate::root())
         .status()?;
-    ensure!(status.success(), "{} cannot be built", packages.join(" and "));
+    ensure!(status.success(), "failed to build {}", packages.join(" and "));
     let target = env::var_os("CARGO_TARGET_DIR").map_or_else(|| crate::root().join("target"), PathBuf::from);
     Ok(target.join("checked"))
 }
 
-/// Builds packages, and runs the program of the last one. Errors: they cannot be built, or it fails.
+/// Builds `packages` and runs the binary of the last one. Errors: the build or the program failed.
 pub fn run(packages: &[&str], features: &[&str], arguments: &[String]) -> anyhow::Result<()> {
     let program = packages.last().copied().unwrap_or_default();
     let path = build(packages, features)?.join(program);
     let status = Command::new(path).args(arguments).current_dir(crate::root()).status()?;
-    ensure!(status.success(), "{program} has found something");
+    ensure!(status.success(), "{program} failed");
     Ok(())
 }
 

@@ -1,17 +1,18 @@
-//! Makes a failing seed small: leaves out faults and kinds of clients as long as the same rule breaks.
+//! Minimization of a failing seed: removes faults and client kinds while the same invariant is still
+//! violated.
 //!
-//! The faults that remain come when and where they came, but every delay behind the first difference is drawn anew. So a bug that needs a
-//! narrow race keeps parts that have nothing to do with it.
+//! The remaining faults keep their times and nodes, but every delay after the first difference is drawn
+//! again. A bug that needs a narrow race therefore keeps parts that are unrelated to it.
 
 use crate::parts::Part;
-use crate::world::{Outcome, Setting, run};
+use crate::world::{Outcome, RunOptions, run};
 
-/// A setting in which the seed breaks the rule that it breaks in this one, and of which no single part can be left out; and what comes
-/// of it. `None` if the seed breaks no rule.
+/// Returns options under which the seed violates the same invariant and from which no single part can be
+/// removed, with their outcome. Returns `None` if the seed passes.
 #[must_use]
-pub fn minimise(setting: Setting, seed: u64) -> Option<(Setting, Outcome)> {
-    let with = |parts: &[Part]| Setting { only: parts.iter().copied().collect(), ..setting };
-    let mut smallest = run(setting, seed, false);
+pub fn minimize(options: RunOptions, seed: u64) -> Option<(RunOptions, Outcome)> {
+    let with = |parts: &[Part]| RunOptions { only: parts.iter().copied().collect(), ..options };
+    let mut smallest = run(options, seed, false);
     let rule = smallest.violation.as_ref()?.rule;
     let parts = reduce(smallest.parts.iter().map(|(part, _)| *part).collect(), |parts| {
         let outcome = run(with(parts), seed, false);
@@ -24,7 +25,8 @@ pub fn minimise(setting: Setting, seed: u64) -> Option<(Setting, Outcome)> {
     Some((with(&parts), smallest))
 }
 
-/// Leaves out halves, then quarters and so on, while the rest `fails`. The last go first: what is before them stays as it was.
+/// Removes halves, then quarters and so on, while the rest `fails`. Later parts are removed first, because
+/// that leaves the run before them unchanged.
 /// Source: Zeller and Hildebrandt, "Simplifying and isolating failure-inducing input".
 fn reduce<T: Copy>(mut parts: Vec<T>, mut fails: impl FnMut(&[T]) -> bool) -> Vec<T> {
     let mut step = parts.len();
@@ -48,7 +50,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_failure_needs_remains_and_nothing_else() {
+    fn reduce_keeps_exactly_the_needed_parts() {
         for bits in 0..1 << 7 {
             let needed: Vec<u32> = (0..7).filter(|part| (bits >> part) & 1 == 1).collect();
             assert_eq!(
@@ -59,14 +61,14 @@ mod tests {
     }
 
     #[test]
-    fn a_part_goes_that_only_another_one_needed() {
+    fn reduce_removes_part_needed_only_by_removed_part() {
         assert_eq!(reduce(vec![0, 1, 2], |parts| matches!(parts, [1, 2] | [1])), [1]);
     }
 
     #[test]
-    fn faults_come_as_they_did_when_others_are_left_out() {
+    fn removing_one_fault_leaves_others_unchanged() {
         let faults =
-            |only: &str| run(Setting { only: only.parse().unwrap(), ..Setting::NODE }, 1, false).parts;
+            |only: &str| run(RunOptions { only: only.parse().unwrap(), ..RunOptions::NODE }, 1, false).parts;
         assert_eq!(faults("0,1,2")[1..], faults("1,2"));
     }
 }

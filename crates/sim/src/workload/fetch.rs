@@ -1,4 +1,4 @@
-//! Reading a partition as client libraries do, aborted transactions left out.
+//! Fetching from a partition as client libraries do, including the filtering of aborted transactions.
 
 use std::collections::BTreeMap;
 
@@ -11,76 +11,78 @@ use ottla_protocol::record::{batches, records};
 use ottla_protocol::types::Uuid;
 
 use crate::client::Client;
-use crate::history::{Place, Value};
+use crate::history::{TopicPartition, Value};
 use crate::kernel::SECOND;
 
-/// Which records are read.
+/// The isolation level of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Isolation {
-    /// All up to the high watermark.
+    /// All records up to the high watermark.
     Uncommitted = 0,
-    /// Those of committed transactions, and of none, up to the last stable offset.
+    /// Committed and non-transactional records, up to the last stable offset.
     Committed = 1,
 }
 
-/// A record as it was read.
+/// A fetched record.
 #[derive(Clone, Copy, Debug)]
 pub struct Read {
     /// Its offset.
     pub offset: i64,
-    /// The epoch in which it was written.
+    /// The leader epoch in which it was written.
     pub leader_epoch: i32,
-    /// What it says.
+    /// Its value.
     pub value: Value,
-    /// Its key, if that is a value, too.
+    /// Its key, if that is also a [`Value`].
     pub key: Option<Value>,
 }
 
-/// What a fetch brought.
+/// The result of a fetch.
 #[derive(Debug, Default)]
 pub struct Fetched {
     /// The records, in order.
     pub records: Vec<Read>,
-    /// Where to go on.
+    /// The next offset to fetch.
     pub next_offset: i64,
-    /// Up to where there is something to be read.
+    /// The high watermark or last stable offset, depending on the isolation level.
     pub end: i64,
 }
 
-/// A node to read a partition from.
+/// The replica to fetch from.
 #[derive(Clone, Copy, Debug)]
 pub struct Source {
     /// The topic's id.
     pub topic_id: Uuid,
-    /// Which node.
+    /// Index of the node.
     pub node: usize,
-    /// In which epoch the reader believes that this node leads. A node that knows better sends it to the leader: without an epoch a
-    /// follower that is far behind would say that there is no such offset. -1 if any replica will do.
+    /// The epoch in which the client believes this node to be the leader, or -1 to read from any replica. A
+    /// node with a different epoch redirects the client; without the epoch, a lagging follower would report
+    /// the offset as out of range.
     pub leader_epoch: i32,
 }
 
-/// One fetch from a partition's leader. `None` if it has to be tried again. Errors: codes that a reader must not get.
+/// Fetches once from a partition's leader. Returns `None` if the caller must retry. Errors: a non-retriable
+/// error code.
 pub async fn fetch(
     client: &mut Client,
-    place: &Place,
+    topic_partition: &TopicPartition,
     offset: i64,
     isolation: Isolation,
 ) -> Result<Option<Fetched>, ErrorCode> {
-    let (topic_id, node) = client.leader(&place.0, place.1).await;
-    let leader_epoch = client.leader_epoch(topic_id, place.1);
-    fetch_from(client, place, Source { topic_id, node, leader_epoch }, offset, isolation).await
+    let (topic_id, node) = client.leader(&topic_partition.0, topic_partition.1).await;
+    let leader_epoch = client.leader_epoch(topic_id, topic_partition.1);
+    fetch_from(client, topic_partition, Source { topic_id, node, leader_epoch }, offset, isolation).await
 }
 
-/// One fetch from a node that has the partition, or may have it.
+/// Fetches once from a node that may hold a replica of the partition.
 pub async fn fetch_from(
     client: &mut Client,
-    place: &Place,
+    topic_partition: &TopicPartition,
     from: Source,
     offset: i64,
     isolation: Isolation,
 ) -> Result<Option<Fetched>, ErrorCode> {
     let partition = FetchPartition {
-        partition: place.1,
+        partition: topic_partition.1,
         current_leader_epoch: from.leader_epoch,
         fetch_offset: offset,
         last_fetched_epoch: -1,
@@ -88,10 +90,10 @@ pub async fn fetch_from(
         partition_max_bytes: 4_000 + client.sim.index(60_000) as i32,
         ..Default::default()
     };
-    let topic = FetchTopic { topic: place.0.clone(), topic_id: from.topic_id, partitions: vec![partition] };
+    let topic = FetchTopic { topic: topic_partition.0.clone(), topic_id: from.topic_id, partitions: vec![partition] };
     let request = FetchRequest {
         replica_id: -1,
-        max_wait_ms: client.sim.leisure().saturating_mul(300).min(3_000) as i32,
+        max_wait_ms: client.sim.think_time_factor().saturating_mul(300).min(3_000) as i32,
         min_bytes: 1,
         max_bytes: 1 << 20,
         isolation_level: isolation as i8,
@@ -99,12 +101,12 @@ pub async fn fetch_from(
         topics: vec![topic],
         ..Default::default()
     };
-    let Ok(answer) = client.ask_for(from.node, &request, 4 * SECOND).await else {
+    let Ok(response) = client.call_with_timeout(from.node, &request, 4 * SECOND).await else {
         client.refresh();
         return Ok(None);
     };
-    let partition = answer.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
-    let Some(partition) = partition.filter(|_| answer.error_code == 0) else { return Ok(None) };
+    let partition = response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
+    let Some(partition) = partition.filter(|_| response.error_code == 0) else { return Ok(None) };
     match ErrorCode(partition.error_code) {
         ErrorCode::NONE => {}
         error if error.is_retriable() => {
@@ -116,7 +118,7 @@ pub async fn fetch_from(
     // No topic that is read here is compacted.
     if let Some(Ok(first)) = batches(partition.records.as_deref().unwrap_or_default()).next() {
         let base_offset = first.header().base_offset;
-        assert!(base_offset.0 <= offset, "a reader of {place:?} at {offset} is given {base_offset}");
+        assert!(base_offset.0 <= offset, "a fetch of {topic_partition:?} at {offset} returned {base_offset}");
     }
     let end = match isolation {
         Isolation::Committed => partition.last_stable_offset,
@@ -126,7 +128,7 @@ pub async fn fetch_from(
     Ok(Some(Fetched { records, next_offset, end }))
 }
 
-/// The values in some batches, by offset.
+/// Returns the values in `batches`, by offset.
 pub fn values(batches: Bytes) -> BTreeMap<i64, Value> {
     let partition = PartitionData { records: Some(batches), ..Default::default() };
     let (records, _) = read(&partition, 0, Isolation::Uncommitted);
@@ -140,10 +142,10 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> (Vec<Read
     aborted.sort_unstable();
     let (mut skipped, mut found, mut next) = (Vec::new(), Vec::new(), from);
     for batch in batches(partition.records.as_deref().unwrap_or_default()) {
-        // The last one may be cut off.
+        // The last batch may be truncated.
         let Ok(batch) = batch else { break };
         let header = *batch.header();
-        assert!(batch.verify_crc().is_ok(), "a damaged batch is served at {}", header.base_offset);
+        assert!(batch.verify_crc().is_ok(), "a corrupt batch was served at {}", header.base_offset);
         let producer_id = header.producer_id.0;
         while aborted.first().is_some_and(|(first, _)| *first <= header.last_offset().0) {
             skipped.push(aborted.remove(0).1);
@@ -166,7 +168,7 @@ fn read(partition: &PartitionData, from: i64, isolation: Isolation) -> (Vec<Read
                 continue;
             }
             let value = record.value.and_then(Value::parse);
-            let value = value.unwrap_or_else(|| panic!("a record at {offset} that nobody sent"));
+            let value = value.unwrap_or_else(|| panic!("the record at {offset} was never sent"));
             let key = record.key.and_then(Value::parse);
             found.push(Read { offset, leader_epoch: header.leader_epoch.0, value, key });
         }

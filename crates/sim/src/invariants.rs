@@ -1,4 +1,4 @@
-//! What only an onlooker sees who knows all nodes at once: rules of the cluster that no client could check.
+//! Cluster-wide invariants that need the internal state of all nodes, and that no client could check.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -16,44 +16,45 @@ use crate::machine::Machine;
 use crate::process::Process;
 use crate::world::World;
 
-/// Partitions are looked at so often, in nanoseconds.
+/// Minimum time between two checks of a node's partitions, in nanoseconds.
 const INTERVAL: u64 = 20 * MS;
-/// Images that are remembered, for nodes that are behind.
+/// Maximum number of metadata images kept for comparison with lagging nodes.
 const IMAGES_MAX: usize = 500;
 
-/// What has been seen of the nodes.
+/// Checker of cluster-wide invariants, with the node states that it has observed.
 #[derive(Default)]
-pub struct Inspector {
-    /// Who led each epoch of the metadata quorum.
+pub struct InvariantChecker {
+    /// The leader of each epoch of the metadata quorum.
     controllers: BTreeMap<LeaderEpoch, usize>,
-    /// The cluster's state at an offset of the metadata log, as the first node had it that got there.
+    /// The metadata image at each offset, from the first node that reached the offset.
     images: BTreeMap<Offset, Arc<MetadataImage>>,
-    /// Who led each epoch of a partition, in which life of its process, and the highest high watermark there.
-    reigns: BTreeMap<(PartitionId, LeaderEpoch), Reign>,
+    /// The leader of each partition epoch, its incarnation, and its highest high watermark.
+    leaderships: BTreeMap<(PartitionId, LeaderEpoch), Leadership>,
     /// The highest high watermark of any leader, and its epoch.
     committed: BTreeMap<PartitionId, (LeaderEpoch, Offset)>,
-    /// When each node's partitions were looked at.
-    looked_at: BTreeMap<usize, u64>,
-    /// The offset of the image that each node had then.
-    had: BTreeMap<usize, Offset>,
+    /// Time of the last check of each node's partitions.
+    checked_at: BTreeMap<usize, u64>,
+    /// Offset of the last checked image of each node.
+    checked_offsets: BTreeMap<usize, Offset>,
 }
 
 #[derive(Clone, Copy)]
-struct Reign {
+struct Leadership {
     leader: usize,
-    life: u64,
+    incarnation: u64,
     high_watermark: Offset,
 }
 
-impl Inspector {
-    /// The newest state of the cluster that any node has had.
+impl InvariantChecker {
+    /// Returns the newest metadata image that any node has published.
     #[must_use]
     pub fn committed_image(&self) -> Option<Arc<MetadataImage>> {
         self.images.values().next_back().cloned()
     }
 
-    /// Looks at a node's control plane. Answers how far the metadata log is committed, if this node is the first to say so.
-    pub fn look_at_node(
+    /// Checks a node's control plane. Returns the committed metadata offset if this node is the first to
+    /// reach it.
+    pub fn check_node(
         &mut self,
         index: usize,
         process: &Process,
@@ -70,18 +71,19 @@ impl Inspector {
         }
         let image = process.image();
         let offset = image.provenance.last_contained_offset;
-        // Before the first record a node has what it was formatted with, and only the first voters have a snapshot.
-        if offset < Offset::ZERO || self.had.insert(index, offset) == Some(offset) {
+        // Before the first record a node has only its formatted state, and only the initial voters have a
+        // snapshot.
+        if offset < Offset::ZERO || self.checked_offsets.insert(index, offset) == Some(offset) {
             return None;
         }
-        note_leaderships(index, image, sim.now(), history);
+        record_leaderships(index, image, sim.now(), history);
         let is_newest = self.images.last_key_value().is_none_or(|(newest, _)| offset > *newest);
         if is_newest {
             check_fences(image, history);
         }
         if !self.images.contains_key(&offset) {
             let before = self.images.range(..offset).next_back();
-            tell_partitions(sim, before.map(|(_, before)| &**before), image);
+            log_partition_changes(sim, before.map(|(_, before)| &**before), image);
         }
         let known = self.images.entry(offset).or_insert_with(|| Arc::clone(image));
         if !Arc::ptr_eq(known, image) && known != image {
@@ -94,36 +96,36 @@ impl Inspector {
         is_newest.then_some(offset)
     }
 
-    /// Looks at a node's partitions, if it is time.
-    pub fn look_at_partitions(&mut self, index: usize, process: &Process, now: u64, history: &mut History) {
-        let looked_at = self.looked_at.entry(index).or_default();
-        if now < *looked_at + INTERVAL {
+    /// Checks the partitions that a node leads, at most once per [`INTERVAL`].
+    pub fn check_partitions(&mut self, index: usize, process: &Process, now: u64, history: &mut History) {
+        let checked_at = self.checked_at.entry(index).or_default();
+        if now < *checked_at + INTERVAL {
             return;
         }
-        *looked_at = now;
-        for standing in process.standings().filter(|standing| standing.is_leader) {
-            self.look_at_leader(index, process.life(), &standing, history);
+        *checked_at = now;
+        for status in process.replica_statuses().filter(|status| status.is_leader) {
+            self.check_leader(index, process.incarnation(), &status, history);
         }
     }
 
-    fn look_at_leader(&mut self, index: usize, life: u64, standing: &ReplicaStanding, history: &mut History) {
-        let ReplicaStanding { partition, leader_epoch, high_watermark, log_end_offset, .. } = *standing;
-        let here = Reign { leader: index, life, high_watermark };
-        let reign = self.reigns.entry((partition, leader_epoch)).or_insert(here);
-        if reign.leader != index {
+    fn check_leader(&mut self, index: usize, incarnation: u64, status: &ReplicaStanding, history: &mut History) {
+        let ReplicaStanding { partition, leader_epoch, high_watermark, log_end_offset, .. } = *status;
+        let observed = Leadership { leader: index, incarnation, high_watermark };
+        let leadership = self.leaderships.entry((partition, leader_epoch)).or_insert(observed);
+        if leadership.leader != index {
             let detail = format!(
                 "nodes {} and {} lead {partition} in epoch {leader_epoch}",
-                reign.leader + 1,
+                leadership.leader + 1,
                 index + 1
             );
             return history.fail("one leader per epoch", detail);
         }
-        if reign.life == life && high_watermark < reign.high_watermark {
+        if leadership.incarnation == incarnation && high_watermark < leadership.high_watermark {
             let detail =
-                format!("{partition} on node {}: {} -> {high_watermark}", index + 1, reign.high_watermark);
-            return history.fail("the high watermark never goes back", detail);
+                format!("{partition} on node {}: {} -> {high_watermark}", index + 1, leadership.high_watermark);
+            return history.fail("the high watermark is monotonic", detail);
         }
-        *reign = here;
+        *leadership = observed;
         let (epoch, committed) = self.committed.entry(partition).or_insert((leader_epoch, high_watermark));
         if leader_epoch >= *epoch && log_end_offset < *committed {
             let detail = format!(
@@ -131,7 +133,7 @@ impl Inspector {
                  committed in epoch {epoch}",
                 index + 1
             );
-            return history.fail("leaders have everything that is committed", detail);
+            return history.fail("leaders have all committed records", detail);
         }
         if high_watermark > *committed {
             (*epoch, *committed) = (leader_epoch, high_watermark);
@@ -139,8 +141,8 @@ impl Inspector {
     }
 }
 
-/// Writes down which partitions a node believes that it leads.
-fn note_leaderships(node: usize, image: &MetadataImage, now: u64, history: &mut History) {
+/// Records the partitions that a node leads according to its own image.
+fn record_leaderships(node: usize, image: &MetadataImage, now: u64, history: &mut History) {
     for topic in image.topics.iter() {
         for (index, partition) in &topic.partitions {
             if partition.leader == BrokerId(node as i32 + 1) {
@@ -150,7 +152,7 @@ fn note_leaderships(node: usize, image: &MetadataImage, now: u64, history: &mut 
     }
 }
 
-/// Who is fenced is in sync with nobody (KIP-841).
+/// Checks that no fenced broker is in an ISR (KIP-841).
 fn check_fences(image: &MetadataImage, history: &mut History) {
     let is_fenced = |id: &&BrokerId| image.cluster.broker(**id).is_none_or(|broker| broker.fenced);
     for topic in image.topics.iter() {
@@ -165,8 +167,8 @@ fn check_fences(image: &MetadataImage, history: &mut History) {
     }
 }
 
-/// Writes into the trace which partitions have another leader, or others in sync.
-fn tell_partitions(sim: &Sim, before: Option<&MetadataImage>, image: &MetadataImage) {
+/// Logs the partitions whose registration has changed.
+fn log_partition_changes(sim: &Sim, before: Option<&MetadataImage>, image: &MetadataImage) {
     for topic in image.topics.iter() {
         for (index, partition) in &topic.partitions {
             let id = PartitionId { topic_id: topic.id, partition: *index };
@@ -175,7 +177,7 @@ fn tell_partitions(sim: &Sim, before: Option<&MetadataImage>, image: &MetadataIm
                     (partition.leader, partition.leader_epoch, &partition.isr, &partition.elr);
                 let ids =
                     |ids: &[BrokerId]| ids.iter().map(BrokerId::to_string).collect::<Vec<_>>().join(",");
-                sim.say(|| {
+                sim.log(|| {
                     format!(
                         "at {} {}-{index} has leader {leader} in epoch {epoch}, in sync {}, eligible {}, of {}",
                         image.provenance.last_contained_offset,
@@ -189,7 +191,7 @@ fn tell_partitions(sim: &Sim, before: Option<&MetadataImage>, image: &MetadataIm
     }
 }
 
-/// The first part of the cluster's state that differs.
+/// Describes the first part in which two images differ.
 fn difference(one: &MetadataImage, other: &MetadataImage) -> String {
     if one.provenance != other.provenance {
         return format!("{:?} and {:?}", one.provenance, other.provenance);
@@ -207,17 +209,18 @@ fn difference(one: &MetadataImage, other: &MetadataImage) -> String {
 }
 
 impl World {
-    /// The cluster's state as the node has it that is furthest.
+    /// Returns the newest image among the running nodes.
     fn newest_image(&self) -> Option<&Arc<MetadataImage>> {
         let images = self.machines.iter().filter_map(|machine| Some(machine.process.as_ref()?.image()));
         images.max_by_key(|image| image.provenance.last_contained_offset)
     }
 
-    /// Why the cluster is not yet as it should be when nothing is wrong: `None` if every node serves, and every replica is sound and in sync.
-    pub(crate) fn is_wanting(&self) -> Option<String> {
+    /// Returns the reason why the cluster is not healthy, or `None` if every node is ready and every replica
+    /// is intact and in sync.
+    pub(crate) fn unhealthy_reason(&self) -> Option<String> {
         let down = |machine: &Machine| machine.process.as_ref().is_none_or(|process| !process.is_ready);
         if let Some((index, _)) = self.present().find(|(_, machine)| down(machine)) {
-            return Some(format!("node {} does not serve", index + 1));
+            return Some(format!("node {} is not ready", index + 1));
         }
         let image = self.newest_image()?;
         for topic in image.topics.iter() {
@@ -228,16 +231,16 @@ impl World {
                 }
             }
         }
-        self.rot.as_ref().map(ToString::to_string)
+        self.bit_flip.as_ref().map(ToString::to_string)
     }
 
-    /// Writes into the trace who holds which part of every partition, for whoever looks for the reason of a violation.
-    pub(crate) fn tell_replicas(&self) {
+    /// Logs the state of every replica, to help diagnose a violation.
+    pub(crate) fn log_replicas(&self) {
         let Some(image) = self.newest_image() else { return };
         for (index, machine) in self.machines.iter().enumerate() {
-            for standing in machine.process.iter().flat_map(Process::standings) {
-                let ReplicaStanding { partition, leader_epoch, is_leader, .. } = standing;
-                self.sim.say(|| {
+            for status in machine.process.iter().flat_map(Process::replica_statuses) {
+                let ReplicaStanding { partition, leader_epoch, is_leader, .. } = status;
+                self.sim.log(|| {
                     let topic = image.topics.by_id(partition.topic_id);
                     let name = topic.map_or_else(|| partition.topic_id.to_string(), |it| it.name.to_string());
                     let isr = image.topics.partition(partition).map(|registration| &registration.isr);
@@ -246,16 +249,17 @@ impl World {
                         "node {} {role} {name}-{} in epoch {leader_epoch} from {} to {}, committed {}, in sync {isr:?}",
                         index + 1,
                         partition.partition,
-                        standing.log_start_offset,
-                        standing.log_end_offset,
-                        standing.high_watermark
+                        status.log_start_offset,
+                        status.log_end_offset,
+                        status.high_watermark
                     )
                 });
             }
         }
     }
 
-    /// What is committed in the metadata log has been synced by a majority of the voters: no power cut takes it away.
+    /// Checks that a majority of the voters has synced the committed metadata, so that it survives a power
+    /// loss.
     pub(crate) fn check_synced(&self, committed: Offset, history: &mut History) {
         let sets = self.voter_sets();
         let end = |voter: &usize| synced_metadata_end(&self.machines[*voter]);
@@ -265,30 +269,30 @@ impl World {
         if !sets.iter().any(has_majority) {
             let ends: Vec<Vec<Offset>> = sets.iter().map(|voters| voters.iter().map(end).collect()).collect();
             let detail = format!("offset {committed} is committed, the voters have synced up to {ends:?}");
-            history.fail("committed metadata outlives power cuts", detail);
+            history.fail("committed metadata survives power loss", detail);
         }
     }
 
-    /// Compares the logs of these topics on all disks, up to what is committed everywhere.
+    /// Compares the replicas of these topics on disk, up to the lowest high watermark.
     pub(crate) fn compare_logs(&self, topics: &[(&str, i32)], history: &mut History) {
         let Some(image) = self.newest_image() else { return };
-        let standings: Vec<BTreeMap<PartitionId, ReplicaStanding>> = self
+        let statuses: Vec<BTreeMap<PartitionId, ReplicaStanding>> = self
             .machines
             .iter()
             .filter_map(|machine| machine.process.as_ref())
-            .map(|process| process.standings().map(|standing| (standing.partition, standing)).collect())
+            .map(|process| process.replica_statuses().map(|status| (status.partition, status)).collect())
             .collect();
-        let is_asked = |name: &str| topics.iter().any(|(asked, _)| *asked == name);
-        for topic in image.topics.iter().filter(|topic| is_asked(&topic.name)) {
+        let is_selected = |name: &str| topics.iter().any(|(selected, _)| *selected == name);
+        for topic in image.topics.iter().filter(|topic| is_selected(&topic.name)) {
             for (index, partition) in &topic.partitions {
                 let id = PartitionId { topic_id: topic.id, partition: *index };
-                let of_all: Vec<_> = standings.iter().filter_map(|standings| standings.get(&id)).collect();
-                let start = of_all.iter().map(|standing| standing.log_start_offset).max();
-                let end = of_all.iter().map(|standing| standing.high_watermark).min();
+                let replicas: Vec<_> = statuses.iter().filter_map(|statuses| statuses.get(&id)).collect();
+                let start = replicas.iter().map(|status| status.log_start_offset).max();
+                let end = replicas.iter().map(|status| status.high_watermark).min();
                 let (Some(start), Some(end)) = (start, end) else { continue };
-                let folder = PathBuf::from(format!("/data/{}-{index}", topic.name));
+                let dir = PathBuf::from(format!("/data/{}-{index}", topic.name));
                 let holders = partition.replicas.iter().filter_map(|id| self.machines.get(id.0 as usize - 1));
-                let logs: Vec<_> = holders.map(|machine| batches_of(machine, &folder, start, end)).collect();
+                let logs: Vec<_> = holders.map(|machine| batches_of(machine, &dir, start, end)).collect();
                 history.count("batches compared", logs.iter().map(|log| log.len() as u64).sum());
                 for log in &logs[1..] {
                     if let Some((offset, epoch, _)) = logs[0].symmetric_difference(log).next() {
@@ -301,11 +305,11 @@ impl World {
     }
 }
 
-/// Up to where a node's metadata log is on its disk, whatever happens.
+/// Returns the end offset of the synced part of a node's metadata log.
 fn synced_metadata_end(machine: &Machine) -> Offset {
-    let folder = Path::new("/data/__cluster_metadata-0");
+    let dir = Path::new("/data/__cluster_metadata-0");
     let mut end = Offset::ZERO;
-    for (name, bytes) in machine.disk.synced_files(folder) {
+    for (name, bytes) in machine.disk.synced_files(dir) {
         let snapshot = name.strip_suffix(".checkpoint").and_then(|name| name.split_once('-')?.0.parse().ok());
         end = end.max(Offset(snapshot.unwrap_or(0)));
         let Some(start) = name.strip_suffix(".log").and_then(|name| name.parse().ok()) else { continue };
@@ -320,19 +324,19 @@ fn synced_metadata_end(machine: &Machine) -> Offset {
 /// Base offset, leader epoch and checksum of every batch of a log between two offsets.
 fn batches_of(
     machine: &Machine,
-    folder: &Path,
+    dir: &Path,
     start: Offset,
     end: Offset,
 ) -> BTreeSet<(Offset, LeaderEpoch, u32)> {
     let mut found = BTreeSet::new();
-    for entry in machine.disk.list(folder).unwrap_or_default() {
+    for entry in machine.disk.list(dir).unwrap_or_default() {
         let bytes = if entry.name.ends_with(".log") {
-            machine.disk.contents(&folder.join(&entry.name))
+            machine.disk.contents(&dir.join(&entry.name))
         } else {
             None
         };
         for batch in batches(&bytes.unwrap_or_default()) {
-            // Zeros may lie ahead of what is written.
+            // Preallocated zeros may follow the last batch.
             let Ok(batch) = batch else { break };
             let header = batch.header();
             if header.base_offset >= start && header.base_offset < end {
