@@ -1,8 +1,9 @@
 //! The `amplification` target: no request may cost much more than the broker reserves for it.
 //!
-//! The input selects an API and seeds a generator that follows the API's schema. It fills one array with thousands of
-//! elements, equal or distinct, makes some strings long, and mostly names things that exist. Peak memory, response size
-//! and bytes written must stay within the broker's estimate, which is computed from the size of the request.
+//! The input selects an API and seeds a generator that follows the API's schema. It fills one array with
+//! thousands of elements, equal or distinct, makes some strings long, and mostly names things that exist.
+//! Peak memory, response size and bytes written must stay within the broker's estimate, which is computed
+//! from the size of the request.
 
 // The code generator uses the rest of the module.
 #[allow(dead_code)]
@@ -28,7 +29,8 @@ pub const TARGET: Target = Target { name: "amplification", run, seed, memory_max
 
 /// Number of elements in the one large array of a request.
 const LARGE_COUNT: usize = 2_000;
-/// Bytes that any request may cost beyond its estimate: buffers of codecs, and space reserved in new segments.
+/// Bytes that any request may cost beyond its estimate: buffers of codecs, and space reserved in new
+/// segments.
 const ALLOWANCE: usize = 2 << 20;
 
 /// The schemas of all served APIs.

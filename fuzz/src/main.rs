@@ -70,7 +70,8 @@ fn main() -> anyhow::Result<()> {
         }
         return Ok(());
     }
-    // A panic is reported with its execution, not by the default hook, which would allocate while it is measured.
+    // A panic is reported with its execution, not by the default hook, which would allocate while it is
+    // measured.
     panic::set_hook(Box::new(|_| {}));
     watchdog::start();
     println!("target                    executions   accepted   per second   slowest   peak memory");

@@ -6,6 +6,7 @@
 //! `bench/.cache/runs/`.
 
 mod broker;
+mod cluster;
 mod durability;
 mod java;
 mod machine;
@@ -75,19 +76,9 @@ enum Suite {
     Partitions,
     /// Synced writes: all modes of ack.durability, Kafka with and without flush.messages=1, ActiveMQ Artemis.
     Durability,
+    /// Three nodes with three replicas and acks=all: CPU time, throughput, latency, memory.
+    Cluster,
 }
-
-const ALL: [Suite; 9] = [
-    Suite::Start,
-    Suite::Produce,
-    Suite::Fetch,
-    Suite::Requests,
-    Suite::Rate,
-    Suite::Latency,
-    Suite::Perf,
-    Suite::Partitions,
-    Suite::Durability,
-];
 
 /// Runs the selected suites, prints the report and saves it. Errors: a build, broker or tool failed.
 pub fn run(options: &Options) -> anyhow::Result<()> {
@@ -96,16 +87,11 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
     }
     let bench = Bench { options, load: build_load()?, dir: crate::root().join("bench/.cache/run") };
     std::fs::create_dir_all(&bench.dir)?;
-    let suites = if options.suites.is_empty() { &ALL[..] } else { &options.suites };
+    let suites = if options.suites.is_empty() { Suite::value_variants() } else { &options.suites };
     let mut results = if options.resume { Results::of_today(&options.name)? } else { Results::default() };
     results.forget(&suites.iter().map(|suite| format!("{suite:?}").to_lowercase()).collect::<Vec<_>>());
     for suite in suites {
-        for &kind in &options.kinds {
-            bench.suite(*suite, kind, &mut results)?;
-        }
-        if *suite == Suite::Durability {
-            durability::one_at_a_time(&bench, &mut results)?;
-        }
+        bench.suite(*suite, &mut results)?;
     }
     results.write(&options.name, options.repetitions, options.scale)
 }
@@ -131,18 +117,26 @@ struct Bench<'a> {
 }
 
 impl Bench<'_> {
-    fn suite(&self, suite: Suite, kind: Kind, results: &mut Results) -> anyhow::Result<()> {
-        println!("\n== {suite:?}, {kind}");
+    fn suite(&self, suite: Suite, results: &mut Results) -> anyhow::Result<()> {
+        let mut each_kind = |run: fn(&Self, Kind, &mut Results) -> anyhow::Result<()>| {
+            self.options.kinds.iter().try_for_each(|&kind| {
+                println!("\n== {suite:?}, {kind}");
+                run(self, kind, results)
+            })
+        };
         match suite {
-            Suite::Start => self.start(kind, results),
-            Suite::Produce => wire::produce(self, kind, results),
-            Suite::Fetch => wire::fetch(self, kind, results),
-            Suite::Requests => wire::requests(self, kind, results),
-            Suite::Rate => wire::rate(self, kind, results),
-            Suite::Latency => java::latency(self, kind, results),
-            Suite::Perf => java::perf(self, kind, results),
-            Suite::Partitions => partitions::run(self, kind, results),
-            Suite::Durability => durability::run(self, kind, results),
+            Suite::Start => each_kind(Self::start),
+            Suite::Produce => each_kind(wire::produce),
+            Suite::Fetch => each_kind(wire::fetch),
+            Suite::Requests => each_kind(wire::requests),
+            Suite::Rate => each_kind(wire::rate),
+            Suite::Latency => each_kind(java::latency),
+            Suite::Perf => each_kind(java::perf),
+            Suite::Partitions => each_kind(partitions::run),
+            Suite::Durability => {
+                each_kind(durability::run).and_then(|()| durability::one_at_a_time(self, results))
+            }
+            Suite::Cluster => cluster::run(self, results),
         }
     }
 

@@ -15,7 +15,6 @@ use std::fs;
 use std::path::PathBuf;
 use std::process::Command;
 
-
 use anyhow::{Context, ensure};
 
 use schema::Message;

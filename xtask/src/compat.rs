@@ -1,4 +1,5 @@
-//! `cargo xtask compat`: the second test tier. It runs real clients, Kafka's tools and Apache Kafka itself against Ottla.
+//! `cargo xtask compat`: the second test tier. It runs real clients, Kafka's tools and Apache Kafka itself
+//! against Ottla.
 //!
 //! The scripts are in `compat/`; its README describes them and lists the programs that they need.
 
@@ -7,7 +8,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::optimised;
+use crate::optimized;
 use crate::suite::{self, Selection, Suite};
 
 /// The longest suites come first, so that the jobs end at about the same time.
@@ -113,11 +114,12 @@ pub struct BrokerOptions {
 }
 
 impl BrokerOptions {
-    /// Builds the broker unless `--binary` names one, and runs `suites` against it. Errors: the build or a suite failed.
+    /// Builds the broker unless `--binary` names one, and runs `suites` against it. Errors: the build or a
+    /// suite failed.
     pub fn run(&self, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
         let binary = match &self.binary {
             Some(path) => path::absolute(path).context("invalid --binary")?,
-            None => optimised::build(optimised::BROKERS, &[])?.join("ottla"),
+            None => optimized::build(optimized::BROKERS, &[])?.join("ottla"),
         };
         let configure = |line: &str, command: &mut Command| {
             command.env("OTTLA_BIN", &binary).env("OTTLA_SHARDS", self.shards.to_string());

@@ -61,9 +61,15 @@ impl Sources {
         for row in rows(table) {
             let is_read = self.is_read(row);
             if row.is_implemented && !is_read {
-                wrong.push(format!("{} is marked as implemented, but no code reads it: fix table.rs", row.key));
+                wrong.push(format!(
+                    "{} is marked as implemented, but no code reads it: fix table.rs",
+                    row.key
+                ));
             } else if !row.is_implemented && is_read && !PARTLY.contains(&row.key) {
-                wrong.push(format!("{} is marked as not implemented, but the code reads it: fix table.rs", row.key));
+                wrong.push(format!(
+                    "{} is marked as not implemented, but the code reads it: fix table.rs",
+                    row.key
+                ));
             }
         }
         wrong

@@ -29,9 +29,6 @@ pub fn run(options: &Options) -> anyhow::Result<()> {
         .env("OTTLA_CRASH_SEED", options.seed.to_string())
         .current_dir(crate::root())
         .status()?;
-    ensure!(
-        status.success(),
-        "a crash lost flushed data or left an unusable log"
-    );
+    ensure!(status.success(), "a crash lost flushed data or left an unusable log");
     Ok(())
 }

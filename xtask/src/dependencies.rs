@@ -24,7 +24,14 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("ottla-sim", &["ottla-protocol", "ottla-storage", "ottla-broker"]),
     (
         "ottla-testkit",
-        &["ottla-protocol", "ottla-storage", "ottla-metadata", "ottla-coordinator", "ottla-replication", "ottla-broker"],
+        &[
+            "ottla-protocol",
+            "ottla-storage",
+            "ottla-metadata",
+            "ottla-coordinator",
+            "ottla-replication",
+            "ottla-broker",
+        ],
     ),
 ];
 
@@ -39,7 +46,9 @@ pub fn check() -> anyhow::Result<Vec<String>> {
 fn violations(package: &str, used: &[String]) -> Vec<String> {
     match ALLOWED.iter().find(|(name, _)| *name == package) {
         None if TOOLS.contains(&package) => Vec::new(),
-        None => vec![format!("unknown crate {package}: add it to xtask/src/dependencies.rs and ARCHITECTURE.md")],
+        None => {
+            vec![format!("unknown crate {package}: add it to xtask/src/dependencies.rs and ARCHITECTURE.md")]
+        }
         Some((_, allowed)) => used
             .iter()
             .filter(|dependency| !allowed.contains(&dependency.as_str()))

@@ -100,7 +100,8 @@ pub fn tokenize(text: &str) -> Vec<Token<'_>> {
 /// Returns the class and the length in bytes of the token at the start of `rest`.
 fn next_token(rest: &str, first: char) -> (Kind, usize) {
     let is_word = |character: char| character.is_alphanumeric() || character == '_';
-    let through = |from: usize, end: &str| rest[from..].find(end).map_or(rest.len(), |at| from + at + end.len());
+    let through =
+        |from: usize, end: &str| rest[from..].find(end).map_or(rest.len(), |at| from + at + end.len());
     match first {
         '/' if rest.starts_with("//") => (Kind::Comment, rest.find('\n').unwrap_or(rest.len())),
         '/' if rest.starts_with("/*") => (Kind::Comment, through(2, "*/")),
@@ -165,7 +166,8 @@ pub struct Code<'a> {
 /// Returns the Rust code that is not test code. It excludes `tests/` and `examples/` directories, `tests.rs`
 /// files, `#[cfg(test)]` items, and the files of `#[cfg(test)]` modules.
 pub fn production_code(files: &[SourceFile]) -> Vec<Code<'_>> {
-    let is_test_path = |path: &str| path.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "examples"));
+    let is_test_path =
+        |path: &str| path.split('/').any(|part| matches!(part, "tests" | "tests.rs" | "examples"));
     let (mut code, mut test_modules) = (Vec::new(), Vec::new());
     for file in files.iter().filter(|file| file.is_rust() && !is_test_path(&file.path)) {
         let mut all = tokenize(&file.text);
@@ -186,7 +188,8 @@ pub fn production_code(files: &[SourceFile]) -> Vec<Code<'_>> {
         }
         code.push(Code { path: &file.path, tokens });
     }
-    let is_in = |path: &str, module: &str| path.strip_prefix(module).is_some_and(|it| it.starts_with(['/', '.']));
+    let is_in =
+        |path: &str, module: &str| path.strip_prefix(module).is_some_and(|it| it.starts_with(['/', '.']));
     code.retain(|file| !test_modules.iter().any(|module| is_in(file.path, module)));
     code
 }
@@ -223,7 +226,10 @@ mod tests {
     fn comment_markers_in_literals_are_not_comments() {
         let tokens = tokenize("f::<'a>(\"\\\"// a\", '\"', r#\"\"\n// b\"#); // c");
         let of = |kind| tokens.iter().filter(move |token| token.kind == kind);
-        assert_eq!(of(Kind::Comment).map(|token| (token.text, token.line)).collect::<Vec<_>>(), [("// c", 2)]);
+        assert_eq!(
+            of(Kind::Comment).map(|token| (token.text, token.line)).collect::<Vec<_>>(),
+            [("// c", 2)]
+        );
         assert_eq!(of(Kind::Literal).count(), 3);
     }
 
@@ -232,11 +238,15 @@ mod tests {
         let root = "#[cfg(test)] mod kit; #[cfg(test)] use a::{b, c}; #[cfg(test)] fn f<A, B>() {}
             struct S { #[cfg(test)] x: Map<A, B>, y: u8 } #[cfg(test)] mod tests { fn g() {} } mod kitchen;";
         let mut files = vec![SourceFile::new("c/src/lib.rs", root), SourceFile::new("c/src/kitchen.rs", "")];
-        for path in ["c/src/kit.rs", "c/src/kit/a.rs", "c/src/a/tests.rs", "c/tests/a.rs", "c/examples/a.rs"] {
+        for path in ["c/src/kit.rs", "c/src/kit/a.rs", "c/src/a/tests.rs", "c/tests/a.rs", "c/examples/a.rs"]
+        {
             files.push(SourceFile::new(path, ""));
         }
         let code = production_code(&files);
-        assert_eq!(code.iter().map(|file| file.path).collect::<Vec<_>>(), ["c/src/lib.rs", "c/src/kitchen.rs"]);
+        assert_eq!(
+            code.iter().map(|file| file.path).collect::<Vec<_>>(),
+            ["c/src/lib.rs", "c/src/kitchen.rs"]
+        );
         let texts: Vec<&str> = code[0].tokens.iter().map(|token| token.text).collect();
         assert_eq!(texts.join(" "), "struct S { y : u8 } mod kitchen ;");
     }

@@ -1,7 +1,7 @@
 //! Runner of the test tiers (`test`, `compat` and `full`).
 //!
-//! A tier is a fixed table of suites. Every selected suite runs, however slow the machine is. A suite that exceeds its
-//! timeout, or lacks a program that it needs, fails: nothing is skipped.
+//! A tier is a fixed table of suites. Every selected suite runs, however slow the machine is. A suite that
+//! exceeds its timeout, or lacks a program that it needs, fails: nothing is skipped.
 
 use std::io::{self, BufRead, BufReader, Read};
 use std::process::{self, Child, Command, ExitStatus, Stdio};
@@ -18,8 +18,8 @@ pub struct Suite {
     pub name: &'static str,
     /// One line for `--list`.
     pub description: &'static str,
-    /// Command lines, run in order from the root of the checkout. Words are separated by spaces. A command under `compat/`
-    /// must print `N passed, N failed`.
+    /// Command lines, run in order from the root of the checkout. Words are separated by spaces. A command
+    /// under `compat/` must print `N passed, N failed`.
     pub commands: &'static [&'static str],
     /// Limit for all its commands together, in minutes.
     pub timeout_minutes: u64,
@@ -55,7 +55,8 @@ pub struct Selection {
 }
 
 impl Selection {
-    /// Returns the chosen suites in table order, or `None` after printing them for `--list`. Errors: an unknown name.
+    /// Returns the chosen suites in table order, or `None` after printing them for `--list`. Errors: an
+    /// unknown name.
     pub fn of<'a>(&self, tier: &'a [Suite]) -> anyhow::Result<Option<Vec<&'a Suite>>> {
         let names: Vec<&str> = tier.iter().map(|suite| suite.name).collect();
         for name in &self.suites {
@@ -105,7 +106,8 @@ struct Report {
     /// Sum of the passed cases that its scripts reported.
     passed: u64,
     error: Option<anyhow::Error>,
-    /// The first output lines that report a failed case. The summary repeats them, because the full output is long.
+    /// The first output lines that report a failed case. The summary repeats them, because the full output is
+    /// long.
     failure_lines: Vec<String>,
 }
 
@@ -176,8 +178,8 @@ fn case_counts(line: &str) -> Option<(u64, u64)> {
     Some((passed.parse().ok()?, failed.strip_suffix(" failed")?.parse().ok()?))
 }
 
-/// Runs one command line and passes each line of its output to `on_line`. Returns `None` if it exceeded `deadline`.
-/// Every process that it started has been killed when this returns.
+/// Runs one command line and passes each line of its output to `on_line`. Returns `None` if it exceeded
+/// `deadline`. Every process that it started has been killed when this returns.
 fn run_command(
     line: &str,
     configure: Configure<'_>,
@@ -225,8 +227,8 @@ fn wait_until(child: &mut Child, deadline: Instant) -> io::Result<Option<ExitSta
     }
 }
 
-/// Kills every process with the environment variable `marker`. A process group would not do: the scripts start brokers
-/// in sessions of their own, and a separate group would not receive Ctrl-C.
+/// Kills every process with the environment variable `marker`. A process group would not do: the scripts
+/// start brokers in sessions of their own, and a separate group would not receive Ctrl-C.
 fn kill_marked(marker: &str) {
     let entry = format!("{marker}=1");
     for process in fs::read_dir("/proc").into_iter().flatten().flatten() {

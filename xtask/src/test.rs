@@ -2,7 +2,8 @@
 
 use crate::suite::{self, Selection, Suite};
 
-/// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two cores.
+/// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two
+/// cores.
 const SUITES: &[Suite] = &[
     Suite::new("format", 5, "rustfmt", &["cargo fmt --all --check"]),
     Suite::new(

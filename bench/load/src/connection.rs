@@ -119,8 +119,10 @@ impl Connection {
                 if frame.len() < size || size < 4 {
                     break;
                 }
-                let due =
-                    self.in_flight.pop_front().ok_or_else(|| io::Error::other("received a response without a request"))?;
+                let due = self
+                    .in_flight
+                    .pop_front()
+                    .ok_or_else(|| io::Error::other("received a response without a request"))?;
                 on_response(&mut self.next_offset, &frame[4..], due);
                 at += 4 + size;
             }

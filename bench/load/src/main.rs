@@ -24,19 +24,19 @@ ottla-load produce  --broker HOST:PORT --topic T --partitions P --connections C 
                     --size BYTES --acks A [--each K partitions per request] [--rate REQUESTS/S] [--pid BROKER]
 ottla-load fetch    --broker HOST:PORT --topic T --partitions P --connections C --max-bytes B [--rate FETCHES/S] [--pid BROKER]
 ottla-load api      --broker HOST:PORT --connections C --depth D --requests N [--rate REQUESTS/S] [--pid BROKER]
-ottla-load create   --broker HOST:PORT --topic T --partitions P      creates, and waits until each takes a record
-ottla-load writable --broker HOST:PORT --topic T --partitions P      waits until each takes a record
+ottla-load create   --broker HOST:PORT --topic T --partitions P
+                    create a topic, and wait until every partition accepts a record
+ottla-load writable --broker HOST:PORT --topic T --partitions P
+                    wait until every partition accepts a record
 ottla-load delete   --broker HOST:PORT --topic T
-ottla-load sink     --file F --bytes N --block B       socket, CRC-32C, file
-ottla-load source   --file F --bytes N --block B [--rate BLOCKS/S]
-                                                       file, sendfile, socket (--block: the bytes asked for at a time)
-ottla-load disk     --file F --bytes N                 large writes synced at the end, small ones synced one by one
+ottla-load disk     --file F --bytes N
+                    measure large writes with one final sync, and small writes with one sync each
 ottla-load appends  --file F --bytes N --files K --size B --together M
-                                                       pieces appended to files, each synced M pieces at a time
-ottla-load pingpong --count N                          one byte there and back
+                    measure appends of B bytes to K files, with a sync after every M appends
 ottla-load exchange --file F --connections C --depth D --requests N --request-bytes B [--written 1]
-                    [--answer-bytes B]                 requests of one size, which are checked and written to the
-                                                       file if wanted, and answers with so many of its bytes";
+                    [--response-bytes B]
+                    measure a minimal server that optionally checksums requests and writes them to the file,
+                    and responds with bytes from the file";
 
 fn main() -> ExitCode {
     let mut words = std::env::args().skip(1);
@@ -59,12 +59,9 @@ fn run(command: &str, arguments: &Arguments) -> Outcome {
         "create" => topic::create(arguments),
         "writable" => topic::writable(arguments),
         "delete" => topic::delete(arguments),
-        "sink" => limits::sink(arguments),
-        "source" => limits::source(arguments),
         "exchange" => exchange::run(arguments),
         "disk" => limits::disk(arguments),
         "appends" => limits::appends(arguments),
-        "pingpong" => limits::pingpong(arguments),
         _ => Err(USAGE.into()),
     }
 }

@@ -60,12 +60,7 @@ pub fn delete(arguments: &Arguments) -> Outcome {
 }
 
 /// Produces to the partitions in order, retrying each request until it succeeds.
-fn produce_to_all(
-    stream: &mut TcpStream,
-    topic: &str,
-    partitions: i32,
-    started: Instant,
-) -> io::Result<()> {
+fn produce_to_all(stream: &mut TcpStream, topic: &str, partitions: i32, started: Instant) -> io::Result<()> {
     let batch = wire::batch(1, 10);
     for first in (0..partitions).step_by(PARTITIONS_MAX as usize) {
         let last = (first + PARTITIONS_MAX).min(partitions);

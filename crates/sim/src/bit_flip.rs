@@ -74,8 +74,11 @@ impl World {
         let (topic, partitions) = TOPICS[sim.index(TOPICS.len())];
         let topic_id = self.checker.committed_image()?.topics.by_name(topic)?.id;
         let partition = PartitionId { topic_id, partition: sim.index(partitions as usize) as i32 };
-        let status =
-            machine.process.iter().flat_map(Process::replica_statuses).find(|it| it.partition == partition)?;
+        let status = machine
+            .process
+            .iter()
+            .flat_map(Process::replica_statuses)
+            .find(|it| it.partition == partition)?;
         let dir = PathBuf::from(format!("/data/{topic}-{}", partition.partition));
         let mut names: Vec<String> = machine.disk.synced_files(&dir).into_keys().collect();
         names.retain(|name| name.ends_with(".log"));
@@ -101,7 +104,9 @@ impl World {
 
     /// Flips the bit that is planned for this node, if there is one and its batch still exists.
     pub(crate) fn maybe_flip(&mut self, index: usize) {
-        let Some(bit_flip) = self.bit_flip.as_mut().filter(|bit_flip| bit_flip.machine == index && bit_flip.corrupt.is_none()) else {
+        let Some(bit_flip) =
+            self.bit_flip.as_mut().filter(|bit_flip| bit_flip.machine == index && bit_flip.corrupt.is_none())
+        else {
             return;
         };
         let (sim, disk) = (&self.sim, &self.machines[index].disk);
@@ -124,7 +129,12 @@ impl World {
             )
         });
         self.context.history().count("batches corrupted", 1);
-        workload::probe(&self.context, (bit_flip.topic.to_owned(), bit_flip.partition.partition), index, bit_flip.offset.0);
+        workload::probe(
+            &self.context,
+            (bit_flip.topic.to_owned(), bit_flip.partition.partition),
+            index,
+            bit_flip.offset.0,
+        );
     }
 
     /// Checks that a response, to a client or a follower, does not contain the corrupt batch.

@@ -16,7 +16,7 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use crate::history::ClientContext;
 use crate::kernel::{MS, SECOND, Sim};
-use crate::network::{Frame, LinkId, RequestError, Pending};
+use crate::network::{Frame, LinkId, Pending, RequestError};
 
 /// Default request timeout, in nanoseconds.
 pub const TIMEOUT: u64 = 6 * SECOND;
@@ -130,7 +130,11 @@ impl Client {
     }
 
     /// Sends a request and waits for its response for at most [`TIMEOUT`]. Disconnects on failure.
-    pub async fn call<R: Request>(&mut self, machine: usize, request: &R) -> Result<R::Response, RequestError> {
+    pub async fn call<R: Request>(
+        &mut self,
+        machine: usize,
+        request: &R,
+    ) -> Result<R::Response, RequestError> {
         self.call_with_timeout(machine, request, TIMEOUT).await
     }
 
@@ -145,7 +149,10 @@ impl Client {
         if let Err(lost) = &result {
             let name = &self.name;
             self.sim.log(|| format!("{name}: {} to node {}: {lost}", R::NAME, machine + 1));
-            self.disconnect(machine); } result }
+            self.disconnect(machine);
+        }
+        result
+    }
 
     /// Waits for a random retry backoff.
     pub fn backoff(&self) -> impl Future<Output = ()> + use<> {
@@ -262,7 +269,8 @@ impl Client {
         code: impl Fn(&R::Response) -> i16,
     ) -> Result<(R::Response, ErrorCode), RequestError> {
         let node = self.coordinator(of, key).await;
-        let result = self.call(node, request).await; let is_gone = result.as_ref().map_or(true, |response| {
+        let result = self.call(node, request).await;
+        let is_gone = result.as_ref().map_or(true, |response| {
             matches!(
                 ErrorCode(code(response)),
                 ErrorCode::NOT_COORDINATOR | ErrorCode::COORDINATOR_NOT_AVAILABLE
@@ -271,7 +279,8 @@ impl Client {
         if is_gone {
             self.coordinators.clear();
         }
-        result.map(|response| { let code = ErrorCode(code(&response));
+        result.map(|response| {
+            let code = ErrorCode(code(&response));
             (response, code)
         })
     }

@@ -237,8 +237,8 @@ impl World {
         }
     }
 
-    /// Returns `true` if the node may lose data now. Acknowledged records survive that on any one node, whatever
-    /// state the others are in. The next node may follow once all replicas have been in sync again.
+    /// Returns `true` if the node may lose data now. Acknowledged records survive that on any one node,
+    /// whatever state the others are in. The next node may follow once all replicas have been in sync again.
     fn may_lose_data(&self, index: usize) -> bool {
         let mut others = self.present().filter(|(other, _)| *other != index);
         !self.is_disabling_elr()
@@ -345,7 +345,8 @@ impl World {
         let ahead = [1, 10, 200][sim.index(3)];
         let operation = machine.disk.operations() + 1 + sim.range(0, ahead);
         machine.disk.cut_power_at(operation, sim.index(400));
-        machine.planned_crash = Some(PlannedCrash { operation, survival, down: sim.range(10 * MS, 8 * SECOND) });
+        machine.planned_crash =
+            Some(PlannedCrash { operation, survival, down: sim.range(10 * MS, 8 * SECOND) });
     }
 
     fn fail_disk(&mut self, index: usize) {
@@ -373,8 +374,11 @@ impl World {
             // Data lost by the failed sync is only missed once the page cache is lost too.
             let operation = machine.disk.operations() + sim.range(300, 1500);
             machine.disk.cut_power_at(operation, 0);
-            machine.planned_crash =
-                Some(PlannedCrash { operation, survival: Survival::Nothing, down: sim.range(10 * MS, SECOND) });
+            machine.planned_crash = Some(PlannedCrash {
+                operation,
+                survival: Survival::Nothing,
+                down: sim.range(10 * MS, SECOND),
+            });
         }
         // By then the injected error has either occurred or never will.
         sim.after(20 * SECOND, Event::FaultEnd(FaultEnd::DiskFull(index)));

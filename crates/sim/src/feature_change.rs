@@ -1,8 +1,9 @@
 //! Fault that enables or disables eligible leader replicas (KIP-966), once per seed, while other faults
 //! continue.
 //!
-//! Records that were acknowledged with the feature on are not synced. Once it is off, they survive a power loss only
-//! after the replicas have synced them (docs/decisions/0029), so no further node loses data until then.
+//! Records that were acknowledged with the feature on are not synced. Once it is off, they survive a power
+//! loss only after the replicas have synced them (docs/decisions/0029), so no further node loses data until
+//! then.
 
 use ottla_broker::image::MetadataImage;
 use ottla_protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
@@ -70,7 +71,9 @@ impl World {
                 ..Default::default()
             };
             self.spawn_request(request, drop);
-        } else if enables || (self.unhealthy_reason().is_none() && self.present().all(|(_, it)| has_synced(it))) {
+        } else if enables
+            || (self.unhealthy_reason().is_none() && self.present().all(|(_, it)| has_synced(it)))
+        {
             self.context.history().count("features changed", 1);
             self.feature_change = Some(FeatureChange::Done);
         }

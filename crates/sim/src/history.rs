@@ -154,13 +154,26 @@ impl History {
     }
 
     /// Records a value just before it is sent.
-    pub fn send(&mut self, value: Value, topic_partition: &TopicPartition, transaction: Option<TransactionNumber>) {
-        self.sent.insert(value, Sent { topic_partition: topic_partition.clone(), transaction, is_acknowledged: false });
+    pub fn send(
+        &mut self,
+        value: Value,
+        topic_partition: &TopicPartition,
+        transaction: Option<TransactionNumber>,
+    ) {
+        self.sent.insert(
+            value,
+            Sent { topic_partition: topic_partition.clone(), transaction, is_acknowledged: false },
+        );
     }
 
     /// Records the acknowledgement of consecutive records. `base_offset` is `None` if the response had no
     /// offset.
-    pub fn acknowledge(&mut self, topic_partition: &TopicPartition, base_offset: Option<i64>, values: &[Value]) {
+    pub fn acknowledge(
+        &mut self,
+        topic_partition: &TopicPartition,
+        base_offset: Option<i64>,
+        values: &[Value],
+    ) {
         self.count("records acknowledged", values.len() as u64);
         for (value, delta) in values.iter().zip(0..) {
             let guarantee = self.producers[value.producer as usize];
@@ -173,7 +186,10 @@ impl History {
             let Some(offset) = base_offset.map(|base| base + delta) else { continue };
             let known = self.acknowledged.entry(topic_partition.clone()).or_default().insert(offset, *value);
             if let Some(known) = known.filter(|known| known != value) {
-                self.fail("inconsistent offsets", format!("{topic_partition:?} {offset} is {known} and {value}"));
+                self.fail(
+                    "inconsistent offsets",
+                    format!("{topic_partition:?} {offset} is {known} and {value}"),
+                );
             }
         }
     }
@@ -183,7 +199,8 @@ impl History {
     /// ignore records from this offset on.
     #[must_use]
     pub fn durable_end(&self, topic_partition: &TopicPartition) -> i64 {
-        let acknowledged = self.acknowledged.get(topic_partition).and_then(|offsets| offsets.last_key_value());
+        let acknowledged =
+            self.acknowledged.get(topic_partition).and_then(|offsets| offsets.last_key_value());
         acknowledged.map_or(0, |(offset, _)| offset + 1)
     }
 
@@ -196,7 +213,9 @@ impl History {
     /// Records the outcome of a transaction.
     pub fn end_transaction(&mut self, number: TransactionNumber, outcome: TransactionOutcome) {
         self.transactions[number] = outcome;
-        if let Some(value) = self.seen.get(&number).copied().filter(|_| outcome == TransactionOutcome::Aborted) {
+        if let Some(value) =
+            self.seen.get(&number).copied().filter(|_| outcome == TransactionOutcome::Aborted)
+        {
             self.fail(
                 "aborted read",
                 format!("{value} was read before its transaction {number} was aborted"),
@@ -219,7 +238,10 @@ impl History {
             return self.fail("every record read was sent", format!("{value} in {topic_partition:?}"));
         };
         if sent.topic_partition != *topic_partition {
-            let detail = format!("{value} was sent to {:?} and read from {topic_partition:?} {offset}", sent.topic_partition);
+            let detail = format!(
+                "{value} was sent to {:?} and read from {topic_partition:?} {offset}",
+                sent.topic_partition
+            );
             return self.fail("records stay where they were sent", detail);
         }
         if let Some(number) = sent.transaction {
@@ -230,7 +252,10 @@ impl History {
         }
         let known = self.acknowledged.get(topic_partition).and_then(|offsets| offsets.get(&offset)).copied();
         if let Some(known) = known.filter(|known| *known != value) {
-            self.fail("inconsistent offsets", format!("{topic_partition:?} {offset} is {known}, and {value} was read"));
+            self.fail(
+                "inconsistent offsets",
+                format!("{topic_partition:?} {offset} is {known}, and {value} was read"),
+            );
         }
     }
 
@@ -240,7 +265,13 @@ impl History {
     }
 
     /// Records an offset commit whose request was sent at `sent_at` and whose response arrived at `now`.
-    pub fn commit(&mut self, group: &str, topic_partition: &TopicPartition, offset: i64, (sent_at, now): (u64, u64)) {
+    pub fn commit(
+        &mut self,
+        group: &str,
+        topic_partition: &TopicPartition,
+        offset: i64,
+        (sent_at, now): (u64, u64),
+    ) {
         self.count("offsets committed", 1);
         let before = self.committed_before(group, topic_partition, sent_at);
         if offset < before {
@@ -253,10 +284,17 @@ impl History {
     }
 
     /// Checks a committed offset (-1 for none) that was fetched by a request sent at `sent_at`.
-    pub fn fetch_committed(&mut self, group: &str, topic_partition: &TopicPartition, offset: i64, sent_at: u64) {
+    pub fn fetch_committed(
+        &mut self,
+        group: &str,
+        topic_partition: &TopicPartition,
+        offset: i64,
+        sent_at: u64,
+    ) {
         let committed = self.committed_before(group, topic_partition, sent_at);
         if offset < committed {
-            let detail = format!("{group} {topic_partition:?}: {offset} was fetched, {committed} was committed");
+            let detail =
+                format!("{group} {topic_partition:?}: {offset} was fetched, {committed} was committed");
             self.fail("committed offsets are monotonic", detail);
         }
     }

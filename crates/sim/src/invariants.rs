@@ -108,7 +108,13 @@ impl InvariantChecker {
         }
     }
 
-    fn check_leader(&mut self, index: usize, incarnation: u64, status: &ReplicaStanding, history: &mut History) {
+    fn check_leader(
+        &mut self,
+        index: usize,
+        incarnation: u64,
+        status: &ReplicaStanding,
+        history: &mut History,
+    ) {
         let ReplicaStanding { partition, leader_epoch, high_watermark, log_end_offset, .. } = *status;
         let observed = Leadership { leader: index, incarnation, high_watermark };
         let leadership = self.leaderships.entry((partition, leader_epoch)).or_insert(observed);
@@ -121,8 +127,11 @@ impl InvariantChecker {
             return history.fail("one leader per epoch", detail);
         }
         if leadership.incarnation == incarnation && high_watermark < leadership.high_watermark {
-            let detail =
-                format!("{partition} on node {}: {} -> {high_watermark}", index + 1, leadership.high_watermark);
+            let detail = format!(
+                "{partition} on node {}: {} -> {high_watermark}",
+                index + 1,
+                leadership.high_watermark
+            );
             return history.fail("the high watermark is monotonic", detail);
         }
         *leadership = observed;
@@ -330,11 +339,8 @@ fn batches_of(
 ) -> BTreeSet<(Offset, LeaderEpoch, u32)> {
     let mut found = BTreeSet::new();
     for entry in machine.disk.list(dir).unwrap_or_default() {
-        let bytes = if entry.name.ends_with(".log") {
-            machine.disk.contents(&dir.join(&entry.name))
-        } else {
-            None
-        };
+        let bytes =
+            if entry.name.ends_with(".log") { machine.disk.contents(&dir.join(&entry.name)) } else { None };
         for batch in batches(&bytes.unwrap_or_default()) {
             // Preallocated zeros may follow the last batch.
             let Ok(batch) = batch else { break };

@@ -10,8 +10,8 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 
-use crate::event_queue::EventQueue;
 use crate::event::Event;
+use crate::event_queue::EventQueue;
 use crate::network::Network;
 use crate::parts::{Part, Parts};
 use crate::random::Random;

@@ -10,9 +10,10 @@
 //! audits every log against the responses that the clients received. The same seed gives the same trace, byte
 //! for byte.
 
-mod event_queue;
+mod bit_flip;
 pub mod client;
 pub mod event;
+mod event_queue;
 pub mod faults;
 mod feature_change;
 pub mod history;
@@ -26,7 +27,6 @@ pub mod peers;
 pub mod process;
 pub mod random;
 mod replacement;
-mod bit_flip;
 mod workload;
 pub mod world;
 

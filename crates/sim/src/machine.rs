@@ -83,7 +83,11 @@ pub const fn broker_id(index: usize) -> BrokerId {
 #[must_use]
 pub fn voter_endpoint(index: usize) -> VoterEndpoint {
     let host = format!("node{}", broker_id(index));
-    VoterEndpoint { listener: ListenerId::Controller.name().to_owned(), host, port: ListenerId::Controller.port() }
+    VoterEndpoint {
+        listener: ListenerId::Controller.name().to_owned(),
+        host,
+        port: ListenerId::Controller.port(),
+    }
 }
 
 /// A kill or power loss that is scheduled for a future disk operation.
@@ -141,7 +145,8 @@ impl Machine {
         let _ = disk.create_dir_all(Path::new("/data"));
         let _ = disk.sync_dir(Path::new("/"));
         let formats_itself = cluster_config.quorum == Quorum::Static && cluster_config.has_elr;
-        let directory_id = if formats_itself { Uuid::ZERO } else { format_disk(index, &disk, sim, cluster_config) };
+        let directory_id =
+            if formats_itself { Uuid::ZERO } else { format_disk(index, &disk, sim, cluster_config) };
         Self {
             index,
             disk,
@@ -222,7 +227,8 @@ impl Machine {
                 shards.push(Some(factory.make(sim, id, &start, now)?));
             }
         }
-        let mut process = Process::new(self.index, self.incarnations, sim.now(), booted.node, factory, shards);
+        let mut process =
+            Process::new(self.index, self.incarnations, sim.now(), booted.node, factory, shards);
         process.start(sim);
         self.process = Some(process);
         Ok(())
@@ -260,8 +266,8 @@ impl Machine {
         // With long think times, most events would otherwise be empty follower fetches.
         let fetch_wait_ms = if sim.has_long_think_times() { "4000" } else { "500" };
         let text = |value: &str| value.to_owned();
-        let listeners =
-            [ListenerId::Clients, ListenerId::Controller].map(|listener_id| format!("{}://node{id}:{}", listener_id.name(), listener_id.port()));
+        let listeners = [ListenerId::Clients, ListenerId::Controller]
+            .map(|listener_id| format!("{}://node{id}:{}", listener_id.name(), listener_id.port()));
         // Nodes beyond the quorum are brokers only.
         let (roles, listeners) = match self.index < VOTERS_MAX || self.is_new_voter(sim) {
             true => ("broker,controller", listeners.join(",")),

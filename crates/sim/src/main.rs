@@ -62,7 +62,12 @@ fn range(text: &str) -> Result<(u64, u64), String> {
 
 impl Arguments {
     const fn options(&self) -> RunOptions {
-        RunOptions { nodes: self.nodes, has_faults: !self.no_faults, think_time_factor: self.think_time_factor, only: self.only }
+        RunOptions {
+            nodes: self.nodes,
+            has_faults: !self.no_faults,
+            think_time_factor: self.think_time_factor,
+            only: self.only,
+        }
     }
 }
 
@@ -157,7 +162,9 @@ impl Totals {
         self.seeds += 1;
         self.virtual_time += outcome.virtual_time;
         self.events += outcome.events;
-        for (sums, counts) in [(&mut self.faults, &outcome.faults), (&mut self.operations, &outcome.operations)] {
+        for (sums, counts) in
+            [(&mut self.faults, &outcome.faults), (&mut self.operations, &outcome.operations)]
+        {
             counts.iter().for_each(|(name, count)| *sums.entry(name).or_default() += count);
         }
     }
@@ -241,7 +248,8 @@ fn run_in_parallel(arguments: &Arguments, mut report: impl FnMut(SeedResult)) {
         while let Some(&(seed, think_time_factor)) = seeds.get(next.fetch_add(1, Ordering::Relaxed)) {
             let options = RunOptions { think_time_factor, ..arguments.options() };
             let outcome = run(options, seed, false);
-            let is_twice = arguments.determinism_check_every > 0 && seed.is_multiple_of(arguments.determinism_check_every);
+            let is_twice = arguments.determinism_check_every > 0
+                && seed.is_multiple_of(arguments.determinism_check_every);
             let is_same = is_twice.then(|| run(options, seed, false).hash == outcome.hash);
             if sender.send((options, outcome, is_same)).is_err() {
                 return;

@@ -187,7 +187,8 @@ impl Network {
     /// Returns the connections that one incarnation of a node has accepted.
     #[must_use]
     pub fn accepted_by(&self, machine: usize, incarnation: u64) -> Vec<LinkId> {
-        let is_its = |link: &Link| link.machine == machine && link.server.is_some_and(|(of, _)| of == incarnation);
+        let is_its =
+            |link: &Link| link.machine == machine && link.server.is_some_and(|(of, _)| of == incarnation);
         self.links.iter().filter(|(_, link)| is_its(link)).map(|(id, _)| *id).collect()
     }
 
@@ -286,7 +287,8 @@ impl Kernel {
     /// Sends a request. The returned future resolves to the response with this correlation id.
     pub fn send(self: &Rc<Self>, id: LinkId, correlation_id: i32, frame: Frame, timeout: u64) -> Pending {
         let slot = Rc::new(RefCell::new(Slot::default()));
-        let copy = (self.network.borrow().conditions == NetworkConditions::Unreliable && !frame.must_be_timely)
+        let copy = (self.network.borrow().conditions == NetworkConditions::Unreliable
+            && !frame.must_be_timely)
             .then(|| frame.clone());
         match self.post(id, frame) {
             Some(machine) => {

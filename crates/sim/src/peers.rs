@@ -14,7 +14,7 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use crate::event::Event;
 use crate::kernel::{MS, Sim};
-use crate::network::{Caller, ListenerId, Frame, LinkId};
+use crate::network::{Caller, Frame, LinkId, ListenerId};
 
 /// Maximum number of requests per channel that wait for the connection.
 const QUEUE_MAX: usize = 1024;

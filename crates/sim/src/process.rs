@@ -21,7 +21,7 @@ use ottla_protocol::types::LeaderEpoch;
 use crate::event::{Event, Work};
 use crate::kernel::{MICRO, Sim};
 use crate::machine::ShardFactory;
-use crate::network::{ListenerId, Frame, LinkId};
+use crate::network::{Frame, LinkId, ListenerId};
 use crate::peers::Peers;
 
 /// Maximum number of messages that a thread handles before it performs the effects.
@@ -387,7 +387,11 @@ impl Process {
                     let first = if has_started { 1 } else { self.threads.len() - 1 };
                     for thread in first..self.threads.len() {
                         let (image, changes) = (image.clone(), changes.clone());
-                        self.send_message(sim, thread, Message::Shard(ShardInput::Publish { image, changes }));
+                        self.send_message(
+                            sim,
+                            thread,
+                            Message::Shard(ShardInput::Publish { image, changes }),
+                        );
                     }
                 }
                 NodeEffect::Respond(response) => {

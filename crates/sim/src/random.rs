@@ -9,7 +9,7 @@ impl Random {
     #[must_use]
     pub const fn new(seed: u64) -> Self {
         let state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ 0x5851_f42d_4c95_7f2d;
-Self(ottla_protocol::random::Random::new(state))
+        Self(ottla_protocol::random::Random::new(state))
     }
 
     /// Splits off an independent generator: draws from one do not affect the other.

@@ -196,7 +196,8 @@ impl World {
                     ack_when_committed: true,
                 };
                 self.spawn_request(request, move |response| {
-                    if matches!(ErrorCode(response.error_code), ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER) {
+                    if matches!(ErrorCode(response.error_code), ErrorCode::NONE | ErrorCode::DUPLICATE_VOTER)
+                    {
                         advance(Voters::Removing, "voters added");
                     }
                 });
@@ -209,7 +210,8 @@ impl World {
                     voter_directory_id: self.machines[replacement.old].directory_id,
                 };
                 self.spawn_request(request, move |response| {
-                    if matches!(ErrorCode(response.error_code), ErrorCode::NONE | ErrorCode::VOTER_NOT_FOUND) {
+                    if matches!(ErrorCode(response.error_code), ErrorCode::NONE | ErrorCode::VOTER_NOT_FOUND)
+                    {
                         advance(Voters::Changed, "voters removed");
                     }
                 });
@@ -220,7 +222,11 @@ impl World {
 
     /// Sends one request to a random node, like a command-line tool, and passes the response to
     /// `on_response`.
-    pub(crate) fn spawn_request<R: Request + 'static>(&self, request: R, on_response: impl FnOnce(R::Response) + 'static) {
+    pub(crate) fn spawn_request<R: Request + 'static>(
+        &self,
+        request: R,
+        on_response: impl FnOnce(R::Response) + 'static,
+    ) {
         let mut client = Client::new(&self.context, "replacement");
         self.sim.spawn(R::NAME, async move {
             if let Ok(response) = client.call(client.any_node(), &request).await {

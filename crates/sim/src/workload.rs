@@ -11,7 +11,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::StreamsGroupHeart
 use ottla_protocol::types::Uuid;
 
 use crate::client::Client;
-use crate::history::{TopicPartition, Guarantee, ClientContext};
+use crate::history::{ClientContext, Guarantee, TopicPartition};
 use crate::kernel::{Kernel, SECOND};
 use crate::parts::{Clients, Part};
 
@@ -21,10 +21,10 @@ mod churn;
 mod classic_member;
 mod consumer;
 mod consumer_member;
+mod fetch;
 mod operator;
 mod pipeline;
 mod producer;
-mod fetch;
 mod share_member;
 mod share_session;
 mod streams_member;
@@ -155,7 +155,11 @@ fn start_clients(context: &ClientContext, kind: Clients) {
     }
 }
 
-fn start_members<F: Future<Output = ()> + 'static>(context: &ClientContext, group: &str, run: fn(ClientContext, usize) -> F) {
+fn start_members<F: Future<Output = ()> + 'static>(
+    context: &ClientContext,
+    group: &str,
+    run: fn(ClientContext, usize) -> F,
+) {
     for index in 0..3 {
         context.sim.spawn(format!("{group} member {index}"), run(context.clone(), index));
     }
@@ -164,7 +168,8 @@ fn start_members<F: Future<Output = ()> + 'static>(context: &ClientContext, grou
 fn start_producers(context: &ClientContext) {
     let sim = &context.sim;
     for partition in 0..EVENTS_PARTITIONS {
-        let guarantee = [Guarantee::ExactlyOnce, Guarantee::AtLeastOnce, Guarantee::ExactlyOnce, Guarantee::None];
+        let guarantee =
+            [Guarantee::ExactlyOnce, Guarantee::AtLeastOnce, Guarantee::ExactlyOnce, Guarantee::None];
         for index in 0..2 {
             let guarantee = guarantee[(partition as usize + index) % 4];
             sim.spawn(

@@ -7,19 +7,19 @@ use std::rc::Rc;
 use ottla_broker::peer::PeerError;
 use ottla_storage::io::simulated::Survival;
 
+use crate::bit_flip::BitFlip;
 use crate::event::{Event, FaultEnd, Work};
 use crate::faults::ClusterFault;
 use crate::feature_change::FeatureChange;
-use crate::history::{History, ClientContext, Violation};
+use crate::history::{ClientContext, History, Violation};
 use crate::invariants::InvariantChecker;
 use crate::kernel::{Kernel, MICRO, MS, Phase, SECOND, Sim};
 use crate::machine::{ClusterConfig, DesiredState, Machine, Quorum, VOTERS_MAX};
-use crate::network::{Caller, Frame, LinkId, RequestError, NetworkConditions};
+use crate::network::{Caller, Frame, LinkId, NetworkConditions, RequestError};
 use crate::parts::{Part, Parts};
 use crate::process::{Exit, Message, Process};
 use crate::random::Random;
 use crate::replacement::Replacement;
-use crate::bit_flip::BitFlip;
 use crate::workload;
 
 /// Maximum duration of the finishing and audit phases. Exceeding it is a liveness violation.
@@ -91,7 +91,7 @@ impl RunOptions {
         let faults = if has_faults { "" } else { " --no-faults" };
         let only = if only == Parts::ALL { String::new() } else { format!(" --only {only}") };
         let factor = format!("--think-time-factor {think_time_factor}");
-format!("cargo xtask sim --nodes {nodes} {factor}{faults} --seed {seed}{only}")
+        format!("cargo xtask sim --nodes {nodes} {factor}{faults} --seed {seed}{only}")
     }
 }
 
@@ -398,7 +398,10 @@ impl World {
         }
         let wall = machine.wall(&sim);
         machine.disk.set_time(wall);
-        let Some(process) = machine.process.as_mut().filter(|process| process.incarnation() == incarnation) else { return };
+        let Some(process) = machine.process.as_mut().filter(|process| process.incarnation() == incarnation)
+        else {
+            return;
+        };
         let now = process.clock(sim.now(), wall);
         process.run(&sim, thread, now);
         if self.machines.len() > 1
@@ -425,7 +428,8 @@ impl World {
             return;
         }
         if machine.paused_until > sim.now() {
-            return sim.after(machine.paused_until - sim.now(), Event::Job { machine: index, incarnation, work });
+            return sim
+                .after(machine.paused_until - sim.now(), Event::Job { machine: index, incarnation, work });
         }
         machine.disk.set_time(machine.wall(&sim));
         let (thread, message) = match work {
@@ -442,7 +446,9 @@ impl World {
     /// Handles a planned crash or a process exit that the preceding work has triggered.
     fn after_disk_work(&mut self, index: usize) {
         let machine = &mut self.machines[index];
-        if let Some(planned_crash) = machine.planned_crash.filter(|planned_crash| machine.disk.operations() >= planned_crash.operation) {
+        if let Some(planned_crash) =
+            machine.planned_crash.filter(|planned_crash| machine.disk.operations() >= planned_crash.operation)
+        {
             return self.crash(index, planned_crash.survival, planned_crash.down);
         }
         let exit = machine.process.as_ref().and_then(|process| process.exit.clone());
@@ -511,7 +517,9 @@ impl World {
         self.maybe_flip(index);
         let machine = &mut self.machines[index];
         let started = machine.start(&sim);
-        let has_crashed = machine.planned_crash.is_some_and(|planned_crash| machine.disk.operations() >= planned_crash.operation);
+        let has_crashed = machine
+            .planned_crash
+            .is_some_and(|planned_crash| machine.disk.operations() >= planned_crash.operation);
         match started {
             Ok(()) => {
                 sim.log(|| format!("node {} starts, incarnation {}", index + 1, machine.incarnations));
@@ -521,7 +529,10 @@ impl World {
                 sim.log(|| format!("node {} fails to start: {reason}", index + 1));
                 let is_expected = has_crashed || machine.has_disk_fault || machine.disk.has_failed();
                 machine.process = None;
-                let survival = machine.planned_crash.take().map_or(Survival::Everything, |planned_crash| planned_crash.survival);
+                let survival = machine
+                    .planned_crash
+                    .take()
+                    .map_or(Survival::Everything, |planned_crash| planned_crash.survival);
                 machine.disk.crash(survival);
                 machine.has_lost_data |= survival != Survival::Everything;
                 if is_expected {

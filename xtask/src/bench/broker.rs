@@ -108,7 +108,8 @@ impl Broker {
     pub fn restart(&mut self) -> anyhow::Result<f64> {
         let printed = adapter(&["stop", &self.dir.to_string_lossy()])?;
         self.launch()?;
-        printed.trim()
+        printed
+            .trim()
             .strip_prefix("seconds=")
             .and_then(|seconds| seconds.parse().ok())
             .context("no duration in the output of stop")
@@ -122,12 +123,12 @@ impl Broker {
 
     /// Returns the resident set size in MB (1,000,000 bytes).
     pub fn rss_mb(&self) -> anyhow::Result<f64> {
-        self.memory("VmRSS:")
+        memory_mb(self.pid, "VmRSS:")
     }
 
     /// Returns the peak resident set size in MB.
     pub fn rss_peak_mb(&self) -> anyhow::Result<f64> {
-        self.memory("VmHWM:")
+        memory_mb(self.pid, "VmHWM:")
     }
 
     /// Returns the number of open file descriptors.
@@ -135,20 +136,9 @@ impl Broker {
         Ok(fs::read_dir(format!("/proc/{}/fd", self.pid))?.count() as f64)
     }
 
-    fn memory(&self, field: &str) -> anyhow::Result<f64> {
-        let status = fs::read_to_string(format!("/proc/{}/status", self.pid))?;
-        let line = status.lines().find(|line| line.starts_with(field)).context("no memory in the status")?;
-        let kib: f64 = line.split_whitespace().nth(1).context("no number in the status")?.parse()?;
-        Ok(kib * 1024.0 / 1e6)
-    }
-
     /// Returns the user and system CPU time in seconds.
     pub fn cpu_seconds(&self) -> anyhow::Result<f64> {
-        let stat = fs::read_to_string(format!("/proc/{}/stat", self.pid))?;
-        let (_, fields) = stat.rsplit_once(')').context("no fields in the stat")?;
-        let ticks: u64 =
-            fields.split_whitespace().skip(11).take(2).filter_map(|field| field.parse::<u64>().ok()).sum();
-        Ok(ticks as f64 / 100.0)
+        cpu_seconds(&[self.pid])
     }
 }
 
@@ -160,11 +150,42 @@ impl Drop for Broker {
     }
 }
 
+/// Returns a memory field of a process's /proc status, in MB.
+pub fn memory_mb(pid: u32, field: &str) -> anyhow::Result<f64> {
+    let status = fs::read_to_string(format!("/proc/{pid}/status"))?;
+    let line = status.lines().find(|line| line.starts_with(field)).context("no memory in the status")?;
+    let kib: f64 = line.split_whitespace().nth(1).context("no number in the status")?.parse()?;
+    Ok(kib * 1024.0 / 1e6)
+}
+
+/// Returns the total user and system CPU time of the processes, in seconds.
+pub fn cpu_seconds(pids: &[u32]) -> anyhow::Result<f64> {
+    let mut ticks = 0;
+    for pid in pids {
+        let stat = fs::read_to_string(format!("/proc/{pid}/stat"))?;
+        let (_, fields) = stat.rsplit_once(')').context("no fields in the stat")?;
+        ticks += fields
+            .split_whitespace()
+            .skip(11)
+            .take(2)
+            .filter_map(|field| field.parse::<u64>().ok())
+            .sum::<u64>();
+    }
+    Ok(ticks as f64 / 100.0)
+}
+
+/// Returns a Python command that can import `ottla_compat`.
+pub fn python() -> Command {
+    let mut command = Command::new("python3");
+    command.current_dir(crate::root()).env("PYTHONPATH", crate::root().join("compat"));
+    command
+}
+
 fn adapter(arguments: &[&str]) -> anyhow::Result<String> {
-    let output = Command::new(crate::root().join("compat/lib/broker")).args(arguments).output()?;
+    let output = python().args(["-m", "ottla_compat.cli.broker"]).args(arguments).output()?;
     ensure!(
         output.status.success(),
-        "compat/lib/broker {}: {}",
+        "ottla_compat.cli.broker {}: {}",
         arguments.join(" "),
         String::from_utf8_lossy(&output.stderr)
     );

@@ -155,7 +155,10 @@ fn messages(
         .output()?;
     let printed = String::from_utf8_lossy(&output.stdout);
     ensure!(output.status.success(), "{printed}{}", String::from_utf8_lossy(&output.stderr));
-    printed.lines().map(|line| serde_json::from_str(line).context("the producers did not print JSON")).collect()
+    printed
+        .lines()
+        .map(|line| serde_json::from_str(line).context("the producers did not print JSON"))
+        .collect()
 }
 
 /// Measures messages that are sent and synced one at a time. The brokers and ActiveMQ Artemis run back to

@@ -5,7 +5,7 @@ use std::process::Command;
 use anyhow::{Context, ensure};
 
 use super::Bench;
-use super::broker::{Broker, Kind};
+use super::broker::{Broker, Kind, cpu_seconds};
 use super::results::Results;
 
 const LATENCY: &str = "org.apache.kafka.tools.EndToEndLatency";
@@ -13,10 +13,10 @@ const PRODUCER: &str = "org.apache.kafka.tools.ProducerPerformance";
 const CONSUMER: &str = "org.apache.kafka.tools.ConsumerPerformance";
 
 /// Runs one of Kafka's tools and returns its stdout.
-fn tool(main: &str, broker: &Broker, arguments: &[&str]) -> anyhow::Result<String> {
+pub fn tool(main: &str, address: &str, arguments: &[&str]) -> anyhow::Result<String> {
     let output = Command::new(crate::root().join("compat/kafka/run"))
         .arg(main)
-        .args(["--bootstrap-server", &broker.address])
+        .args(["--bootstrap-server", address])
         .args(arguments)
         .env("KAFKA_HEAP_OPTS", "-Xmx1g")
         .output()?;
@@ -41,7 +41,7 @@ pub fn latency(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::
             let topic = format!("latency-{acks}-{round}");
             let printed = tool(
                 LATENCY,
-                &broker,
+                &broker.address,
                 &[
                     "--topic",
                     &topic,
@@ -84,7 +84,8 @@ pub fn perf(bench: &Bench<'_>, kind: Kind, results: &mut Results) -> anyhow::Res
                 topic_count += 1;
                 let topic = format!("perf-{topic_count}");
                 create(bench, &broker, &topic)?;
-                let produced = produce(&broker, &topic, [count, size, batch], acks)?;
+                let produced =
+                    produce(&broker.address, &[broker.pid], &topic, [count, size, batch], acks, "-1")?;
                 let consumed = consume(&broker, &topic, count, size)?;
                 if std::mem::replace(&mut is_warm, true) {
                     results.add("perf", &format!("produce {name}"), kind, &produced);
@@ -102,20 +103,24 @@ fn create(bench: &Bench<'_>, broker: &Broker, topic: &str) -> anyhow::Result<()>
     Ok(())
 }
 
-type Figures = [(&'static str, f64); 4];
+/// Metrics of one tool run, by name.
+pub type Figures = [(&'static str, f64); 4];
 
-fn produce(
-    broker: &Broker,
+/// Runs ProducerPerformance at `rate` records per second (-1 for no limit). The CPU time is that of `pids`.
+pub fn produce(
+    address: &str,
+    pids: &[u32],
     topic: &str,
     [count, size, batch]: [u64; 3],
     acks: &str,
+    rate: &str,
 ) -> anyhow::Result<Figures> {
-    let before = broker.cpu_seconds()?;
+    let before = cpu_seconds(pids)?;
     let [records, bytes] = [count.to_string(), size.to_string()];
     let [acks, batch] = [format!("acks={acks}"), format!("batch.size={batch}")];
     let printed = tool(
         PRODUCER,
-        broker,
+        address,
         &[
             "--topic",
             topic,
@@ -124,15 +129,16 @@ fn produce(
             "--record-size",
             &bytes,
             "--throughput",
-            "-1",
+            rate,
             "--command-property",
             &acks,
             &batch,
             "linger.ms=5",
         ],
     )?;
-    let cpu = broker.cpu_seconds()? - before;
-    // "N records sent, N records/sec (N MB/sec), N ms avg latency, N ms max latency, N ms 50th, …, N ms 99th, …"
+    let cpu = cpu_seconds(pids)? - before;
+    // "N records sent, N records/sec (N MB/sec), N ms avg latency, N ms max latency, N ms 50th, …, N ms 99th,
+    // …"
     let last =
         printed.lines().rfind(|line| line.contains("99th")).context("no summary of ProducerPerformance")?;
     let found = numbers(last);
@@ -149,7 +155,11 @@ fn produce(
 fn consume(broker: &Broker, topic: &str, count: u64, size: u64) -> anyhow::Result<Figures> {
     let before = broker.cpu_seconds()?;
     let records = count.to_string();
-    let printed = tool(CONSUMER, broker, &["--topic", topic, "--num-records", &records, "--timeout", "30000"])?;
+    let printed = tool(
+        CONSUMER,
+        &broker.address,
+        &["--topic", topic, "--num-records", &records, "--timeout", "30000"],
+    )?;
     let cpu = broker.cpu_seconds()? - before;
     let last =
         printed.lines().rfind(|line| line.starts_with("20")).context("no summary of ConsumerPerformance")?;

@@ -108,7 +108,10 @@ pub fn description() -> Vec<(&'static str, String)> {
     add("memory", memory.map(|size| size.trim().to_owned()));
     add("kernel", stdout_of("uname", &["-sr"]));
     add("load before", fs::read_to_string("/proc/loadavg").ok().map(|load| load.trim().to_owned()));
-    add("file system", stdout_of("df", &["--output=fstype,size,avail", "."]).map(|text| text.replace('\n', " ")));
+    add(
+        "file system",
+        stdout_of("df", &["--output=fstype,size,avail", "."]).map(|text| text.replace('\n', " ")),
+    );
     add("rustc", stdout_of("rustc", &["--version"]));
     add("java", stdout_of("java", &["--version"]).and_then(|text| text.lines().next().map(str::to_owned)));
     add("commit", stdout_of("git", &["rev-parse", "--short", "HEAD"]));

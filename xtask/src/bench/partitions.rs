@@ -72,7 +72,8 @@ impl Partitions<'_> {
             let topic = format!("many-{first}");
             let arguments = ["--broker", &broker.address, "--topic", &topic, "--partitions", &partitions];
             let printed: Value = self.bench.load(&[&[command], &arguments[..]].concat())?;
-            seconds += printed["writable_s"].as_f64().with_context(|| format!("no writable_s in {printed}"))?;
+            seconds +=
+                printed["writable_s"].as_f64().with_context(|| format!("no writable_s in {printed}"))?;
         }
         Ok(seconds)
     }

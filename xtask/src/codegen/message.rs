@@ -107,7 +107,8 @@ fn definition(text: &mut String, doc: &str, structure: &Struct) {
     for field in &structure.fields {
         let name = names::field(&field.name);
         let doc = field_doc(field, structure);
-        writeln!(fields, "/// {doc}\npub {name}: {},", types::rust_type(field)).expect("writing to a String cannot fail");
+        writeln!(fields, "/// {doc}\npub {name}: {},", types::rust_type(field))
+            .expect("writing to a String cannot fail");
     }
     let name = &structure.name;
     write!(
@@ -145,8 +146,12 @@ fn field_doc(field: &Field, structure: &Struct) -> String {
     match types::default(field).0.as_str() {
         "None" => {}
         // The default is an empty value and not null, which is easy to miss.
-        default if field.nullable.is_some() => write!(doc, ", default `{default}`").expect("writing to a String cannot fail"),
-        default if field.default.is_some() => write!(doc, ", default {default}").expect("writing to a String cannot fail"),
+        default if field.nullable.is_some() => {
+            write!(doc, ", default `{default}`").expect("writing to a String cannot fail")
+        }
+        default if field.default.is_some() => {
+            write!(doc, ", default {default}").expect("writing to a String cannot fail")
+        }
         _ => {}
     }
     doc.push('.');
@@ -247,7 +252,8 @@ fn decode_body(message: &Message, structure: &Struct) -> String {
             Some(condition) => format!(" if {condition}"),
         };
         let name = names::field(&field.name);
-        writeln!(arms, "{tag}{guard} => this.{name} = {},", types::read(field)).expect("writing to a String cannot fail");
+        writeln!(arms, "{tag}{guard} => this.{name} = {},", types::read(field))
+            .expect("writing to a String cannot fail");
     }
     format!(
         "let mut this = Self {{\n{fields}}};
@@ -282,7 +288,9 @@ fn encode_body(message: &Message, structure: &Struct) -> String {
         let writes: String = run.iter().map(|field| types::write(field) + "\n").collect();
         match types::condition(run[0].versions, structure.versions) {
             None => text.push_str(&writes),
-            Some(condition) => writeln!(text, "if {condition} {{ {writes} }}").expect("writing to a String cannot fail"),
+            Some(condition) => {
+                writeln!(text, "if {condition} {{ {writes} }}").expect("writing to a String cannot fail")
+            }
         }
     }
     if message.flexible_from.is_none() {
@@ -325,7 +333,8 @@ fn encode_tagged(flexible: Versions, tagged: &[(u32, &Field)]) -> String {
         .expect("writing to a String cannot fail");
         counts.push(format!("u32::from({name})"));
     }
-    writeln!(text, "writer.unsigned_varint({});", counts.join(" + ")).expect("writing to a String cannot fail");
+    writeln!(text, "writer.unsigned_varint({});", counts.join(" + "))
+        .expect("writing to a String cannot fail");
     text.push_str(&writes);
     text
 }

@@ -291,7 +291,11 @@ fn check(message: &Message) -> anyhow::Result<()> {
         for version in structure.versions.first..=structure.versions.last {
             let is_flexible = message.flexible_from.is_some_and(|from| from <= version);
             let has_field = |field: &Field| (field.versions.first..=field.versions.last).contains(&version);
-            ensure!(is_flexible || structure.fields.iter().any(has_field), "{} is empty on the wire", structure.name);
+            ensure!(
+                is_flexible || structure.fields.iter().any(has_field),
+                "{} is empty on the wire",
+                structure.name
+            );
         }
     }
     Ok(())

@@ -1,4 +1,5 @@
-//! Checks of Rust comments: their width, and statistics that detect a drift away from plain technical English.
+//! Checks of Rust comments: their width, and statistics that detect a drift away from plain technical
+//! English.
 
 use std::fmt;
 
@@ -57,7 +58,8 @@ impl Rates {
                 rates.speech_verbs += words.iter().filter(|word| SPEECH_VERBS.contains(word)).count();
                 if is_doc(token) && !tokens[..index].last().is_some_and(is_doc) && is_type(&tokens[index..]) {
                     rates.type_comments += 1;
-                    rates.questions += usize::from(words.first().is_some_and(|it| QUESTION_WORDS.contains(it)));
+                    rates.questions +=
+                        usize::from(words.first().is_some_and(|it| QUESTION_WORDS.contains(it)));
                 }
             }
         }
@@ -88,13 +90,16 @@ impl Rates {
             ),
         ];
         let failed = checks.iter().filter(|(is_over, ..)| *is_over);
-        failed.map(|(_, words, advice)| format!("too many comments use {}: {advice}", words.join(", "))).collect()
+        failed
+            .map(|(_, words, advice)| format!("too many comments use {}: {advice}", words.join(", ")))
+            .collect()
     }
 }
 
 impl fmt::Display for Rates {
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (pronouns, speech, questions) = (self.pronoun_rate(), self.speech_rate(), self.question_percent());
+        let (pronouns, speech, questions) =
+            (self.pronoun_rate(), self.speech_rate(), self.question_percent());
         write!(
             formatter,
             "{} comment words; per 10,000: {pronouns:.1} pronouns for actors (limit {PRONOUN_RATE_LIMIT}), \
@@ -146,7 +151,8 @@ mod tests {
     #[test]
     fn five_percent_of_type_comments_as_questions_are_rejected() {
         let question = "/// What it is.\n/// More.\n#[derive(Debug)]\npub(crate) struct A;\n";
-        let text = |others| question.to_owned() + &"/// A log,\n/// which is one.\nenum B {}\n".repeat(others);
+        let text =
+            |others| question.to_owned() + &"/// A log,\n/// which is one.\nenum B {}\n".repeat(others);
         assert!(style_violations(&text(19))[0].contains("noun phrase"));
         assert_eq!(style_violations(&text(20)), [""; 0]);
         assert_eq!(style_violations("/// When it ends.\nfn f() {}"), [""; 0]);

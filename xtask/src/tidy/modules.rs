@@ -85,9 +85,9 @@ fn forbidden(from: &[&str], to: &[&str]) -> Option<String> {
                 )),
             }
         }
-        ([own, ..], [plane @ ("shard" | "node"), ..]) if own != plane && !DRIVERS.contains(own) => {
-            Some(format!("`{own}` must not depend on `{plane}`: move the item into a shared top-level module"))
-        }
+        ([own, ..], [plane @ ("shard" | "node"), ..]) if own != plane && !DRIVERS.contains(own) => Some(
+            format!("`{own}` must not depend on `{plane}`: move the item into a shared top-level module"),
+        ),
         _ => None,
     }
 }
@@ -101,7 +101,8 @@ fn reexports<'a>(lib: &Code<'a>) -> Vec<Path<'a>> {
     paths
 }
 
-/// Returns the line, the importing module and the resolved path of every `crate::`, `super::` and `self::` path.
+/// Returns the line, the importing module and the resolved path of every `crate::`, `super::` and `self::`
+/// path.
 fn imports<'a>(module: &[&'a str], tokens: &[Token<'a>]) -> Vec<(usize, Path<'a>, Path<'a>)> {
     // The inline modules around the current token: name, and index of the first token after the module.
     let mut inline: Vec<(&str, usize)> = Vec::new();
@@ -115,8 +116,11 @@ fn imports<'a>(module: &[&'a str], tokens: &[Token<'a>]) -> Vec<(usize, Path<'a>
             }
             // A visibility is not an import.
             rest if starts_with(rest, &["pub", "(", "in"]) => 1 + group_length(&rest[1..]),
-            rest @ [first, next, ..] if matches!(first.text, "crate" | "super" | "self") && next.text == "::" => {
-                let from: Path<'_> = module.iter().copied().chain(inline.iter().map(|(name, _)| *name)).collect();
+            rest @ [first, next, ..]
+                if matches!(first.text, "crate" | "super" | "self") && next.text == "::" =>
+            {
+                let from: Path<'_> =
+                    module.iter().copied().chain(inline.iter().map(|(name, _)| *name)).collect();
                 let mut paths = Vec::new();
                 let length = expand(rest, from.clone(), &mut paths);
                 found.extend(paths.into_iter().map(|path| (first.line, from.clone(), path)));
@@ -231,8 +235,16 @@ mod tests {
     #[test]
     fn component_must_not_import_equal_or_higher_rank() {
         assert_rejected("shard/replica.rs", "use super::api::X;", "`api` is not one");
-        assert_rejected("shard/share/a.rs", "use crate::shard::{rpc, coordinator::X};", "`coordinator` is not");
-        assert_rejected("shard/job.rs", "mod a { use super::super::purgatory::X; }", "`purgatory` is not one");
+        assert_rejected(
+            "shard/share/a.rs",
+            "use crate::shard::{rpc, coordinator::X};",
+            "`coordinator` is not",
+        );
+        assert_rejected(
+            "shard/job.rs",
+            "mod a { use super::super::purgatory::X; }",
+            "`purgatory` is not one",
+        );
     }
 
     #[test]

@@ -1,7 +1,7 @@
 //! Words that the project does not use, and their standard replacements (docs/GLOSSARY.md).
 //!
-//! The list has only words without a standard meaning in this field, so every match is a violation. A line that
-//! must quote such a word, for example from another program's output, carries the marker `tidy:allow`.
+//! The list has only words without a standard meaning in this field, so every match is a violation. A line
+//! that must quote such a word, for example from another program's output, carries the marker `tidy:allow`.
 
 use crate::source::SourceFile;
 
@@ -81,8 +81,8 @@ fn find_banned(text: &str) -> Vec<(usize, &'static str, &'static str)> {
     found
 }
 
-/// Converts text to lower-case words between spaces, splitting names at `_` and at camel case. Comment markers
-/// and hyphens become spaces; other punctuation becomes a word of its own, so that it ends a phrase.
+/// Converts text to lower-case words between spaces, splitting names at `_` and at camel case. Comment
+/// markers and hyphens become spaces; other punctuation becomes a word of its own, so that it ends a phrase.
 fn flatten(text: &str) -> String {
     let (mut flat, mut previous) = (String::from(" "), ' ');
     let mut characters = text.chars().peekable();
@@ -118,7 +118,10 @@ mod tests {
 
     #[test]
     fn phrase_is_found_across_comment_lines() {
-        assert_eq!(violations("a.rs", "\n/// A power\n/// cut."), ["a.rs:2: replace \"power cut\": use power loss"]);
+        assert_eq!(
+            violations("a.rs", "\n/// A power\n/// cut."),
+            ["a.rs:2: replace \"power cut\": use power loss"]
+        );
     }
 
     #[test]

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Audited, TransactionOutcome, History, Logs, TopicPartition, Guarantee, Value};
+use super::{Audited, Guarantee, History, Logs, TopicPartition, TransactionOutcome, Value};
 use crate::workload::{INVOICES, ORDERS, PIPELINE_GROUP};
 
 impl History {
@@ -26,7 +26,10 @@ impl History {
         let mut last: BTreeMap<u32, (u32, i64)> = BTreeMap::new();
         for (offset, value, _) in records {
             if self.sent.get(value).is_none_or(|sent| sent.topic_partition != *topic_partition) {
-                self.fail("records stay where they were sent", format!("{value} in {topic_partition:?} {offset}"));
+                self.fail(
+                    "records stay where they were sent",
+                    format!("{value} in {topic_partition:?} {offset}"),
+                );
             }
             if self.producers.get(value.producer as usize) != Some(&Guarantee::ExactlyOnce) {
                 continue;
@@ -34,7 +37,8 @@ impl History {
             let before = last.insert(value.producer, (value.number, *offset));
             if let Some((number, at)) = before.filter(|(number, _)| *number >= value.number) {
                 let rule = if number == value.number { "duplicate" } else { "producer order" };
-                let detail = format!("{topic_partition:?}: p{}-{number} at {at}, {value} at {offset}", value.producer);
+                let detail =
+                    format!("{topic_partition:?}: p{}-{number} at {at}, {value} at {offset}", value.producer);
                 self.fail(rule, detail);
             }
         }
@@ -42,7 +46,12 @@ impl History {
 
     /// Checks that `read_committed` returns a subset of `read_uncommitted` that includes all
     /// non-transactional records.
-    fn check_committed(&mut self, topic_partition: &TopicPartition, everything: &[Audited], committed: &[Audited]) {
+    fn check_committed(
+        &mut self,
+        topic_partition: &TopicPartition,
+        everything: &[Audited],
+        committed: &[Audited],
+    ) {
         let committed: BTreeSet<(i64, Value)> =
             committed.iter().map(|(offset, value, _)| (*offset, *value)).collect();
         let everything: BTreeSet<(i64, Value)> =
@@ -53,10 +62,15 @@ impl History {
                 format!("{topic_partition:?}: only committed has {extra:?}"),
             );
         }
-        let is_non_transactional = |value: &Value| self.sent.get(value).is_some_and(|sent| sent.transaction.is_none());
-        let hidden = everything.difference(&committed).find(|(_, value)| is_non_transactional(value)).copied();
+        let is_non_transactional =
+            |value: &Value| self.sent.get(value).is_some_and(|sent| sent.transaction.is_none());
+        let hidden =
+            everything.difference(&committed).find(|(_, value)| is_non_transactional(value)).copied();
         if let Some(hidden) = hidden {
-            self.fail("non-transactional records are visible", format!("{topic_partition:?}: {hidden:?} is hidden"));
+            self.fail(
+                "non-transactional records are visible",
+                format!("{topic_partition:?}: {hidden:?} is hidden"),
+            );
         }
     }
 
@@ -122,7 +136,8 @@ impl History {
             let processed = self.processed.get(&key);
             for (offset, value, _) in records.iter().take_while(|(offset, ..)| *offset < end) {
                 if !processed.is_some_and(|processed| processed.contains(offset)) {
-                    let detail = format!("{group} committed {end} of {topic_partition:?} without {value} at {offset}");
+                    let detail =
+                        format!("{group} committed {end} of {topic_partition:?} without {value} at {offset}");
                     skipped.get_or_insert(detail);
                 }
             }
@@ -148,8 +163,9 @@ impl History {
             for (offset, order, _) in orders {
                 let count = invoices.remove(order).unwrap_or(0);
                 if count != u32::from(*offset < end) {
-                    let detail =
-                        format!("{order} at {topic_partition:?} {offset} has {count} invoices, {end} is committed");
+                    let detail = format!(
+                        "{order} at {topic_partition:?} {offset} has {count} invoices, {end} is committed"
+                    );
                     wrong.get_or_insert(detail);
                 }
             }

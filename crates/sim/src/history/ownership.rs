@@ -81,7 +81,9 @@ impl History {
     /// Releases one partition of a member, or all of them.
     pub fn release(&mut self, group: &str, member: &str, topic_partition: Option<&TopicPartition>) {
         self.leases.0.retain(|(of, at), lease| {
-            !(of == group && lease.member == member && topic_partition.is_none_or(|topic_partition| topic_partition == at))
+            !(of == group
+                && lease.member == member
+                && topic_partition.is_none_or(|topic_partition| topic_partition == at))
         });
     }
 }

@@ -61,9 +61,17 @@ struct PartitionHistory {
 
 impl History {
     /// Registers the share group, which reads these partitions from the beginning.
-    pub fn share(&mut self, group_config: ShareGroupConfig, topic_partitions: impl Iterator<Item = TopicPartition>) {
-        self.sharing =
-            Sharing { group_config, partitions: topic_partitions.map(|topic_partition| (topic_partition, PartitionHistory::default())).collect() };
+    pub fn share(
+        &mut self,
+        group_config: ShareGroupConfig,
+        topic_partitions: impl Iterator<Item = TopicPartition>,
+    ) {
+        self.sharing = Sharing {
+            group_config,
+            partitions: topic_partitions
+                .map(|topic_partition| (topic_partition, PartitionHistory::default()))
+                .collect(),
+        };
     }
 
     /// Records that a node has become the leader of a partition.
@@ -78,14 +86,18 @@ impl History {
         let Delivery { offset, count, .. } = delivery;
         self.count(if count == 1 { "shared records delivered" } else { "shared records redelivered" }, 1);
         if !(1..=self.sharing.group_config.delivery_count_max).contains(&count) {
-            self.fail("the delivery limit holds", format!("{topic_partition:?} {offset} is delivered {count} times"));
+            self.fail(
+                "the delivery limit holds",
+                format!("{topic_partition:?} {offset} is delivered {count} times"),
+            );
         }
         let shared = self.shared(topic_partition);
         shared.deliveries.entry(offset).or_default().push((delivery, fetch.sent_at));
         let confirmed = shared.confirmed.get(&offset).copied();
         if let Some(confirmed) = confirmed.filter(|confirmed| shared.must_know(fetch, *confirmed)) {
             let (node, by) = (fetch.node + 1, confirmed.node + 1);
-            let detail = format!("node {node} delivers {topic_partition:?} {offset}, which node {by} has confirmed");
+            let detail =
+                format!("node {node} delivers {topic_partition:?} {offset}, which node {by} has confirmed");
             self.fail("accepted records are not redelivered", detail);
         }
     }
@@ -127,14 +139,19 @@ impl History {
                 let [logged, committed] = log.each_ref().map(|records| {
                     records.binary_search_by_key(offset, |record| record.0).ok().map(|index| records[index].1)
                 });
-                let is_stray =
-                    value.is_some_and(|value| self.sent.get(&value).is_none_or(|sent| sent.topic_partition != *topic_partition));
+                let is_stray = value.is_some_and(|value| {
+                    self.sent.get(&value).is_none_or(|sent| sent.topic_partition != *topic_partition)
+                });
                 if is_stray || (*is_durable && logged != *value) {
-                    let detail = format!("{topic_partition:?} {offset} is {logged:?}, and {value:?} was delivered");
+                    let detail =
+                        format!("{topic_partition:?} {offset} is {logged:?}, and {value:?} was delivered");
                     self.fail("delivered records are in the log", detail);
                 }
                 if group_config.is_committed && logged == *value && committed != *value {
-                    self.fail("aborted read", format!("{topic_partition:?} {offset} was delivered to the share group"));
+                    self.fail(
+                        "aborted read",
+                        format!("{topic_partition:?} {offset} was delivered to the share group"),
+                    );
                 }
             }
         }
@@ -166,7 +183,9 @@ impl PartitionHistory {
         };
         !self.finished.contains(&offset)
             && !match self.deliveries.get(&offset) {
-                Some(seen) => seen.iter().any(|(delivery, sent_at)| may_be_exhausted(delivery.count, *sent_at)),
+                Some(seen) => {
+                    seen.iter().any(|(delivery, sent_at)| may_be_exhausted(delivery.count, *sent_at))
+                }
                 None => may_be_exhausted(0, 0),
             }
     }

@@ -26,7 +26,8 @@ impl History {
             let found: BTreeMap<i64, Value> =
                 records.iter().map(|(offset, value, _)| (*offset, *value)).collect();
             let lost = values.iter().find(|(offset, value)| found.get(offset) != Some(value));
-            gone = gone.or(lost.map(|(offset, value)| format!("{value} was read at {topic_partition:?} {offset}")));
+            gone = gone
+                .or(lost.map(|(offset, value)| format!("{value} was read at {topic_partition:?} {offset}")));
         }
         if let Some(detail) = gone {
             self.fail("records that were read are not lost", detail);

@@ -44,8 +44,9 @@ pub async fn run(context: ClientContext) {
             ..Default::default()
         };
         let response = client.call(node, &request).await;
-        let error =
-            response.ok().and_then(|response| Some(response.responses.first()?.partitions.first()?.error_code));
+        let error = response
+            .ok()
+            .and_then(|response| Some(response.responses.first()?.partitions.first()?.error_code));
         if error == Some(0) {
             context.history().count("partitions reassigned", 1);
         }

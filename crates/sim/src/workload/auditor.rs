@@ -7,7 +7,7 @@ use ottla_protocol::messages::offset_fetch_request::{
 use super::fetch::{Isolation, fetch};
 use super::{ORDERS, PIPELINE_GROUP};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{Audited, TopicPartition, ClientContext};
+use crate::history::{Audited, ClientContext, TopicPartition};
 use crate::kernel::SECOND;
 
 /// Maximum time for the last stable offset to reach the log end. It is longer than any transaction can last.
@@ -36,7 +36,12 @@ pub async fn run(context: ClientContext, topics: &'static [(&'static str, i32)])
     client.disconnect_all();
 }
 
-async fn read_all(context: &ClientContext, client: &mut Client, topic_partition: &TopicPartition, isolation: Isolation) -> Vec<Audited> {
+async fn read_all(
+    context: &ClientContext,
+    client: &mut Client,
+    topic_partition: &TopicPartition,
+    isolation: Isolation,
+) -> Vec<Audited> {
     let (mut records, mut next) = (Vec::new(), 0);
     let since = client.sim.now();
     loop {
@@ -51,7 +56,10 @@ async fn read_all(context: &ClientContext, client: &mut Client, topic_partition:
                 records.extend(fetched.records.iter().map(|read| (read.offset, read.value, read.key)));
                 let has_ended = fetched.next_offset == next;
                 next = fetched.next_offset;
-                if has_ended && next >= fetched.end && has_no_open_transaction(client, topic_partition, next).await {
+                if has_ended
+                    && next >= fetched.end
+                    && has_no_open_transaction(client, topic_partition, next).await
+                {
                     break;
                 }
                 if client.sim.now() > since + HANGING_TRANSACTION_TIMEOUT {
@@ -75,8 +83,11 @@ async fn has_no_open_transaction(client: &mut Client, topic_partition: &TopicPar
 pub async fn committed_offset(client: &mut Client, group: &str, topic_partition: &TopicPartition) -> i64 {
     loop {
         let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
-        let topic =
-            OffsetFetchRequestTopics { name: topic_partition.0.clone(), topic_id, partition_indexes: vec![topic_partition.1] };
+        let topic = OffsetFetchRequestTopics {
+            name: topic_partition.0.clone(),
+            topic_id,
+            partition_indexes: vec![topic_partition.1],
+        };
         let of_group = OffsetFetchRequestGroup {
             group_id: group.to_owned(),
             member_id: None,

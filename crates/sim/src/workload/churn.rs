@@ -5,10 +5,10 @@ use ottla_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTo
 use ottla_protocol::types::Uuid;
 
 use super::create;
-use super::producer::{Sender, batch, produce, produced};
 use super::fetch::{Isolation, fetch};
+use super::producer::{Sender, batch, produce, produced};
 use crate::client::Client;
-use crate::history::{Guarantee, ClientContext, Value};
+use crate::history::{ClientContext, Guarantee, Value};
 use crate::kernel::{MS, Phase, SECOND};
 
 const NAME: &str = "fleeting";

@@ -18,7 +18,7 @@ use ottla_protocol::wire::Reader;
 use super::EVENTS;
 use super::consumer::{Consumer, Membership};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{Lease, TopicPartition, ClientContext};
+use crate::history::{ClientContext, Lease, TopicPartition};
 use crate::kernel::{MS, SECOND};
 
 const GROUP: &str = "classic";
@@ -56,7 +56,9 @@ pub async fn run(context: ClientContext, index: usize) {
     let request =
         LeaveGroupRequest { group_id: GROUP.to_owned(), members: vec![member], ..Default::default() };
     // If the request is lost, the coordinator waits for the session to expire.
-    let _ = client.call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code).await;
+    let _ = client
+        .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
+        .await;
     client.disconnect_all();
 }
 
@@ -117,8 +119,9 @@ async fn join(
         assignments: if joined.leader == *member_id { assign_partitions(&joined) } else { Vec::new() },
         ..Default::default()
     };
-    let synced =
-        client.call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code).await;
+    let synced = client
+        .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
+        .await;
     let Ok((synced, ErrorCode::NONE)) = synced else { return None };
     let assigned = decode(&synced.assignment);
     let (name, generation) = (&client.name, joined.generation_id);
@@ -158,7 +161,12 @@ fn decode(bytes: &Bytes) -> Vec<TopicPartition> {
 }
 
 /// Consumes until the member must rejoin (`true`) or crashes (`false`).
-async fn consume(context: &ClientContext, client: &mut Client, membership: &Membership, topic_partitions: &[TopicPartition]) -> bool {
+async fn consume(
+    context: &ClientContext,
+    client: &mut Client,
+    membership: &Membership,
+    topic_partitions: &[TopicPartition],
+) -> bool {
     let sim = context.sim.clone();
     let mut consumer = Consumer::new(context);
     for topic_partition in topic_partitions {
@@ -175,8 +183,9 @@ async fn consume(context: &ClientContext, client: &mut Client, membership: &Memb
                 ..Default::default()
             };
             let since = sim.now();
-            let beat =
-                client.call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code).await;
+            let beat = client
+                .call_coordinator(CoordinatorType::Group, GROUP, &request, |response| response.error_code)
+                .await;
             match beat {
                 Ok((_, ErrorCode::NONE)) => {
                     let until = since + SESSION_MS * MS;

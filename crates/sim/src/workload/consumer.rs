@@ -11,7 +11,7 @@ use ottla_protocol::messages::offset_commit_response::OffsetCommitResponse;
 use super::auditor::committed_offset;
 use super::fetch::{Isolation, fetch};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{TopicPartition, ClientContext};
+use crate::history::{ClientContext, TopicPartition};
 use crate::kernel::SECOND;
 
 /// The identity with which a member commits offsets.
@@ -65,12 +65,14 @@ impl Consumer {
         let committed = committed_offset(client, group, topic_partition).await;
         self.context.history().fetch_committed(group, topic_partition, committed, sent_at);
         let committed = committed.max(0);
-        self.positions.insert(topic_partition.clone(), Position { next: committed, leader_epoch: -1, committed });
+        self.positions
+            .insert(topic_partition.clone(), Position { next: committed, leader_epoch: -1, committed });
     }
 
     /// Fetches once from a random assigned partition.
     pub async fn read(&mut self, client: &mut Client, group: &str) {
-        let Some(topic_partition) = self.positions.keys().nth(client.sim.index(self.positions.len().max(1))).cloned()
+        let Some(topic_partition) =
+            self.positions.keys().nth(client.sim.index(self.positions.len().max(1))).cloned()
         else {
             return client.backoff().await;
         };
@@ -107,7 +109,8 @@ impl Consumer {
     /// Commits the position of each partition. Errors: the coordinator's non-retriable error.
     pub async fn commit(&mut self, client: &mut Client, membership: &Membership) -> Result<(), ErrorCode> {
         let changed = self.positions.iter().filter(|(_, position)| position.next > position.committed);
-        let changed: Vec<_> = changed.map(|(topic_partition, position)| (topic_partition.clone(), *position)).collect();
+        let changed: Vec<_> =
+            changed.map(|(topic_partition, position)| (topic_partition.clone(), *position)).collect();
         for (topic_partition, Position { next, leader_epoch, .. }) in changed {
             let (topic_id, _) = client.leader(&topic_partition.0, topic_partition.1).await;
             let partition = OffsetCommitRequestPartition {
@@ -116,8 +119,11 @@ impl Consumer {
                 committed_leader_epoch: leader_epoch,
                 ..Default::default()
             };
-            let topic =
-                OffsetCommitRequestTopic { name: topic_partition.0.clone(), topic_id, partitions: vec![partition] };
+            let topic = OffsetCommitRequestTopic {
+                name: topic_partition.0.clone(),
+                topic_id,
+                partitions: vec![partition],
+            };
             let request = OffsetCommitRequest {
                 group_id: membership.group.to_owned(),
                 generation_id_or_member_epoch: membership.generation,
@@ -133,7 +139,12 @@ impl Consumer {
             let sent_at = client.sim.now();
             match client.call_coordinator(CoordinatorType::Group, membership.group, &request, code).await {
                 Ok((_, ErrorCode::NONE)) => {
-                    self.context.history().commit(membership.group, &topic_partition, next, (sent_at, client.sim.now()));
+                    self.context.history().commit(
+                        membership.group,
+                        &topic_partition,
+                        next,
+                        (sent_at, client.sim.now()),
+                    );
                     if let Some(position) = self.positions.get_mut(&topic_partition) {
                         position.committed = next;
                     }

@@ -13,7 +13,7 @@ use ottla_protocol::types::Uuid;
 use super::consumer::{Consumer, Membership};
 use super::{EVENTS, EVENTS_PARTITIONS, member_id};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{Lease, TopicPartition, ClientContext};
+use crate::history::{ClientContext, Lease, TopicPartition};
 use crate::kernel::{MS, SECOND};
 
 /// `group.consumer.session.timeout.ms`, and that of streams groups.
@@ -85,8 +85,12 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
             let _ = consumer.commit(client, &membership).await;
             context.history().release(H::GROUP, member_id, None);
             membership.generation = -1;
-            let request =
-                H::of(HeartbeatState { membership: &membership, topic_id, owned: Vec::new(), is_full: false });
+            let request = H::of(HeartbeatState {
+                membership: &membership,
+                topic_id,
+                owned: Vec::new(),
+                is_full: false,
+            });
             let _ = client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             return End::Left;
         }
@@ -95,7 +99,8 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
             let request = H::of(HeartbeatState { membership: &membership, topic_id, owned, is_full });
             let since = sim.now();
             let rebalance_end = *revoked_at.get_or_insert(since) + REBALANCE_MS as u64 * MS;
-            let response = client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
+            let response =
+                client.call_coordinator(CoordinatorType::Group, H::GROUP, &request, H::error_code).await;
             next_heartbeat = sim.now() + 1500 * MS;
             match response {
                 Ok((response, ErrorCode::NONE)) => {
@@ -104,9 +109,9 @@ async fn run_membership<H: Heartbeat>(context: &ClientContext, client: &mut Clie
                     membership.generation = epoch;
                     // A member that must revoke partitions is fenced at the rebalance timeout, even if it
                     // missed the responses that revoked them (KIP-848).
-                    let keeps_all = indexes
-                        .as_ref()
-                        .is_none_or(|kept| consumer.topic_partitions().all(|topic_partition| kept.contains(&topic_partition.1)));
+                    let keeps_all = indexes.as_ref().is_none_or(|kept| {
+                        consumer.topic_partitions().all(|topic_partition| kept.contains(&topic_partition.1))
+                    });
                     let until = if keeps_all { since + SESSION } else { rebalance_end.min(since + SESSION) };
                     revoked_at = revoked_at.filter(|_| !keeps_all);
                     context.history().renew(H::GROUP, member_id, until);

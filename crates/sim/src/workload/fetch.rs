@@ -90,7 +90,8 @@ pub async fn fetch_from(
         partition_max_bytes: 4_000 + client.sim.index(60_000) as i32,
         ..Default::default()
     };
-    let topic = FetchTopic { topic: topic_partition.0.clone(), topic_id: from.topic_id, partitions: vec![partition] };
+    let topic =
+        FetchTopic { topic: topic_partition.0.clone(), topic_id: from.topic_id, partitions: vec![partition] };
     let request = FetchRequest {
         replica_id: -1,
         max_wait_ms: client.sim.think_time_factor().saturating_mul(300).min(3_000) as i32,
@@ -105,7 +106,8 @@ pub async fn fetch_from(
         client.refresh();
         return Ok(None);
     };
-    let partition = response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
+    let partition =
+        response.responses.into_iter().next().and_then(|topic| topic.partitions.into_iter().next());
     let Some(partition) = partition.filter(|_| response.error_code == 0) else { return Ok(None) };
     match ErrorCode(partition.error_code) {
         ErrorCode::NONE => {}

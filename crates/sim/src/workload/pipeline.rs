@@ -10,7 +10,7 @@ use super::fetch::{Isolation, Read, fetch};
 use super::transactions::Transactional;
 use super::{INVOICES, ORDERS, PIPELINE_GROUP};
 use crate::client::Client;
-use crate::history::{TransactionOutcome, TopicPartition, Guarantee, ClientContext, Value};
+use crate::history::{ClientContext, Guarantee, TopicPartition, TransactionOutcome, Value};
 use crate::kernel::{MS, SECOND};
 
 /// Writes invoices for the orders of a partition until the workload ends.
@@ -40,9 +40,19 @@ pub async fn run(context: ClientContext, partition: i32, instance: usize) {
                 .map(|(order, number)| (Some(order.value), Value { producer, number }))
                 .collect();
             number += values.len() as u32;
-            orders.iter().for_each(|order| context.history().process(PIPELINE_GROUP, &topic_partition, order.offset));
+            orders
+                .iter()
+                .for_each(|order| context.history().process(PIPELINE_GROUP, &topic_partition, order.offset));
             let transaction = context.history().begin_transaction();
-            let result = invoice(&context, &mut client, &mut transactional, transaction, &topic_partition, &values, &last);
+            let result = invoice(
+                &context,
+                &mut client,
+                &mut transactional,
+                transaction,
+                &topic_partition,
+                &values,
+                &last,
+            );
             let result = result.await;
             let outcome = match result {
                 Ok(outcome) => outcome,
@@ -67,7 +77,12 @@ pub async fn run(context: ClientContext, partition: i32, instance: usize) {
 }
 
 /// Returns a few durable orders, starting at offset `from`.
-async fn durable_orders(context: &ClientContext, client: &mut Client, topic_partition: &TopicPartition, from: i64) -> Vec<Read> {
+async fn durable_orders(
+    context: &ClientContext,
+    client: &mut Client,
+    topic_partition: &TopicPartition,
+    from: i64,
+) -> Vec<Read> {
     match fetch(client, topic_partition, from, Isolation::Committed).await {
         Ok(Some(fetched)) => {
             let end = context.history().durable_end(topic_partition);
@@ -100,7 +115,9 @@ async fn invoice(
             continue;
         }
         let topic_partition = (INVOICES.to_owned(), partition);
-        values.iter().for_each(|(_, value)| context.history().send(*value, &topic_partition, Some(transaction)));
+        values
+            .iter()
+            .for_each(|(_, value)| context.history().send(*value, &topic_partition, Some(transaction)));
         let offset = transactional.send(client, &topic_partition, values).await?;
         let values: Vec<Value> = values.iter().map(|(_, value)| *value).collect();
         context.history().acknowledge(&topic_partition, Some(offset), &values);

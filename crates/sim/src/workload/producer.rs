@@ -12,8 +12,8 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions, Compression};
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{ProducerEpoch, ProducerId, Uuid};
 
-use crate::client::{PendingResponse, Client, TIMEOUT};
-use crate::history::{TopicPartition, Guarantee, ClientContext, Value};
+use crate::client::{Client, PendingResponse, TIMEOUT};
+use crate::history::{ClientContext, Guarantee, TopicPartition, Value};
 use crate::kernel::{Kernel, MS};
 
 /// Maximum number of batches in flight. It equals the number that a broker remembers per producer.
@@ -62,7 +62,12 @@ pub fn batch(sim: &Kernel, sender: Sender, values: &[(Option<Value>, Value)]) ->
 }
 
 /// Builds a Produce request for one batch.
-pub fn produce(topic_partition: &TopicPartition, topic_id: Uuid, acks: i16, records: Bytes) -> ProduceRequest {
+pub fn produce(
+    topic_partition: &TopicPartition,
+    topic_id: Uuid,
+    acks: i16,
+    records: Bytes,
+) -> ProduceRequest {
     let partition = PartitionProduceData { index: topic_partition.1, records: Some(records) };
     ProduceRequest {
         acks,

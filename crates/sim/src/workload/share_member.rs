@@ -32,12 +32,16 @@ pub fn choose_config(sim: &Kernel) -> ShareGroupConfig {
 pub async fn configure(context: &ClientContext, group_config: ShareGroupConfig) {
     let mut client = Client::new(context, "share-admin");
     let topics = TOPICS.into_iter().filter(|(name, _)| SUBSCRIBED.contains(name));
-    let topic_partitions = topics.flat_map(|(name, count)| (0..count).map(move |index| (name.to_owned(), index)));
+    let topic_partitions =
+        topics.flat_map(|(name, count)| (0..count).map(move |index| (name.to_owned(), index)));
     context.history().share(group_config, topic_partitions);
     let limit = group_config.delivery_count_max.to_string();
     let configs = [
         ("share.auto.offset.reset", "earliest"),
-        ("share.isolation.level", if group_config.is_committed { "read_committed" } else { "read_uncommitted" }),
+        (
+            "share.isolation.level",
+            if group_config.is_committed { "read_committed" } else { "read_uncommitted" },
+        ),
         ("share.delivery.count.limit", &limit),
         ("share.record.lock.duration.ms", ["3000", "12000"][context.sim.index(2)]),
         ("share.partition.max.record.locks", ["100", "2000"][context.sim.index(2)]),
@@ -99,7 +103,9 @@ pub async fn drain(context: &ClientContext) {
     let mut since = context.sim.now();
     loop {
         member.poll().await;
-        let Some(undelivered) = context.history().undelivered_record() else { return member.client.disconnect_all() };
+        let Some(undelivered) = context.history().undelivered_record() else {
+            return member.client.disconnect_all();
+        };
         if undelivered != awaited {
             (awaited, since) = (undelivered, context.sim.now());
         } else if context.sim.now() > since + DELIVERY_TIMEOUT {

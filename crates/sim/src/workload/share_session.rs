@@ -15,7 +15,7 @@ use ottla_protocol::types::Uuid;
 
 use super::fetch::values;
 use crate::client::Client;
-use crate::history::{Delivery, Exchange, TopicPartition, ClientContext};
+use crate::history::{ClientContext, Delivery, Exchange, TopicPartition};
 
 /// The group's name.
 pub const GROUP: &str = "share";
@@ -84,17 +84,21 @@ impl Session {
     async fn fetch(&mut self, client: &mut Client, wanted: &Partitions) -> Option<()> {
         let sim = self.context.sim.clone();
         self.partitions.extend(wanted.clone());
-        let durable_end =
-            |topic_partition| if sim.nodes() > 1 { i64::MAX } else { self.context.history().durable_end(topic_partition) };
+        let durable_end = |topic_partition| {
+            if sim.nodes() > 1 { i64::MAX } else { self.context.history().durable_end(topic_partition) }
+        };
         let durable: BTreeMap<Id, i64> =
             self.partitions.iter().map(|(id, topic_partition)| (*id, durable_end(topic_partition))).collect();
         let acks = self.take_acknowledgements();
         let (request, sent_at) = (self.fetch_request(wanted, &acks), sim.now());
         let response = client.call(self.node, &request).await.ok();
         if response.is_none() {
-            wanted.values().for_each(|topic_partition| self.context.history().miss_delivery(topic_partition, sim.now()));
+            wanted
+                .values()
+                .for_each(|topic_partition| self.context.history().miss_delivery(topic_partition, sim.now()));
         }
-        let exchange = self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
+        let exchange =
+            self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
         let mut is_ok = true;
         for topic in response?.responses {
             for partition in topic.partitions {
@@ -155,7 +159,8 @@ impl Session {
         };
         let sent_at = client.sim.now();
         let response = client.call(self.node, &request).await.ok();
-        let exchange = self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
+        let exchange =
+            self.advance(client, response.as_ref().map(|response| response.error_code), sent_at)?;
         for topic in response?.responses {
             for partition in topic.partitions {
                 let id = (topic.topic_id, partition.partition_index);
@@ -188,13 +193,21 @@ impl Session {
     ) {
         let (sim, name, topic_partition) = (&client.sim, &client.name, &self.partitions[&id]);
         if partition.error_code != 0 {
-            sim.log(|| format!("{name} fails to fetch {topic_partition:?}: {}", ErrorCode(partition.error_code).name()));
+            sim.log(|| {
+                format!(
+                    "{name} fails to fetch {topic_partition:?}: {}",
+                    ErrorCode(partition.error_code).name()
+                )
+            });
         }
         let values = values(partition.records.clone());
         for acquired in &partition.acquired_records {
             let (offsets, count) = (acquired.first_offset..=acquired.last_offset, acquired.delivery_count);
             sim.log(|| {
-                format!("{name} acquires {topic_partition:?} {offsets:?} from node {}, delivery {count}", self.node + 1)
+                format!(
+                    "{name} acquires {topic_partition:?} {offsets:?} from node {}, delivery {count}",
+                    self.node + 1
+                )
             });
             let is_random = sim.is_working() && sim.chance(200);
             for offset in offsets {
@@ -204,7 +217,8 @@ impl Session {
                 let ack_type = match value {
                     None => AcknowledgeType::Gap,
                     Some(_) if is_random => {
-                        [AcknowledgeType::Accept, AcknowledgeType::Release, AcknowledgeType::Reject][sim.index(3)]
+                        [AcknowledgeType::Accept, AcknowledgeType::Release, AcknowledgeType::Reject]
+                            [sim.index(3)]
                     }
                     Some(_) => AcknowledgeType::Accept,
                 };
@@ -227,13 +241,18 @@ impl Session {
     fn confirm(&self, client: &Client, acks: &Acknowledgements, (id, code): (Id, i16), exchange: Exchange) {
         let (name, topic_partition) = (&client.name, &self.partitions[&id]);
         if acks.contains_key(&id) {
-            client
-                .sim
-                .log(|| format!("{name} acknowledged {topic_partition:?} {:?}: {}", runs(acks, id), ErrorCode(code).name()));
+            client.sim.log(|| {
+                format!(
+                    "{name} acknowledged {topic_partition:?} {:?}: {}",
+                    runs(acks, id),
+                    ErrorCode(code).name()
+                )
+            });
         }
         if code == 0 {
-            finished(acks, id)
-                .for_each(|offset| self.context.history().confirm_delivery(topic_partition, offset, exchange));
+            finished(acks, id).for_each(|offset| {
+                self.context.history().confirm_delivery(topic_partition, offset, exchange)
+            });
         }
     }
 }

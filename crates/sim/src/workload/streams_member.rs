@@ -1,4 +1,5 @@
-//! The heartbeats of a streams group (KIP-1071). Its topology has one subtopology, so that an active task is a partition of its source.
+//! The heartbeats of a streams group (KIP-1071). Its topology has one subtopology, so that an active task is
+//! a partition of its source.
 
 use ottla_protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, Subtopology, TaskIds, Topology,
@@ -6,7 +7,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{
 use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 
 use super::EVENTS;
-use super::consumer_member::{HeartbeatState, Heartbeat, REBALANCE_MS};
+use super::consumer_member::{Heartbeat, HeartbeatState, REBALANCE_MS};
 
 const SUBTOPOLOGY: &str = "0";
 

@@ -12,10 +12,10 @@ use ottla_protocol::messages::txn_offset_commit_request::{
 };
 
 use super::TRANSFERS;
-use super::producer::{Sender, batch, produce, produced};
 use super::fetch::Read;
+use super::producer::{Sender, batch, produce, produced};
 use crate::client::{Client, CoordinatorType};
-use crate::history::{TransactionOutcome, TopicPartition, Guarantee, ClientContext, Value};
+use crate::history::{ClientContext, Guarantee, TopicPartition, TransactionOutcome, Value};
 use crate::kernel::{MS, SECOND};
 
 /// The transaction timeout, in milliseconds.

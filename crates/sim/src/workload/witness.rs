@@ -3,7 +3,7 @@
 
 use super::fetch::{Isolation, Source, fetch_from};
 use crate::client::Client;
-use crate::history::{TopicPartition, ClientContext};
+use crate::history::{ClientContext, TopicPartition};
 use crate::kernel::{MS, SECOND};
 
 /// Follows a partition until the workload ends, occasionally restarting from offset 0.
@@ -19,7 +19,10 @@ pub async fn run(context: ClientContext, topic: &'static str, partition: i32) {
         let response = fetch_from(&mut client, &topic_partition, from, next, Isolation::Uncommitted).await;
         if let Ok(Some(fetched)) = response {
             let mut history = context.history();
-            fetched.records.iter().for_each(|read| history.record_replica_read(&topic_partition, read.offset, read.value));
+            fetched
+                .records
+                .iter()
+                .for_each(|read| history.record_replica_read(&topic_partition, read.offset, read.value));
             next = fetched.next_offset;
         }
         if sim.chance(20) {
@@ -38,10 +41,14 @@ pub async fn probe(context: ClientContext, topic_partition: TopicPartition, node
     for _ in 0..6 {
         sim.sleep(sim.range(0, 4 * SECOND)).await;
         let offset = (offset + [0, 1, -1, -20][sim.index(4)]).max(0);
-        if let Ok(Some(fetched)) = fetch_from(&mut client, &topic_partition, from, offset, Isolation::Uncommitted).await
+        if let Ok(Some(fetched)) =
+            fetch_from(&mut client, &topic_partition, from, offset, Isolation::Uncommitted).await
         {
             let mut history = context.history();
-            fetched.records.iter().for_each(|read| history.record_replica_read(&topic_partition, read.offset, read.value));
+            fetched
+                .records
+                .iter()
+                .for_each(|read| history.record_replica_read(&topic_partition, read.offset, read.value));
         }
     }
     client.disconnect_all();
