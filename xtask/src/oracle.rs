@@ -1,6 +1,9 @@
-//! `cargo xtask oracle`: Ottla's codec against Kafka's own generated classes, byte for byte, in both directions.
+//! `cargo xtask oracle`: Ottla's codec against Kafka's own generated classes, byte for byte, in both
+//! directions.
 //!
-//! Kafka's classes write random values of every message in every version; Ottla decodes and re-encodes them. Then the roles are swapped. This runs with Kafka 4.3.1 and with 4.4.0, whose classes have every version that Ottla has.
+//! Kafka's classes write random values of every message in every version; Ottla decodes and re-encodes them.
+//! Then the roles are swapped. This runs with Kafka 4.3.1 and with 4.4.0, whose classes have every version
+//! that Ottla has.
 
 use std::env;
 use std::fs;
@@ -25,17 +28,17 @@ const KAFKA_VERSIONS: [(&str, bool); 2] = [("4.3.1", false), ("4.4.0", true)];
 
 /// Compares in both directions with each version of Kafka; fails if one sample differs.
 pub fn run(options: &Options) -> anyhow::Result<()> {
-    let folder = cache_dir().join("oracle");
+    let dir = cache_dir().join("oracle");
     for (version, is_complete) in KAFKA_VERSIONS {
-        let jars = resolve_jars(&folder, version)?;
-        let kafka = Kafka::compile(&folder.join(format!("{version}-classes")), jars)?;
-        compare(&folder, &kafka, version, is_complete, options)?;
+        let jars = resolve_jars(&dir, version)?;
+        let kafka = Kafka::compile(&dir.join(format!("{version}-classes")), jars)?;
+        compare(&dir, &kafka, version, is_complete, options)?;
     }
     Ok(())
 }
 
 fn compare(
-    folder: &Path,
+    dir: &Path,
     kafka: &Kafka,
     version: &str,
     is_complete: bool,
@@ -43,17 +46,17 @@ fn compare(
 ) -> anyhow::Result<()> {
     let (seed, samples) = (options.seed.to_string(), options.samples.to_string());
     println!("comparing the tables with Kafka {version}:");
-    let tables = folder.join(format!("{version}-tables.txt"));
+    let tables = dir.join(format!("{version}-tables.txt"));
     kafka.run(&["tables", text(&tables)?])?;
     let of_4_3 = if is_complete { &[][..] } else { &["--kafka-4-3"] };
     ours(&[&["tables", text(&tables)?], of_4_3].concat())?;
     println!("Kafka {version} encodes, Ottla decodes and re-encodes:");
-    let theirs = folder.join(format!("{version}-theirs.bin"));
+    let theirs = dir.join(format!("{version}-theirs.bin"));
     kafka.run(&["write", &seed, &samples, text(&theirs)?])?;
     let complete = if is_complete { &["--complete"][..] } else { &[] };
     ours(&[&["check", text(&theirs)?], complete].concat())?;
     println!("Ottla encodes, Kafka {version} decodes and re-encodes:");
-    let ours_file = folder.join("ours.bin");
+    let ours_file = dir.join("ours.bin");
     ours(&["write", "--seed", &seed, "--samples", &samples, text(&ours_file)?])?;
     kafka.run(&["check", text(&ours_file)?])?;
     fs::remove_file(theirs)?;
@@ -67,8 +70,8 @@ fn cache_dir() -> PathBuf {
 }
 
 /// Returns the jars with Kafka's message classes, fetched from Maven Central if they are not in the cache.
-fn resolve_jars(folder: &Path, version: &str) -> anyhow::Result<Vec<PathBuf>> {
-    let libs = folder.join(version);
+fn resolve_jars(dir: &Path, version: &str) -> anyhow::Result<Vec<PathBuf>> {
+    let libs = dir.join(version);
     let complete = libs.join(".complete");
     if !complete.exists() {
         fs::create_dir_all(&libs)?;

@@ -97,5 +97,5 @@ pub enum FaultEnd {
     /// A node's disk returns to normal speed.
     SlowDisk(usize),
     /// The network returns to normal conditions.
-    Normal,
+    Network,
 }

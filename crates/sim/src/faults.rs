@@ -336,7 +336,7 @@ impl World {
 
     fn degrade_network(&self, conditions: NetworkConditions) {
         self.sim.network.borrow_mut().conditions = conditions;
-        self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Normal));
+        self.sim.after(self.sim.range(SECOND, 20 * SECOND), Event::FaultEnd(FaultEnd::Network));
     }
 
     fn plan_crash(&mut self, index: usize, survival: Survival) {

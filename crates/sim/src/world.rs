@@ -553,14 +553,14 @@ impl World {
                 machine.has_disk_fault = machine.disk.has_faults();
             }
             FaultEnd::SlowDisk(index) => self.machines[index].disk_delay = 2 * MS,
-            FaultEnd::Normal => self.sim.network.borrow_mut().conditions = NetworkConditions::Normal,
+            FaultEnd::Network => self.sim.network.borrow_mut().conditions = NetworkConditions::Normal,
         }
     }
 
     /// Ends all current faults and stops injecting new ones.
     fn heal(&mut self) {
         self.fault_kinds.clear();
-        self.end_fault(FaultEnd::Normal);
+        self.end_fault(FaultEnd::Network);
         self.sim.network.borrow_mut().heal();
         for index in 0..self.machines.len() {
             self.machines[index].disk.lift_faults();
