@@ -1,5 +1,4 @@
-//! `cargo xtask compat`: the second test tier. It runs real clients, Kafka's tools and Apache Kafka itself
-//! against Ottla.
+//! `cargo xtask compat`: the second test tier. It runs real clients, Kafka's tools and Apache Kafka itself against Ottla.
 //!
 //! The scripts are in `compat/`; its README describes them and lists the programs that they need.
 
@@ -114,8 +113,7 @@ pub struct BrokerOptions {
 }
 
 impl BrokerOptions {
-    /// Builds the broker unless `--binary` names one, and runs `suites` against it. Errors: the build or a
-    /// suite failed.
+    /// Builds the broker unless `--binary` names one, and runs `suites` against it. Errors: the build or a suite failed.
     pub fn run(&self, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
         let binary = match &self.binary {
             Some(path) => path::absolute(path).context("invalid --binary")?,
