@@ -7,7 +7,7 @@ use std::process::Command;
 
 use anyhow::Context;
 
-use crate::optimised;
+use crate::optimized;
 use crate::suite::{self, Selection, Suite};
 
 /// The longest suites come first, so that the jobs end at about the same time.
@@ -117,7 +117,7 @@ impl BrokerOptions {
     pub fn run(&self, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
         let binary = match &self.binary {
             Some(path) => path::absolute(path).context("invalid --binary")?,
-            None => optimised::build(optimised::BROKERS, &[])?.join("ottla"),
+            None => optimized::build(optimized::BROKERS, &[])?.join("ottla"),
         };
         let configure = |line: &str, command: &mut Command| {
             command.env("OTTLA_BIN", &binary).env("OTTLA_SHARDS", self.shards.to_string());

@@ -2,14 +2,15 @@
 
 use crate::suite::{self, Selection, Suite};
 
-/// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two cores.
+/// Ordered so that the cheapest checks fail first. The timeouts include building from a clean checkout on two
+/// cores.
 const SUITES: &[Suite] = &[
     Suite::new("format", 5, "rustfmt", &["cargo fmt --all --check"]),
     Suite::new(
-        "tables",
+        "tidy",
         5,
-        "crate dependencies and the config table match the code",
-        &["cargo xtask tables"],
+        "dependencies, config table, module rules, comments, vocabulary",
+        &["cargo xtask tidy"],
     ),
     Suite::new("lints", 20, "clippy", &["cargo clippy --workspace --all-targets -- -D warnings"]),
     Suite::new(
@@ -23,9 +24,9 @@ const SUITES: &[Suite] = &[
         30,
         "fixed seeds of the simulator, and every seed that once failed",
         &[
-            "cargo xtask sim --seeds 0..40 --twice 20",
-            "cargo xtask sim --nodes 3 --seeds 0..60 --twice 20",
-            "cargo xtask sim --nodes 3 --leisure 50 --seeds 1000..1400 --twice 50",
+            "cargo xtask sim --seeds 0..40 --determinism-check-every 20",
+            "cargo xtask sim --nodes 3 --seeds 0..60 --determinism-check-every 20",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 1000..1400 --determinism-check-every 50",
         ],
     ),
 ];
