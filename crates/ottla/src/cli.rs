@@ -1,4 +1,4 @@
-//! The command line: every command and option, with its help.
+//! The command-line definition: every command and option, with its help text.
 
 mod cluster;
 mod group;
@@ -17,7 +17,7 @@ pub use self::values::{ByteCount, Escaped, InitialController, KeyValue, ReplicaA
 
 /// Apache Kafka's server side in one small binary.
 ///
-/// Without a command it is `ottla serve`: a broker on localhost:9092 with its data in ./ottla-data.
+/// Without a command it runs `ottla serve`: a broker on localhost:9092 with its data in ./ottla-data.
 #[derive(Debug, Parser)]
 #[command(name = "ottla", version, propagate_version = true, max_term_width = 110)]
 #[command(after_help = "\
@@ -32,44 +32,44 @@ pub struct Cli {
 }
 
 impl Cli {
-    /// What was asked for.
+    /// Returns the selected command, which is `serve` by default.
     #[must_use]
     pub fn into_command(self) -> Command {
         self.command.unwrap_or_else(|| Command::Serve(ServeOptions::default()))
     }
 }
 
-/// The commands.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Run a broker until it is told to stop (SIGTERM or Ctrl-C).
+    /// Run a broker until it receives SIGTERM or Ctrl-C.
     Serve(ServeOptions),
     /// Create, list, describe, alter and delete topics.
     Topic(TopicArgs),
-    /// Send lines, or JSON, as records to a topic.
+    /// Send lines or JSON objects as records to a topic.
     Produce(ProduceOptions),
     /// Print the records of topics.
     Consume(ConsumeOptions),
-    /// List and describe groups of every kind with their lag, reset their offsets, delete them.
+    /// List, describe and delete groups of any type, show their lag, and reset their offsets.
     Group(GroupArgs),
-    /// List and describe transactions, find those that hang, and end them.
+    /// List and describe transactions, and find and abort hanging ones.
     Txn(TxnArgs),
-    /// Show how the cluster is, and spread its load.
+    /// Show the cluster status, rebalance replicas, and drain or remove nodes.
     Cluster(ClusterArgs),
-    /// Look into log files.
+    /// Inspect log files.
     Log(LogArgs),
-    /// Explain the state of data directories, and mend them if told to.
+    /// Check data directories for problems, and optionally repair them.
     Doctor(DoctorOptions),
-    /// Put load on a broker and measure.
+    /// Generate load, and measure throughput and latency.
     Perf(PerfArgs),
-    /// Prepare and inspect data directories.
+    /// Format and inspect data directories.
     Storage(StorageArgs),
 }
 
-/// `ottla serve`.
+/// Options of `ottla serve`.
 #[derive(Clone, Debug, Default, Args)]
 #[command(after_help = "\
-Later ones win: Kafka's defaults, the file, the options above, --set.
+Precedence, from lowest to highest: Kafka's defaults, the config file, the options above, --set.
 
 Examples:
   ottla serve
@@ -77,34 +77,34 @@ Examples:
   ottla serve --listen 0.0.0.0:9092 --join node-1:9092,node-2:9092,node-3:9092
   ottla serve --config server.properties")]
 pub struct ServeOptions {
-    /// Directory of the logs and the metadata [default: ./ottla-data]
+    /// Directory for the partition logs and the metadata log [default: ./ottla-data]
     #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: Option<PathBuf>,
-    /// Address that clients connect to; port 0 takes a free one [default: localhost:9092]
+    /// Address that clients connect to; port 0 selects a free port [default: localhost:9092]
     #[arg(long, short = 'l', value_name = "HOST:PORT")]
     pub listen: Option<String>,
     /// Address that other controllers and brokers connect to
     #[arg(long, value_name = "HOST:PORT")]
     pub controller_listen: Option<String>,
-    /// Id of this node in its cluster [default: 1, or the next free one with --join]
+    /// ID of this node in its cluster [default: 1, or the next free ID with --join]
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
-    /// Join the cluster of these seed nodes; if all of them are new, they form one. The list may include this
-    /// node
+    /// Join the cluster of these seed nodes; if all of them are new, they form a cluster. The list may
+    /// include this node
     #[arg(long, short = 'j', value_name = "HOST:PORT,...", conflicts_with = "config")]
     pub join: Option<String>,
-    /// A server.properties with Kafka's keys
+    /// A server.properties file with Kafka's config keys
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
-    /// One configuration key, such as log.retention.hours=48; may be given again
+    /// Set a config, such as log.retention.hours=48; repeatable
     #[arg(long = "set", short = 's', value_name = "KEY=VALUE")]
     pub set: Vec<String>,
 }
 
-/// `ottla doctor`.
+/// Options of `ottla doctor`.
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
-Nothing is changed without --repair or --remove-strays. Exits with 1 if something is wrong.
+Nothing is changed without --repair or --remove-strays. Exits with 1 if a problem is found.
 
 Examples:
   ottla doctor /var/lib/ottla
@@ -114,24 +114,24 @@ pub struct DoctorOptions {
     /// The log directories of one broker
     #[arg(default_value = "ottla-data", value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub paths: Vec<PathBuf>,
-    /// Read what a start would read, and not every record
+    /// Check only the data that a broker reads at startup, not every record
     #[arg(long)]
     pub quick: bool,
-    /// Mend what can be mended; what is replaced stays beside it under another name
+    /// Repair problems where possible; replaced files are kept under another name
     #[arg(long)]
     pub repair: bool,
-    /// Remove folders that earlier starts have set aside, with the records in them
+    /// Delete the stray partition directories that earlier startups set aside, including their records
     #[arg(long)]
     pub remove_strays: bool,
-    /// How results are printed.
+    /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
-/// How to reach a cluster.
+/// Options for connecting to a cluster.
 #[derive(Clone, Debug, Args)]
 pub struct ClusterOptions {
-    /// Brokers to ask first, with commas between
+    /// Comma-separated list of bootstrap brokers
     #[arg(
         long,
         short = 'b',
@@ -142,15 +142,15 @@ pub struct ClusterOptions {
         help_heading = "Cluster"
     )]
     pub bootstrap_server: String,
-    /// Give up on a call after so many seconds
+    /// Timeout of each operation, in seconds
     #[arg(long, global = true, default_value = "30", value_name = "SECONDS", help_heading = "Cluster")]
     pub timeout: Seconds,
-    /// Name that the brokers see
+    /// Client ID sent to the brokers
     #[arg(long, global = true, default_value = "ottla-cli", value_name = "NAME", help_heading = "Cluster")]
     pub client_id: String,
 }
 
-/// How results are printed.
+/// Options that select the output format.
 #[derive(Clone, Copy, Debug, Args)]
 pub struct OutputOptions {
     /// Print JSON
@@ -158,21 +158,21 @@ pub struct OutputOptions {
     pub json: bool,
 }
 
-/// `ottla topic`.
+/// Arguments of `ottla topic`.
 #[derive(Debug, Args)]
 pub struct TopicArgs {
-    /// Which of them.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: TopicCommand,
-    /// Which cluster.
+    /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
-    /// How results are printed.
+    /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
-/// What can be done to topics.
+/// Subcommands of `ottla topic`.
 #[derive(Debug, Subcommand)]
 pub enum TopicCommand {
     /// Create topics.
@@ -188,25 +188,26 @@ Examples:
         /// Number of partitions [default: the broker's num.partitions]
         #[arg(long, short, value_name = "N", conflicts_with = "replica_assignment")]
         partitions: Option<i32>,
-        /// Replicas of each partition [default: the broker's default.replication.factor]
+        /// Number of replicas per partition [default: the broker's default.replication.factor]
         #[arg(long, short, value_name = "N", conflicts_with = "replica_assignment")]
         replication_factor: Option<i16>,
-        /// Brokers of each partition: `1:2,2:3` puts partition 0 on 1 and 2, partition 1 on 2 and 3
+        /// Broker IDs for each partition: `1:2,2:3` assigns partition 0 to brokers 1 and 2, and partition 1
+        /// to 2 and 3
         #[arg(long, value_name = "LIST")]
         replica_assignment: Option<ReplicaAssignment>,
-        /// A topic config, such as retention.ms=86400000; may be given again
+        /// A topic config, such as retention.ms=86400000; repeatable
         #[arg(long, short, value_name = "KEY=VALUE")]
         config: Vec<KeyValue>,
-        /// Do nothing if the topic is there already
+        /// Succeed without changes if the topic already exists
         #[arg(long)]
         if_not_exists: bool,
-        /// Say what would happen, and do nothing
+        /// Validate the request without creating the topics
         #[arg(long)]
         validate_only: bool,
     },
     /// List the topics.
     List {
-        /// List the brokers' own topics too
+        /// Include internal topics
         #[arg(long)]
         internal: bool,
     },
@@ -216,10 +217,10 @@ Examples:
   ottla topic describe orders
   ottla topic describe --json orders returns")]
     Describe {
-        /// Names of the topics; all if none is given
+        /// Names of the topics [default: all]
         #[arg(value_name = "TOPIC")]
         topics: Vec<String>,
-        /// Show every config, not only those that are set on the topic
+        /// Show all configs, not only the topic's overrides
         #[arg(long)]
         all_configs: bool,
     },
@@ -232,13 +233,13 @@ Examples:
         /// Name of the topic
         #[arg(value_name = "TOPIC")]
         topic: String,
-        /// New number of partitions, more than there are
+        /// New number of partitions; must be greater than the current number
         #[arg(long, short, value_name = "N")]
         partitions: Option<i32>,
-        /// Give a config a value; may be given again
+        /// Set a config; repeatable
         #[arg(long, short, value_name = "KEY=VALUE")]
         set: Vec<KeyValue>,
-        /// Let a config fall back to its default; may be given again
+        /// Reset a config to its default; repeatable
         #[arg(long, short, value_name = "KEY")]
         delete: Vec<String>,
     },
@@ -247,16 +248,16 @@ Examples:
         /// Names of the topics
         #[arg(required = true, value_name = "TOPIC")]
         topics: Vec<String>,
-        /// Do nothing if a topic is not there
+        /// Succeed without changes if a topic does not exist
         #[arg(long)]
         if_exists: bool,
     },
 }
 
-/// `ottla produce`.
+/// Options of `ottla produce`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Each line is a record. Nothing is doubled or reordered: the producer is idempotent unless --acks is 0 or 1.
+Each line is a record. Unless --acks is 0 or 1, the producer is idempotent: no duplicates, no reordering.
 
 Examples:
   echo hello | ottla produce greetings
@@ -267,64 +268,64 @@ pub struct ProduceOptions {
     /// Topic to send to
     #[arg(value_name = "TOPIC")]
     pub topic: String,
-    /// Read from a file instead of standard input; may be given again
+    /// Read from a file instead of standard input; repeatable
     #[arg(long, short, value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub file: Vec<PathBuf>,
-    /// What the input holds
+    /// Input format
     #[arg(long, short, value_enum, default_value = "lines")]
     pub input: InputFormat,
-    /// Text between records (escapes: \n \r \t \0 \\)
+    /// Delimiter between records (escapes: \n \r \t \0 \\)
     #[arg(long, short = 'D', default_value = "\\n", value_name = "TEXT")]
     pub delimiter: Escaped,
-    /// Text between key and value in a record; a record without it has no key
+    /// Separator between key and value; a record without it has no key
     #[arg(long, short = 'K', value_name = "TEXT")]
     pub key_separator: Option<Escaped>,
-    /// Text after the headers, which come first in a record as `name=value,name=value`
+    /// Separator after the headers, which start a record as `name=value,name=value`
     #[arg(long, value_name = "TEXT")]
     pub header_separator: Option<Escaped>,
     /// Key of every record
     #[arg(long, short, value_name = "TEXT", conflicts_with = "key_separator")]
     pub key: Option<String>,
-    /// A header of every record; may be given again
+    /// Header to add to every record; repeatable
     #[arg(long, short = 'H', value_name = "NAME=VALUE")]
     pub header: Vec<KeyValue>,
-    /// A value (or key) of exactly this text is null
+    /// Text that represents a null key or value
     #[arg(long, value_name = "TEXT")]
     pub null: Option<String>,
-    /// Partition to send to [default: by the key's hash, or one after the other]
+    /// Partition to send to [default: by key hash, or each partition in rotation]
     #[arg(long, short, value_name = "N")]
     pub partition: Option<i32>,
-    /// Codec of the batches
+    /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Replicas that must have a record: 0, 1 or all
+    /// Required acknowledgments: 0, 1 or all
     #[arg(long, short, value_enum, default_value = "all")]
     pub acks: AcksOption,
-    /// Size of a full batch in bytes
+    /// Maximum batch size in bytes
     #[arg(long, default_value_t = 64 << 10, value_name = "BYTES")]
     pub batch_size: usize,
-    /// How long a batch waits to become full
+    /// Maximum time to wait for a batch to fill, in milliseconds
     #[arg(long, default_value_t = 5, value_name = "MS")]
     pub linger_ms: u64,
-    /// Largest request, and so the largest record, in bytes
+    /// Maximum request size in bytes, which also limits the record size
     #[arg(long, default_value_t = 1 << 20, value_name = "BYTES")]
     pub request_size_max: usize,
-    /// Say nothing on standard error but errors
+    /// Print only errors to standard error
     #[arg(long, short)]
     pub quiet: bool,
-    /// Which cluster.
+    /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
-    /// How the summary is printed.
+    /// Output options for the summary.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
-/// `ottla consume`.
+/// Options of `ottla consume`.
 #[derive(Debug, Args)]
 #[command(after_help = "\
-Without --follow it prints what is there and ends. With --follow it waits for more, and begins at the end
-unless --from says otherwise.
+Without --follow, prints the existing records and exits. With --follow, waits for new records, and starts at
+the end unless --from is given.
 
 Fields of --format: {topic} {partition} {offset} {timestamp} {time} {key} {value} {headers} {key_size}
 {value_size}; escapes: \\n \\r \\t \\0 \\\\ \\{
@@ -340,64 +341,66 @@ pub struct ConsumeOptions {
     /// Topics to read
     #[arg(required = true, value_name = "TOPIC")]
     pub topics: Vec<String>,
-    /// Partitions to read, with commas between [default: all]
+    /// Comma-separated list of partitions to read [default: all]
     #[arg(long, short, value_delimiter = ',', value_name = "N,..")]
     pub partition: Vec<i32>,
-    /// Where to begin: beginning, end, an offset, -N for the last N, or @TIME (milliseconds or RFC 3339)
+    /// Start position: beginning, end, an offset, -N for the last N records, or @TIME (milliseconds or RFC
+    /// 3339)
     #[arg(long, short = 'o', value_name = "WHERE", allow_hyphen_values = true)]
     pub from: Option<Start>,
-    /// Wait for more records instead of ending with the last
+    /// Wait for new records instead of exiting at the end of the log
     #[arg(long, short)]
     pub follow: bool,
-    /// End after so many records
+    /// Exit after this number of records
     #[arg(long, short = 'n', value_name = "N")]
     pub count: Option<u64>,
-    /// What to print before the value, with commas between
+    /// Comma-separated list of fields to print before the value
     #[arg(long, value_enum, value_delimiter = ',', value_name = "FIELD,..", conflicts_with = "format")]
     pub print: Vec<Field>,
-    /// How to print a record
+    /// Output template for each record
     #[arg(long, value_name = "TEXT", conflicts_with = "json")]
     pub format: Option<String>,
-    /// Text that stands for null
+    /// Text to print for a null key or value
     #[arg(long, default_value = "", value_name = "TEXT")]
     pub null: String,
-    /// Leave out records of transactions that are open or were aborted
+    /// Skip records of open and aborted transactions
     #[arg(long)]
     pub read_committed: bool,
-    /// Read as a member of this consumer group, from where it stands, and commit; waits for more until Ctrl-C or --count
+    /// Consume as a member of this consumer group, starting at its committed offsets, and commit. Runs until
+    /// Ctrl-C or --count
     #[arg(long, short, value_name = "GROUP", conflicts_with_all = ["partition", "from", "follow"])]
     pub group: Option<String>,
-    /// Which cluster.
+    /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
-    /// How records are printed.
+    /// Output options for the records.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
 impl ConsumeOptions {
-    /// The isolation level.
+    /// Returns the isolation level that `--read-committed` selects.
     #[must_use]
     pub fn isolation_level(&self) -> IsolationLevel {
         if self.read_committed { IsolationLevel::ReadCommitted } else { IsolationLevel::ReadUncommitted }
     }
 }
 
-/// `ottla log`.
+/// Arguments of `ottla log`.
 #[derive(Debug, Args)]
 pub struct LogArgs {
-    /// Which of them.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: LogCommand,
 }
 
-/// What can be done to log files.
+/// Subcommands of `ottla log`.
 #[derive(Debug, Subcommand)]
 pub enum LogCommand {
-    /// Print what is in the files of a partition, and check it: .log, .index, .timeindex, .txnindex, .snapshot,
+    /// Print and verify the files of a partition: .log, .index, .timeindex, .txnindex, .snapshot and
     /// checkpoints.
     #[command(after_help = "\
-The text is that of Kafka's DumpLogSegments. It ends with 1 if anything is wrong.
+The output matches Kafka's DumpLogSegments. Exits with 1 if a problem is found.
 
 Examples:
   ottla log dump ottla-data/orders-0
@@ -406,274 +409,273 @@ Examples:
     Dump(DumpOptions),
 }
 
-/// `ottla log dump`.
+/// Options of `ottla log dump`.
 #[derive(Clone, Debug, Args)]
 pub struct DumpOptions {
-    /// Files, or directories of a partition
+    /// Files or partition directories
     #[arg(required = true, value_name = "FILE|DIR", value_hint = ValueHint::AnyPath)]
     pub paths: Vec<PathBuf>,
     /// Print every record, not only the batches
     #[arg(long, short)]
     pub records: bool,
-    /// Print nothing but what is wrong
+    /// Print only problems
     #[arg(long, conflicts_with = "records")]
     pub verify_only: bool,
-    /// Read so many bytes of a log file at most
+    /// Maximum number of bytes to read from each log file
     #[arg(long, value_name = "BYTES")]
     pub max_bytes: Option<u32>,
-    /// How it is printed.
+    /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
-/// `ottla perf`.
+/// Arguments of `ottla perf`.
 #[derive(Debug, Args)]
 pub struct PerfArgs {
-    /// Which of them.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: PerfCommand,
-    /// Which cluster.
+    /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
-    /// How the result is printed.
+    /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
-    /// Print no progress
+    /// Do not print progress
     #[arg(long, short, global = true)]
     pub quiet: bool,
-    /// Process id of the broker on this machine, whose CPU time and memory are reported
+    /// Process ID of a local broker whose CPU time and memory to report
     #[arg(long, global = true, value_name = "PID")]
     pub pid: Option<u32>,
 }
 
-/// What is measured.
+/// Subcommands of `ottla perf`.
 #[derive(Debug, Subcommand)]
 pub enum PerfCommand {
-    /// Send batches that are encoded once, as fast as the broker answers or at a constant rate.
+    /// Send pre-encoded batches, as fast as the broker responds or at a constant rate.
     #[command(after_help = "\
-Latency counts from the moment at which a request was due, so a slow broker cannot hide behind a late request.
+Latency is measured from the scheduled send time of a request, which avoids coordinated omission.
 
 Examples:
   ottla perf produce load --create --partitions 4 --connections 4 --batch-records 600 --record-size 100
   ottla perf produce load --connections 10 --batch-records 1 --depth 1 --rate 5000 --duration 10")]
     Produce(PerfProduceOptions),
-    /// Fetch a topic from its beginning to its end. Records are counted and not looked at.
+    /// Fetch a topic from beginning to end. Records are counted but not decoded.
     #[command(after_help = "\
 Examples:
   ottla perf consume load
   ottla perf consume load --max-bytes 65536 --connections 4 --json")]
     Consume(PerfConsumeOptions),
-    /// Have many consumer groups, and many members in one, and measure what that costs others.
+    /// Run many consumer groups and one large group, and measure the impact on other clients.
     ///
-    /// Topics perf-groups-* are created. The members take part in their groups as consumers do, and read nothing; beside
-    /// them one producer and one consumer are measured, phase by phase.
+    /// Creates the topics perf-groups-*. The members heartbeat and commit like consumers, but do not fetch.
+    /// In each phase, the latency of a separate producer and consumer is measured.
     #[command(after_help = "\
 Examples:
   ottla perf groups
   ottla perf groups --members 1000 --groups 0 --duration 20 --pid $(pidof ottla)")]
     Groups(PerfGroupsOptions),
-    /// Send ApiVersions requests: the cheapest round trip that there is.
+    /// Send ApiVersions requests, the cheapest possible round trip.
     Ping(PerfPingOptions),
 }
 
-/// How much load, and for how long.
+/// Options for the intensity and duration of the load.
 #[derive(Clone, Debug, Args)]
 pub struct LoadOptions {
-    /// TCP connections
+    /// Number of TCP connections
     #[arg(long, short, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub connections: u32,
-    /// Requests that one connection may have unanswered
+    /// Maximum number of in-flight requests per connection
     #[arg(long, short, default_value_t = 1, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000))]
     pub depth: u32,
-    /// Requests in all [default: as many as --duration allows]
+    /// Total number of requests [default: limited only by --duration]
     #[arg(long, short = 'n', value_name = "N")]
     pub requests: Option<u64>,
-    /// Seconds to run for [default: 10, or until --requests are done]
+    /// Duration in seconds [default: 10, or until --requests is reached]
     #[arg(long, short = 't', value_name = "SECONDS")]
     pub duration: Option<Seconds>,
-    /// Requests per second of all connections together [default: flat out]
+    /// Requests per second over all connections [default: unlimited]
     #[arg(long, value_name = "N")]
     pub rate: Option<f64>,
-    /// Seconds at the beginning that do not count
+    /// Warm-up time in seconds, which is excluded from the results
     #[arg(long, default_value = "0", value_name = "SECONDS")]
     pub warmup: Seconds,
 }
 
-/// `ottla perf groups`.
+/// Options of `ottla perf groups`.
 #[derive(Clone, Debug, Args)]
 pub struct PerfGroupsOptions {
-    /// Members of the one large group
+    /// Number of members in the large group
     #[arg(long, default_value_t = 5_000, value_name = "N")]
     pub members: usize,
-    /// Partitions of the topic that they share
+    /// Number of partitions of the large group's topic
     #[arg(long, default_value_t = 1_000, value_name = "N")]
     pub partitions: i32,
-    /// Groups of one member each
+    /// Number of single-member groups
     #[arg(long, default_value_t = 10_000, value_name = "N")]
     pub groups: usize,
-    /// Connections that all members share
+    /// Number of connections, shared by all members
     #[arg(long, default_value_t = 500, value_name = "N")]
     pub connections: usize,
-    /// How long each steady phase lasts
+    /// Duration of each steady-state phase, in seconds
     #[arg(long, default_value = "15", value_name = "SECONDS")]
     pub duration: Seconds,
 }
 
-/// `ottla perf produce`.
+/// Options of `ottla perf produce`.
 #[derive(Clone, Debug, Args)]
 pub struct PerfProduceOptions {
     /// Topic to send to
     #[arg(value_name = "TOPIC")]
     pub topic: String,
-    /// How much load.
+    /// Load options.
     #[command(flatten)]
     pub load: LoadOptions,
-    /// Create the topic first if it is not there
+    /// Create the topic if it does not exist
     #[arg(long)]
     pub create: bool,
-    /// Partitions of a topic that is created [default: one per connection]
+    /// Number of partitions for --create [default: one per connection]
     #[arg(long, short, value_name = "N", requires = "create")]
     pub partitions: Option<i32>,
-    /// Replicas of a topic that is created
+    /// Replication factor for --create
     #[arg(long, value_name = "N", requires = "create")]
     pub replication_factor: Option<i16>,
-    /// Partitions that one request has a batch for
+    /// Number of partitions per request, with one batch each
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub partitions_per_request: usize,
-    /// Records in a batch
+    /// Number of records per batch
     #[arg(long, short = 'r', default_value_t = 100, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=10_000_000))]
     pub batch_records: u32,
     /// Size of a record's value in bytes
     #[arg(long, short = 's', default_value_t = 100, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(0..=1 << 30))]
     pub record_size: u32,
-    /// Codec of the batches
+    /// Compression codec
     #[arg(long, short = 'z', value_enum, default_value = "none")]
     pub compression: Codec,
-    /// Replicas that must have a batch: 0, 1 or all
+    /// Required acknowledgments: 0, 1 or all
     #[arg(long, short, value_enum, default_value = "all")]
     pub acks: AcksOption,
 }
 
-/// `ottla perf consume`.
+/// Options of `ottla perf consume`.
 #[derive(Clone, Debug, Args)]
 pub struct PerfConsumeOptions {
     /// Topic to fetch
     #[arg(value_name = "TOPIC")]
     pub topic: String,
-    /// TCP connections; the partitions are spread over them [default: one per partition]
+    /// Number of TCP connections, over which the partitions are spread [default: one per partition]
     #[arg(long, short, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=100_000))]
     pub connections: Option<u32>,
-    /// Most bytes of one fetch
+    /// Maximum number of bytes per fetch
     #[arg(long, short, default_value_t = 1 << 20, value_name = "BYTES")]
     pub max_bytes: i32,
-    /// Bytes for which the broker waits
+    /// Minimum number of bytes that the broker waits for
     #[arg(long, default_value_t = 1, value_name = "BYTES")]
     pub min_bytes: i32,
-    /// Read the topic so many times
+    /// Number of times to read the topic
     #[arg(long, default_value_t = 1, value_name = "N")]
     pub passes: u32,
-    /// Stop after so many seconds
+    /// Maximum duration in seconds
     #[arg(long, short = 't', value_name = "SECONDS")]
     pub duration: Option<Seconds>,
 }
 
-/// `ottla perf ping`.
+/// Options of `ottla perf ping`.
 #[derive(Clone, Debug, Args)]
 pub struct PerfPingOptions {
-    /// How much load.
+    /// Load options.
     #[command(flatten)]
     pub load: LoadOptions,
 }
 
-/// `ottla storage`.
+/// Arguments of `ottla storage`.
 #[derive(Debug, Args)]
 pub struct StorageArgs {
-    /// Which of them.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: StorageCommand,
 }
 
-/// What can be done to data directories.
+/// Subcommands of `ottla storage`.
 #[derive(Debug, Subcommand)]
 pub enum StorageCommand {
-    /// Prepare the data directories of a new node.
+    /// Format the data directories of a new node.
     #[command(after_help = "\
 Examples:
   ottla storage format --cluster-id $(ottla storage random-uuid) --standalone --data-dir /var/lib/ottla
   ottla storage format -t MkU3OEVBNTcwNTJENDM2Qg -c server.properties --standalone")]
     Format(FormatOptions),
-    /// Show what the data directories hold.
+    /// Show the metadata of the data directories.
     Info(StorageInfoOptions),
-    /// Print a random uuid, for --cluster-id.
+    /// Print a random UUID for use as --cluster-id.
     RandomUuid,
 }
 
-/// `ottla storage format`: the options of `kafka-storage format`.
+/// Options of `ottla storage format`, which match those of `kafka-storage format`.
 #[derive(Clone, Debug, Args)]
 pub struct FormatOptions {
-    /// Id of the cluster, the same on all its nodes
+    /// Cluster ID, the same on all nodes
     #[arg(long, short = 't', value_name = "UUID")]
     pub cluster_id: String,
-    /// A server.properties with Kafka's keys
+    /// A server.properties file with Kafka's config keys
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
-    /// Directory to prepare, instead of log.dirs
+    /// Directory to format; overrides log.dirs
     #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: Option<PathBuf>,
-    /// Id of this node, instead of node.id
+    /// ID of this node; overrides node.id
     #[arg(long, value_name = "N")]
     pub node_id: Option<i32>,
-    /// Release whose features the cluster begins with, such as 4.3 or 4.3-IV0
+    /// Release that determines the initial feature levels, such as 4.3 or 4.3-IV0
     #[arg(long, short = 'r', value_name = "VERSION")]
     pub release_version: Option<String>,
-    /// Level of one feature, such as transaction.version=2; may be given again
+    /// Level of one feature, such as transaction.version=2; repeatable
     #[arg(long, short = 'f', value_name = "NAME=LEVEL")]
     pub feature: Vec<KeyValue>,
-    /// A SCRAM credential that the cluster begins with, such as 'SCRAM-SHA-256=[name=alice,password=alice-secret]'; may be
-    /// given again
+    /// An initial SCRAM credential, such as 'SCRAM-SHA-256=[name=alice,password=alice-secret]'; repeatable
     #[arg(long, short = 'S', value_name = "CREDENTIAL")]
     pub add_scram: Vec<String>,
-    /// Make this node the only controller of a cluster whose quorum can grow
+    /// Make this node the only voter of a new dynamic quorum
     #[arg(long, short = 's', conflicts_with_all = ["no_initial_controllers", "initial_controllers"])]
     pub standalone: bool,
     /// Make this node a controller or broker that joins an existing quorum
     #[arg(long, short = 'N', conflicts_with = "initial_controllers")]
     pub no_initial_controllers: bool,
-    /// The first controllers, the same on all of them, as ID@HOST:PORT:DIRECTORY-ID with commas between
+    /// Comma-separated list of the initial controllers as ID@HOST:PORT:DIRECTORY-ID, the same on all of them
     #[arg(long, short = 'I', value_name = "LIST", value_delimiter = ',')]
     pub initial_controllers: Vec<InitialController>,
-    /// Leave directories alone that are prepared already
+    /// Skip directories that are already formatted
     #[arg(long, short = 'g')]
     pub ignore_formatted: bool,
-    /// One configuration key; may be given again
+    /// Set a config; repeatable
     #[arg(long = "set", value_name = "KEY=VALUE")]
     pub set: Vec<String>,
 }
 
-/// `ottla storage info`.
+/// Options of `ottla storage info`.
 #[derive(Clone, Debug, Args)]
 pub struct StorageInfoOptions {
-    /// A server.properties with Kafka's keys
+    /// A server.properties file with Kafka's config keys
     #[arg(long, short = 'c', value_name = "FILE", value_hint = ValueHint::FilePath)]
     pub config: Option<PathBuf>,
-    /// Directory to look at, instead of log.dirs
+    /// Directory to inspect; overrides log.dirs
     #[arg(long, short = 'd', value_name = "DIR", value_hint = ValueHint::DirPath)]
     pub data_dir: Option<PathBuf>,
-    /// How the result is printed.
+    /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
-/// What the input of `ottla produce` holds.
+/// The input format of `ottla produce`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum InputFormat {
-    /// Records with a delimiter between them.
+    /// Records separated by a delimiter.
     Lines,
-    /// JSON objects as `ottla consume --json` prints them.
+    /// JSON objects, as printed by `ottla consume --json`.
     Json,
 }
 
-/// A codec.
+/// A compression codec.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Codec {
     /// No compression.
@@ -700,10 +702,10 @@ impl From<Codec> for Compression {
     }
 }
 
-/// Replicas that must have a record.
+/// The acknowledgments that a producer requires (`acks`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum AcksOption {
-    /// None: the broker does not answer.
+    /// No acknowledgment: the broker does not respond.
     #[value(name = "0")]
     None,
     /// The leader.
@@ -724,7 +726,7 @@ impl From<AcksOption> for Acks {
     }
 }
 
-/// What `ottla consume --print` adds to the value.
+/// A field that `ottla consume --print` prints before the value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Field {
     /// The topic.
@@ -749,12 +751,12 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_consistent() {
+    fn command_definition_is_consistent() {
         Cli::command().debug_assert();
     }
 
     #[test]
-    fn no_command_is_serve_with_defaults() {
+    fn missing_command_defaults_to_serve() {
         let Command::Serve(options) = Cli::parse_from(["ottla"]).into_command() else { panic!("not serve") };
         assert!(options.data_dir.is_none() && options.set.is_empty());
     }

@@ -1,4 +1,4 @@
-//! The commands of the command line but `serve`.
+//! Implementations of all commands except `serve`.
 
 pub mod base64;
 pub mod cluster;
@@ -23,9 +23,9 @@ use ottla_client::{Client, Error};
 
 use crate::cli::{ClusterOptions, Command};
 
-/// Runs a command to its end. [`Command::Serve`] is not for this function: the host runs it.
+/// Runs a command to completion. The caller handles [`Command::Serve`] itself.
 ///
-/// Gives 0 if all went well and 1 if a part of it failed, with the reason already printed.
+/// Returns exit code 0 on success, and 1 after a partial failure whose reason has already been printed.
 pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     match command {
         Command::Serve(_) => Err(anyhow!("`serve` is not one of the client commands")),
@@ -42,21 +42,22 @@ pub fn run(command: Command) -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs a future on a runtime of one thread, which is all that a command needs.
+/// Runs a future on a single-threaded runtime, which is sufficient for every command.
 fn block_on<T>(future: impl Future<Output = anyhow::Result<T>>) -> anyhow::Result<T> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let result = runtime.block_on(future);
-    // A thread may still wait for standard input, which may never come.
+    // A blocking thread may still be reading standard input, and may never return.
     runtime.shutdown_background();
     result
 }
 
-/// How long a topic may take to appear: a broker learns of it a moment after it was created.
+/// Time to wait for an unknown topic. A broker learns of a topic shortly after its creation.
 const BRIEF_WAIT: Duration = Duration::from_millis(300);
-/// The same for commands that cause its creation.
+/// Time to wait for an unknown topic in commands that may create it.
 const CREATION_WAIT: Duration = Duration::from_secs(3);
 
-/// Connects to the cluster that the options name. A topic that is not there is waited for so long.
+/// Connects to the cluster of `options`. The client waits up to `unknown_topic_wait` for an unknown topic to
+/// appear.
 async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> anyhow::Result<Client> {
     let timeout = options.timeout.0;
     let client = Client::builder(&options.bootstrap_server)
@@ -70,17 +71,17 @@ async fn connect(options: &ClusterOptions, unknown_topic_wait: Duration) -> anyh
     client.map_err(|error| match error {
         Error::NoBroker { .. } => anyhow!(
             "{error}\n  Is a broker running there? `ottla serve` starts one; --bootstrap-server (-b) or OTTLA_BOOTSTRAP \
-             names another."
+             selects another."
         ),
         error => error.into(),
     })
 }
 
-/// Names the likely reason why a call that needs the controller has run out of time.
+/// Adds the likely cause to the timeout of an operation that needs the controller.
 fn explain_timeout(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref() {
         Some(Error::TimedOut { .. }) => {
-            anyhow!("{error:#}\n  Is a majority of the controllers running? `ottla cluster` tells.")
+            anyhow!("{error:#}\n  Is a majority of the controllers running? Check `ottla cluster`.")
         }
         _ => error,
     }

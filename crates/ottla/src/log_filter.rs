@@ -1,11 +1,12 @@
-//! Which events the program logs: `OTTLA_LOG` at start, and what BROKER_LOGGER sets while it runs.
+//! The process-wide log filter: set from `OTTLA_LOG` at startup, and changed at runtime through the
+//! BROKER_LOGGER config resource.
 
 use std::io::IsTerminal;
 use std::sync::OnceLock;
 
 use tracing_subscriber::EnvFilter;
 
-/// The variable that says what is logged, in the words of `RUST_LOG`.
+/// The environment variable with the initial filter, in the syntax of `RUST_LOG`.
 const VARIABLE: &str = "OTTLA_LOG";
 const DEFAULT: &str = "info";
 
@@ -13,13 +14,15 @@ type Reload = Box<dyn Fn(EnvFilter) + Send + Sync>;
 
 static RELOAD: OnceLock<Reload> = OnceLock::new();
 
-/// Begins to log to standard error.
+/// Installs the global subscriber, which logs to standard error.
+///
+/// Panics if a global subscriber is already installed.
 pub fn init() {
     let filter = EnvFilter::try_from_env(VARIABLE).unwrap_or_else(|_| EnvFilter::new(DEFAULT));
     let is_terminal = std::io::stderr().is_terminal();
     let subscriber = tracing_subscriber::fmt()
         .with_writer(std::io::stderr)
-        // It would complain on standard error that this cannot be written, and panic.
+        // If standard error is not writable, reporting that failure on standard error would panic.
         .log_internal_errors(false)
         .with_ansi(is_terminal)
         .with_env_filter(filter)
@@ -28,21 +31,22 @@ pub fn init() {
     subscriber.init();
     let reload = move |filter| {
         if let Err(error) = handle.reload(filter) {
-            tracing::error!(%error, "levels of loggers cannot be changed");
+            tracing::error!(%error, "failed to change the log levels");
         }
     };
-    // It is called once; a second subscriber would have panicked above.
+    // This cannot fail: a second call would have panicked in `subscriber.init()`.
     let _ = RELOAD.set(Box::new(reload));
 }
 
-/// Lets another filter take effect.
+/// Replaces the filter. Does nothing if `directives` is invalid or [`init`] has not been called.
 pub fn set(directives: &str) {
     if let (Some(reload), Ok(filter)) = (RELOAD.get(), EnvFilter::try_new(directives)) {
         reload(filter);
     }
 }
 
-/// The level of everything, if the variable says nothing but that.
+/// Returns `OTTLA_LOG` in upper case. It is the name of the root log level if the filter consists of a single
+/// level.
 pub fn level_at_start() -> Option<String> {
     std::env::var(VARIABLE).ok().map(|level| level.trim().to_uppercase())
 }

@@ -1,4 +1,4 @@
-//! The program: `ottla serve` and the commands.
+//! The `ottla` binary: the command line for running a broker, and for administering and using a cluster.
 
 mod cli;
 mod commands;

@@ -7,8 +7,8 @@
 //! job threads     syncs, cold reads, compaction: pools for each log directory, shared by all of the above
 //! ```
 //!
-//! A node that is one of several has one shard more, without partitions: it serves the controller's listeners from the first
-//! moment on, while the others wait for the cluster's state and recover their logs.
+//! A node that is one of several has one shard more, without partitions: it serves the controller's listeners
+//! from the first moment on, while the others wait for the cluster's state and recover their logs.
 
 mod admission;
 mod broker_listeners;
@@ -56,7 +56,7 @@ use descriptors::Descriptors;
 use listener::BoundListener;
 use node_thread::NodeEvent;
 pub use options::Options;
-use peer::{Answers, Peers};
+use peer::{Peers, ResponseHandler};
 use shard_thread::ShardMessage;
 use threads::{Inboxes, Threads};
 
@@ -68,7 +68,7 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     let seeds = options.join.as_deref().map(Address::parse_list).transpose().context("invalid --join")?;
     let is_node_id_set = options.is_node_id_set();
     let mut static_config = options.into_config()?;
-    check_settings(&static_config)?;
+    check_config(&static_config)?;
     let mut config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
     let listeners = Listeners::bind(&config)?;
     if let Some(seeds) = seeds {
@@ -107,11 +107,11 @@ pub fn run(options: Options) -> anyhow::Result<()> {
     threads.join()
 }
 
-/// Rejects settings that Ottla cannot honor before anything is created or bound, and warns about ignored ones.
-fn check_settings(config: &StaticConfig) -> anyhow::Result<()> {
+/// Rejects configs that Ottla cannot honor before anything is created or bound, and warns about ignored ones.
+fn check_config(config: &StaticConfig) -> anyhow::Result<()> {
     let layers = ConfigLayers::of_static(Arc::new(config.clone()));
     check_startup(&layers)?;
-    // Unknown keys have their warning already.
+    // `Options::into_config` has already warned about unknown keys.
     let unknown = config.check()?;
     for (key, value) in config.iter().filter(|(key, _)| !unknown.contains(key)) {
         if let Some(reason) = support::why_ignored(ConfigResourceType::Broker, key, value) {
@@ -124,11 +124,11 @@ fn check_settings(config: &StaticConfig) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// The sockets, and what is said of them.
+/// The bound listeners of a node.
 struct Listeners {
     clients: Vec<BoundListener>,
     controllers: Vec<BoundListener>,
-    /// What is said of `controllers`.
+    /// The advertised endpoints of `controllers`.
     controller: Vec<Listener>,
 }
 
@@ -145,16 +145,18 @@ impl Listeners {
         let mut advertised_controllers = Vec::new();
         for listener in controller {
             let bound = listener::bind_configured(listener, &config.network)?;
-            let said = config.node.advertised_controller_listeners.iter().find(|it| it.name == listener.name);
-            let said = said.unwrap_or(listener);
-            let port = if said.port == 0 { bound.address.port() } else { said.port };
-            advertised_controllers.push(advertised(said, port));
+            let configured =
+                config.node.advertised_controller_listeners.iter().find(|it| it.name == listener.name);
+            let configured = configured.unwrap_or(listener);
+            let port = if configured.port == 0 { bound.address.port() } else { configured.port };
+            advertised_controllers.push(advertised(configured, port));
             controllers.push(bound);
         }
         Ok(Self { clients, controllers, controller: advertised_controllers })
     }
 
-    /// What clients are told: the advertised listeners, with the ports that the system chose and real host names.
+    /// Returns the advertised client listeners, with port 0 replaced by the bound port and wildcard addresses
+    /// by the host name.
     fn advertised(&self, config: &BrokerConfig) -> Vec<Listener> {
         let listeners = config.node.advertised_listeners.iter().map(|listener| {
             let bound = self.clients.iter().find(|bound| *bound.name == *listener.name);
@@ -174,26 +176,27 @@ fn advertised(listener: &Listener, port: u16) -> Listener {
     Listener { host, port, ..listener.clone() }
 }
 
-/// This machine's name, as Kafka advertises it where a listener names no host: in full, if the machine knows it so.
+/// Returns the host name that Kafka would advertise for a listener without a host: the canonical name if
+/// `/etc/hosts` has one.
 fn host_name() -> String {
     let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
-    match full_name(&name, &String::from_utf8_lossy(&hosts)) {
+    match canonical_name(&name, &String::from_utf8_lossy(&hosts)) {
         _ if name.is_empty() => "localhost".to_owned(),
         Some(full) => full,
         None => name,
     }
 }
 
-/// The first name of the host that is also called `name`, in the text of `/etc/hosts`.
-fn full_name(name: &str, hosts: &str) -> Option<String> {
+/// Returns the canonical name of the host with the alias `name`. `hosts` is the text of `/etc/hosts`.
+fn canonical_name(name: &str, hosts: &str) -> Option<String> {
     let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
     let mut names = lines.map(|line| line.split_whitespace().skip(1).collect::<Vec<_>>());
     let names = names.find(|names| names.contains(&name) && names[0] != "localhost")?;
     Some(names[0].to_owned())
 }
 
-/// 64 random bits from the system: all randomness of the broker grows from them.
+/// Returns 64 random bits from the operating system, to seed one of the broker's generators.
 fn random_seed() -> anyhow::Result<u64> {
     let mut bytes = [0; 8];
     std::io::Read::read_exact(&mut std::fs::File::open("/dev/urandom")?, &mut bytes)
@@ -213,65 +216,66 @@ async fn supervise(
     let mut acceptors = Acceptors::default();
     let Listeners { mut clients, mut controllers, controller: _ } = listeners;
     let mut broker_listeners =
-        BrokerListeners::new(&threads.config, &mut clients, threads.for_clients(), &threads.admission);
+        BrokerListeners::new(&threads.config, &mut clients, threads.client_shards(), &threads.admission);
     let mut clients = Some(clients);
     let mut is_stopping = false;
     let to_node = threads.to_node.clone();
-    // If the control plane is gone its event has said so.
-    let answers: Answers = Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
-    let mut peers = Peers::new(threads.peers.clone(), Rc::clone(&answers));
-    if threads.serves_nodes_apart() {
-        // Other nodes must be heard before this one knows the cluster's state.
+    // If the control plane has exited, it has sent an event that ends the loop.
+    let on_response: ResponseHandler =
+        Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
+    let mut peers = Peers::new(threads.peers.clone(), Rc::clone(&on_response));
+    if threads.has_controller_shard() {
+        // The node needs the quorum's requests before it can learn the cluster metadata.
         for listener in &mut controllers {
-            acceptors.open(listener, threads.for_nodes(), &threads.admission)?;
+            acceptors.open(listener, threads.controller_shards(), &threads.admission)?;
         }
     }
     let mut checks = tokio::time::interval(watchdog::CHECK_INTERVAL);
     checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         tokio::select! {
-            // Before the broker is ready, a shard may recover logs for any length of time.
+            // The watchdog starts when the broker is ready, because log recovery can take arbitrarily long.
             _ = checks.tick(), if clients.is_none() => {
                 if threads.watchdog.check() && is_stopping {
-                    bail!("a disk does not respond: stopping without it; the next start recovers the logs");
+                    bail!("disk stalled during shutdown; exiting without closing the logs");
                 }
             }
             event = inboxes.events.recv() => match event {
                 Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
                 Some(NodeEvent::Ready) => {
                     let clients = clients.take().unwrap_or_default();
-                    announce(if clients.is_empty() { &controllers } else { &clients }, clock)?;
+                    print_ready_line(if clients.is_empty() { &controllers } else { &clients }, clock)?;
                     broker_listeners.start_accepting();
                     for listener in &mut controllers {
-                        acceptors.open(listener, threads.for_nodes(), &threads.admission)?;
+                        acceptors.open(listener, threads.controller_shards(), &threads.admission)?;
                     }
                 }
                 Some(NodeEvent::Stopping) => is_stopping = true,
                 Some(NodeEvent::Configured(config)) => broker_listeners.configure(&config),
                 Some(NodeEvent::Stopped) => return Ok(threads),
                 Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
-                None => bail!("the control plane is gone"),
+                None => bail!("the control plane exited unexpectedly"),
             },
-            Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*answers),
-            _ = terminate.recv() => stop(&threads, &mut acceptors, &mut broker_listeners),
-            _ = interrupt.recv() => stop(&threads, &mut acceptors, &mut broker_listeners),
+            Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
+            _ = terminate.recv() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
+            _ = interrupt.recv() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
         }
     }
 }
 
-fn stop(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
-    tracing::info!("stopping");
-    // Other nodes are served to the end: this one may lead them.
-    if !threads.serves_nodes_apart() {
+fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
+    tracing::info!("shutting down");
+    // In a cluster the listeners stay open until the end, because this node may be the quorum leader.
+    if !threads.has_controller_shard() {
         acceptors.tasks.abort_all();
         broker_listeners.stop();
     }
-    // If the control plane is gone its event has said so.
+    // If the control plane has exited, it has already sent its final event.
     let _ = threads.to_node.send(NodeInput::Stop);
 }
 
-/// The one line that scripts wait for.
-fn announce(clients: &[BoundListener], clock: Clock) -> std::io::Result<()> {
+/// Prints the `ready` line, which scripts wait for.
+fn print_ready_line(clients: &[BoundListener], clock: Clock) -> std::io::Result<()> {
     let addresses: Vec<String> = clients.iter().map(|l| format!("{}://{}", l.name, l.address)).collect();
     let ms = clock.now().mono.0 / 1_000_000;
     let mut out = std::io::stdout().lock();
@@ -286,7 +290,7 @@ struct Acceptors {
 }
 
 impl Acceptors {
-    /// Takes the connections of a listener for these shards; the second time it does nothing.
+    /// Starts to accept the connections of `listener` for `shards`. Does nothing if it is already open.
     fn open(
         &mut self,
         listener: &mut BoundListener,
@@ -307,7 +311,7 @@ impl Acceptors {
     }
 }
 
-/// Takes the connections of one listening socket, and hands them to the shards in turn.
+/// The accept loop of one listening socket. It distributes connections over the shards round-robin.
 #[derive(Clone)]
 struct Acceptor {
     listener: Arc<str>,
@@ -326,12 +330,12 @@ impl Acceptor {
                     };
                     let Ok(stream) = stream.into_std() else { continue };
                     next = (next + 1) % self.to_shards.len();
-                    // A shard that is gone takes the whole broker along.
+                    // The send fails only if the shard has exited, which ends the whole broker.
                     let _ = self.to_shards[next].send(ShardMessage::Connection(stream, admitted));
                 }
                 Err(error) => {
-                    // Out of descriptors, most likely: wait for some to come free.
-                    tracing::warn!(%error, "cannot accept a connection");
+                    // The likely cause is that file descriptors ran out. Back off until some are released.
+                    tracing::warn!(%error, "failed to accept a connection");
                     tokio::time::sleep(Duration::from_millis(100)).await;
                 }
             }
@@ -344,10 +348,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_name_of_a_machine_is_the_one_that_others_can_resolve() {
+    fn host_name_resolves_to_canonical_name_in_etc_hosts() {
         let hosts = "127.0.0.1 localhost\n# 10.0.0.9 kafka-0\n10.0.0.5\tkafka-0.kafka.ns.svc.cluster.local kafka-0 # a pod\n";
-        assert_eq!(full_name("kafka-0", hosts).as_deref(), Some("kafka-0.kafka.ns.svc.cluster.local"));
-        assert_eq!(full_name("other", hosts), None);
-        assert_eq!(full_name("me", "127.0.0.1 localhost me"), None);
+        assert_eq!(canonical_name("kafka-0", hosts).as_deref(), Some("kafka-0.kafka.ns.svc.cluster.local"));
+        assert_eq!(canonical_name("other", hosts), None);
+        assert_eq!(canonical_name("me", "127.0.0.1 localhost me"), None);
     }
 }

@@ -1,4 +1,4 @@
-//! `ottla group`.
+//! The command-line definition of `ottla group`.
 
 use std::path::PathBuf;
 use std::str::FromStr;
@@ -7,21 +7,21 @@ use clap::{Args, Subcommand, ValueHint};
 
 use super::{ClusterOptions, OutputOptions};
 
-/// `ottla group`.
+/// Arguments of `ottla group`.
 #[derive(Debug, Args)]
 pub struct GroupArgs {
-    /// Which of them.
+    /// The subcommand.
     #[command(subcommand)]
     pub command: GroupCommand,
-    /// Which cluster.
+    /// Connection options.
     #[command(flatten)]
     pub cluster: ClusterOptions,
-    /// How results are printed.
+    /// Output options.
     #[command(flatten)]
     pub output: OutputOptions,
 }
 
-/// What can be done about groups.
+/// Subcommands of `ottla group`.
 #[derive(Debug, Subcommand)]
 pub enum GroupCommand {
     /// List the groups.
@@ -31,33 +31,33 @@ Examples:
   ottla group list --state Empty --type classic
   ottla group list --json")]
     List {
-        /// Only groups in this state, such as Stable, Empty or PreparingRebalance; may be given again
+        /// Only groups in this state, such as Stable, Empty or PreparingRebalance; repeatable
         #[arg(long, value_name = "STATE")]
         state: Vec<String>,
-        /// Only groups of this type: classic, consumer, share or streams; may be given again
+        /// Only groups of this type: classic, consumer, share or streams; repeatable
         #[arg(long = "type", value_name = "TYPE")]
         group_type: Vec<String>,
     },
-    /// Show the members of groups, what they read, and how far behind they are.
+    /// Show the members, assignments and lag of groups.
     ///
-    /// LAG is the number of offsets up to the end of the partition. BEHIND is the age of the next record that the group
-    /// will read: how late it is.
+    /// LAG is the number of offsets up to the end of the partition. BEHIND is the time lag: the age of the
+    /// next record that the group will read.
     #[command(after_help = "\
 Examples:
   ottla group describe billing
   ottla group describe                       all groups
   ottla group describe billing --json")]
     Describe {
-        /// Ids of the groups; all if none is given
+        /// IDs of the groups [default: all]
         #[arg(value_name = "GROUP")]
         groups: Vec<String>,
-        /// Do not read records to find out how late the group is
+        /// Skip the time lag, which requires reading records
         #[arg(long)]
         no_time: bool,
     },
-    /// Have a group go on elsewhere. Without --execute it only says what would happen.
+    /// Reset the offsets of a group. Without --execute, this is a dry run.
     ///
-    /// The group must have no members. Offsets beyond the log's are taken back to its first or last.
+    /// The group must have no members. Offsets outside the log are clamped to its start or end.
     #[command(after_help = "\
 Examples:
   ottla group reset billing --all-topics --to-earliest
@@ -66,61 +66,61 @@ Examples:
   ottla group reset billing --all-topics --to-current --export > offsets.csv
   ottla group reset billing --from-file offsets.csv --execute")]
     Reset(Box<ResetOptions>),
-    /// Delete groups, which must have no members, with their offsets.
+    /// Delete groups and their offsets. The groups must have no members.
     #[command(after_help = "\
 Examples:
   ottla group delete billing reports")]
     Delete {
-        /// Ids of the groups
+        /// IDs of the groups
         #[arg(required = true, value_name = "GROUP")]
         groups: Vec<String>,
     },
-    /// Have a group forget its offsets of topics that it does not read.
+    /// Delete a group's committed offsets for topics that it is not subscribed to.
     #[command(after_help = "\
 Examples:
   ottla group delete-offsets billing --topic orders
   ottla group delete-offsets billing --topic orders:3 --topic returns")]
     DeleteOffsets {
-        /// Id of the group
+        /// ID of the group
         #[arg(value_name = "GROUP")]
         group: String,
-        /// A topic, or some of its partitions; may be given again
+        /// A topic, or some of its partitions; repeatable
         #[arg(long, short, required = true, value_name = "TOPIC[:N,..]")]
         topic: Vec<TopicPartitions>,
     },
 }
 
-/// `ottla group reset`.
+/// Options of `ottla group reset`.
 #[derive(Debug, Args)]
 pub struct ResetOptions {
-    /// Id of the group
+    /// ID of the group
     #[arg(value_name = "GROUP")]
     pub group: String,
-    /// Which partitions.
+    /// The partitions to reset.
     #[command(flatten)]
     pub scope: ResetScope,
-    /// Where to.
+    /// The target position.
     #[command(flatten)]
     pub target: ResetTarget,
-    /// Do it
+    /// Commit the new offsets
     #[arg(long, conflicts_with = "export")]
     pub execute: bool,
-    /// Print the offsets as lines that --from-file reads: topic,partition,offset
+    /// Print the offsets in the format of --from-file: topic,partition,offset
     #[arg(long)]
     pub export: bool,
 }
 
-/// Which partitions are reset.
+/// Options that select the partitions to reset.
 #[derive(Debug, Args)]
 #[group(required = true, multiple = true)]
 pub struct ResetScope {
-    /// A topic, or some of its partitions; may be given again
+    /// A topic, or some of its partitions; repeatable
     #[arg(long, short, value_name = "TOPIC[:N,..]", conflicts_with_all = ["all_topics", "from_file"])]
     pub topic: Vec<TopicPartitions>,
-    /// All topics of which the group has committed offsets
+    /// All topics for which the group has committed offsets
     #[arg(long, conflicts_with = "from_file")]
     pub all_topics: bool,
-    /// Partitions and offsets from a file with lines of topic,partition,offset
+    /// Read partitions and offsets from a file with lines of topic,partition,offset
     #[arg(long, value_name = "FILE", value_hint = ValueHint::FilePath, conflicts_with_all = TARGETS)]
     pub from_file: Option<PathBuf>,
 }
@@ -129,39 +129,39 @@ pub struct ResetScope {
 const TARGETS: [&str; 7] =
     ["to_earliest", "to_latest", "to_current", "to_offset", "shift_by", "to_datetime", "by_duration"];
 
-/// Where a group goes on.
+/// Options that select the new offsets.
 #[derive(Clone, Debug, Default, Args)]
 #[group(multiple = false)]
 pub struct ResetTarget {
-    /// At the first record that is there
+    /// Reset to the earliest offset
     #[arg(long)]
     pub to_earliest: bool,
-    /// At the end
+    /// Reset to the latest offset
     #[arg(long)]
     pub to_latest: bool,
-    /// Where it stands; at the end where it has committed nothing
+    /// Reset to the committed offset, or to the latest offset if there is none
     #[arg(long)]
     pub to_current: bool,
-    /// At this offset
+    /// Reset to this offset
     #[arg(long, value_name = "OFFSET")]
     pub to_offset: Option<i64>,
-    /// So many records later, or earlier if negative
+    /// Shift the committed offset by N, which may be negative
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub shift_by: Option<i64>,
-    /// At the first record of this time or later (RFC 3339, or milliseconds)
+    /// Reset to the first record at or after this time (RFC 3339, or milliseconds since the epoch)
     #[arg(long, value_name = "TIME")]
     pub to_datetime: Option<Instant>,
-    /// At the first record that is no older than this, such as 90s, 15m, 36h, 7d or PT1H30M
+    /// Reset to the first record that is no older than this, such as 90s, 15m, 36h, 7d or PT1H30M
     #[arg(long, value_name = "DURATION")]
     pub by_duration: Option<Span>,
 }
 
-/// A topic, and which of its partitions: none are all.
+/// A topic and a selection of its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicPartitions {
     /// Name of the topic.
     pub topic: String,
-    /// Indexes; empty for all.
+    /// Partition indexes. An empty list selects all partitions.
     pub partitions: Vec<i32>,
 }
 
@@ -194,7 +194,7 @@ impl FromStr for Instant {
     }
 }
 
-/// A length of time in milliseconds: a number with a unit, or in the form of ISO 8601.
+/// A duration in milliseconds, parsed from numbers with units or from ISO 8601.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Span(pub i64);
 
@@ -205,11 +205,12 @@ impl FromStr for Span {
         let error = || format!("`{text}` is not a duration such as 90s, 15m, 36h, 7d or PT1H30M");
         let upper = text.to_ascii_uppercase();
         let parts = match upper.strip_prefix('P') {
-            // Days come before the T, the rest after it; months and years have no fixed length.
+            // Days come before the `T`, and smaller units after it. Months and years are rejected because
+            // they have no fixed length.
             Some(iso) => {
                 let (days, time) = iso.split_once('T').unwrap_or((iso, ""));
-                let is_sound = (days.is_empty() || days.ends_with('D')) && !time.contains('D');
-                format!("{days}{time}").split('T').next().filter(|_| is_sound).map(str::to_owned)
+                let is_valid = (days.is_empty() || days.ends_with('D')) && !time.contains('D');
+                format!("{days}{time}").split('T').next().filter(|_| is_valid).map(str::to_owned)
             }
             None => Some(upper),
         };
@@ -241,7 +242,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_have_units() {
+    fn durations_require_units() {
         let cases = [
             ("90s", 90_000),
             ("15m", 900_000),
@@ -261,7 +262,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_may_name_partitions() {
+    fn topic_argument_accepts_partition_list() {
         let all = TopicPartitions { topic: "orders".to_owned(), partitions: Vec::new() };
         let some = TopicPartitions { topic: "orders".to_owned(), partitions: vec![0, 2] };
         assert_eq!("orders".parse(), Ok(all));

@@ -1,11 +1,11 @@
-//! Values of options: how their texts are read.
+//! Parsers for option values.
 
 use std::str::FromStr;
 
 use ottla_client::Address;
 use ottla_protocol::types::Uuid;
 
-/// Where `ottla consume` begins.
+/// The start position of `ottla consume`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Start {
     /// At the first record.
@@ -14,7 +14,7 @@ pub enum Start {
     End,
     /// At this offset.
     Offset(i64),
-    /// So many records before the end.
+    /// This number of records before the end.
     Last(i64),
     /// At this time, in milliseconds since the epoch.
     Time(i64),
@@ -41,12 +41,12 @@ impl FromStr for Start {
     }
 }
 
-/// `key=value`.
+/// A `key=value` pair.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyValue {
-    /// Before the first `=`.
+    /// The text before the first `=`.
     pub key: String,
-    /// After it.
+    /// The text after the first `=`.
     pub value: String,
 }
 
@@ -63,7 +63,7 @@ impl FromStr for KeyValue {
     }
 }
 
-/// The brokers of each partition, partition 0 first.
+/// The replicas of each partition, indexed by partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReplicaAssignment(pub Vec<Vec<i32>>);
 
@@ -77,12 +77,12 @@ impl FromStr for ReplicaAssignment {
     }
 }
 
-/// One of the first controllers of a quorum that can grow.
+/// An initial voter of a dynamic quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InitialController {
     /// `node.id`.
     pub id: i32,
-    /// Where its controller listener is reached.
+    /// Address of its controller listener.
     pub address: Address,
     /// Id of its metadata directory.
     pub directory_id: Uuid,
@@ -138,11 +138,11 @@ impl FromStr for Seconds {
         let seconds = text.parse::<f64>().map_err(|_| format!("`{text}` is not a number of seconds"))?;
         std::time::Duration::try_from_secs_f64(seconds)
             .map(Self)
-            .map_err(|_| format!("`{text}` is not a number of seconds that can be waited for"))
+            .map_err(|_| format!("`{text}` is out of range for a number of seconds"))
     }
 }
 
-/// Text with escapes.
+/// Bytes parsed from text with backslash escapes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Escaped(pub Vec<u8>);
 
@@ -151,7 +151,7 @@ impl FromStr for Escaped {
 
     fn from_str(text: &str) -> Result<Self, String> {
         if text.is_empty() {
-            return Err("it is empty".to_owned());
+            return Err("the value is empty".to_owned());
         }
         let mut bytes = Vec::with_capacity(text.len());
         let mut chars = text.chars();
@@ -167,7 +167,10 @@ impl FromStr for Escaped {
                 Some('0') => 0,
                 Some('\\') => b'\\',
                 other => {
-                    return Err(format!("`\\{}` is no escape", other.map(String::from).unwrap_or_default()));
+                    return Err(format!(
+                        "invalid escape `\\{}`",
+                        other.map(String::from).unwrap_or_default()
+                    ));
                 }
             });
         }
@@ -180,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn consuming_begins_where_it_is_told() {
+    fn start_positions_are_parsed() {
         let cases = [
             ("beginning", Start::Beginning),
             ("end", Start::End),
@@ -199,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_are_bytes() {
+    fn escapes_are_decoded_to_bytes() {
         assert_eq!("a\\n\\t\\\\ü\\0".parse(), Ok(Escaped(b"a\n\t\\\xc3\xbc\0".to_vec())));
         assert!("\\q".parse::<Escaped>().is_err());
         assert!("\\".parse::<Escaped>().is_err());
@@ -207,7 +210,7 @@ mod tests {
     }
 
     #[test]
-    fn initial_controllers_have_an_id_an_address_and_a_directory() {
+    fn initial_controller_requires_id_address_and_directory() {
         let text = "1@[::1]:9093:MkU3OEVBNTcwNTJENDM2Qg";
         let expected = InitialController {
             id: 1,
@@ -221,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn assignments_are_lists_of_lists() {
+    fn replica_assignment_is_parsed_per_partition() {
         assert_eq!("1:2,2:3".parse(), Ok(ReplicaAssignment(vec![vec![1, 2], vec![2, 3]])));
         assert!("1:x".parse::<ReplicaAssignment>().is_err());
     }

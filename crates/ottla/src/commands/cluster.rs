@@ -1,4 +1,4 @@
-//! `ottla cluster`: what state the cluster is in, and how its load is spread.
+//! `ottla cluster`: cluster status, and commands that redistribute replicas.
 
 mod bandwidth;
 mod cordon;
@@ -20,11 +20,11 @@ use ottla_protocol::types::BrokerId;
 use serde_json::{Value, json};
 use tokio::task::JoinSet;
 
-use self::plan::{Move, Place};
+use self::plan::{BrokerInfo, Move};
 use super::output::{align_right, bytes, or_broken_pipe, print_json, print_table, table};
 use crate::cli::{ClusterArgs, ClusterCommand, MoveOptions};
 
-/// Partitions named in one line of the status, at most.
+/// Maximum number of partitions that are listed in one line of the status.
 const NAMED_MAX: usize = 10;
 
 /// Runs `ottla cluster`.
@@ -38,7 +38,7 @@ pub async fn run(args: ClusterArgs) -> anyhow::Result<ExitCode> {
         ClusterCommand::Uncordon { node } => cluster.uncordon(BrokerId(node)).await,
         ClusterCommand::Remove { node } => cluster.remove(BrokerId(node)).await,
     };
-    // The client is not closed: that would wait for answers that were given up.
+    // The client is not closed, because that would wait for the responses to requests that timed out.
     or_broken_pipe(result).map_err(super::explain_timeout)
 }
 
@@ -47,23 +47,23 @@ struct ClusterAdmin {
     is_json: bool,
 }
 
-/// What one broker has to carry.
+/// The leader and replica counts of one broker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct Load {
     leaders: usize,
     replicas: usize,
-    /// Replicas that are not in sync.
-    behind: usize,
+    /// Number of replicas that are not in the ISR.
+    out_of_sync: usize,
 }
 
-/// Partitions that are not as they should be, by name.
+/// The names of unhealthy partitions.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Troubles {
-    /// Without a leader.
+struct UnhealthyPartitions {
+    /// Partitions without a leader.
     offline: Vec<String>,
-    /// With replicas that are not in sync.
+    /// Partitions with replicas that are not in the ISR.
     under_replicated: Vec<String>,
-    /// Led by another replica than the preferred one.
+    /// Partitions whose leader is not the preferred replica.
     not_preferred: Vec<String>,
 }
 
@@ -71,107 +71,111 @@ impl ClusterAdmin {
     async fn status(&self) -> anyhow::Result<ExitCode> {
         let cluster = self.admin.describe_cluster().await?;
         let topics = self.admin.list_topics().await?;
-        // All at once, so that those who do not answer cost one timeout together.
+        // The requests run concurrently, so that unresponsive nodes cost only one timeout in total.
         let (quorum, moves, dirs) = tokio::join!(
             self.admin.describe_quorum(),
             self.admin.list_reassignments(),
             self.log_dirs(&cluster)
         );
-        // Who may not describe the quorum may still see the brokers.
+        // A user that may not describe the quorum can still see the brokers.
         let is_quorum_lost = matches!(quorum, Err(Error::TimedOut { .. }));
         let quorum = quorum.ok();
         let moving = moves.map_or(0, |moves| moves.len());
         let dirs = dirs.into_iter().filter_map(|(id, dirs)| Some((id, dirs.ok()?))).collect();
-        let (loads, troubles) = survey(&topics);
+        let (loads, unhealthy) = summarize(&topics);
         if self.is_json {
-            print_json(&status_json(&cluster, quorum.as_ref(), &loads, &troubles, &dirs, moving))?;
+            print_json(&status_json(&cluster, quorum.as_ref(), &loads, &unhealthy, &dirs, moving))?;
         } else {
-            print_status(&cluster, quorum.as_ref(), &loads, &troubles, &dirs, moving)?;
+            print_status(&cluster, quorum.as_ref(), &loads, &unhealthy, &dirs, moving)?;
         }
         if is_quorum_lost {
-            bail!("no controller answers: nothing can change until a majority of the voters runs");
+            bail!("no controller responded: metadata changes need a running majority of the voters");
         }
-        let are_voters_well =
-            quorum.is_none_or(|it| voters::away(&it).is_empty() && voters::lagging(&it).is_empty());
-        let is_well = are_voters_well && troubles.offline.is_empty() && troubles.under_replicated.is_empty();
-        Ok(if is_well { ExitCode::SUCCESS } else { ExitCode::FAILURE })
+        let are_voters_healthy =
+            quorum.is_none_or(|it| voters::unavailable(&it).is_empty() && voters::lagging(&it).is_empty());
+        let is_healthy =
+            are_voters_healthy && unhealthy.offline.is_empty() && unhealthy.under_replicated.is_empty();
+        Ok(if is_healthy { ExitCode::SUCCESS } else { ExitCode::FAILURE })
     }
 
-    /// What each broker that is up says of its directories.
+    /// Returns the log directories of each unfenced broker.
     async fn log_dirs(&self, cluster: &ClusterDescription) -> BTreeMap<BrokerId, Result<Vec<LogDir>, Error>> {
-        let mut asked = JoinSet::new();
+        let mut requests = JoinSet::new();
         for id in cluster.brokers.iter().filter(|broker| !broker.is_fenced).map(|broker| broker.id) {
-            // Not behind a request that waits for a controller.
+            // Use separate connections, so that the request does not queue after one that waits for a
+            // controller.
             let admin = self.admin.client().with_own_connections().admin();
-            asked.spawn(async move { (id, admin.describe_log_dirs(id).await) });
+            requests.spawn(async move { (id, admin.describe_log_dirs(id).await) });
         }
-        asked.join_all().await.into_iter().collect()
+        requests.join_all().await.into_iter().collect()
     }
 
-    /// The brokers that are up. Each has to say whether it is cordoned.
-    async fn places(&self, cluster: &ClusterDescription) -> anyhow::Result<Vec<Place>> {
-        // They may have come back since this client began.
+    /// Returns the unfenced brokers.
+    ///
+    /// Errors: a broker does not report its log directories, which show whether it is cordoned.
+    async fn brokers(&self, cluster: &ClusterDescription) -> anyhow::Result<Vec<BrokerInfo>> {
+        // Brokers may have restarted since the client fetched its metadata.
         self.admin.client().refresh(&[], AutoCreate::Forbidden).await?;
-        let mut places = Vec::new();
+        let mut brokers = Vec::new();
         for (id, dirs) in self.log_dirs(cluster).await {
             let rack = broker(cluster, id)?.rack.clone();
-            places.push(Place { id, rack, is_cordoned: cordon::is_cordoned(&dirs?) });
+            brokers.push(BrokerInfo { id, rack, is_cordoned: cordon::is_cordoned(&dirs?) });
         }
-        Ok(places)
+        Ok(brokers)
     }
 
     async fn rebalance(&self, replicas: Option<u16>, options: MoveOptions) -> anyhow::Result<ExitCode> {
-        moves::finish_former(&self.admin, options, None).await?;
-        let places = self.places(&self.admin.describe_cluster().await?).await?;
+        moves::wait_for_existing(&self.admin, options, None).await?;
+        let brokers = self.brokers(&self.admin.describe_cluster().await?).await?;
         let topics = self.admin.list_topics().await?;
         let replicas = usize::from(replicas.unwrap_or(0));
-        let plan = plan::rebalance(&places, topics.iter().map(Arc::as_ref), replicas)?;
-        let (plan, _) = leave_out_offline(plan, &topics);
-        self.carry_out(plan, options, "the load is spread evenly already").await
+        let plan = plan::rebalance(&brokers, topics.iter().map(Arc::as_ref), replicas)?;
+        let (plan, _) = skip_offline(plan, &topics);
+        self.apply_plan(plan, options, "the cluster is already balanced").await
     }
 
     async fn drain(&self, node: BrokerId, options: MoveOptions) -> anyhow::Result<ExitCode> {
-        moves::finish_former(&self.admin, options, Some(node)).await?;
+        moves::wait_for_existing(&self.admin, options, Some(node)).await?;
         let cluster = self.admin.describe_cluster().await?;
-        let (broker, places) = (broker(&cluster, node)?, self.places(&cluster).await?);
+        let (broker, brokers) = (broker(&cluster, node)?, self.brokers(&cluster).await?);
         if options.run {
-            // A broker that cannot be emptied is left as it is.
-            plan::drain(node, &places, self.admin.list_topics().await?.iter().map(Arc::as_ref))?;
-            let others = places.iter().filter(|place| place.id != node && !place.is_cordoned).count();
-            self.say(&cordon::impose(&self.admin, broker, others).await?)?;
+            // Check the plan first, so that a broker that cannot be drained is not cordoned.
+            plan::drain(node, &brokers, self.admin.list_topics().await?.iter().map(Arc::as_ref))?;
+            let others = brokers.iter().filter(|info| info.id != node && !info.is_cordoned).count();
+            self.print_message(&cordon::cordon(&self.admin, broker, others).await?)?;
         }
         let empty = format!("broker {node} has no replicas");
         let mut has_run = false;
         loop {
             let topics = self.admin.list_topics().await?;
-            let plan = plan::drain(node, &places, topics.iter().map(Arc::as_ref))?;
-            let (plan, is_complete) = leave_out_offline(plan, &topics);
+            let plan = plan::drain(node, &brokers, topics.iter().map(Arc::as_ref))?;
+            let (plan, is_complete) = skip_offline(plan, &topics);
             if plan.is_empty() && !is_complete {
                 return Ok(ExitCode::FAILURE);
             }
             if has_run && plan.is_empty() {
-                self.say(&self.next_step(node).await)?;
+                self.print_message(&self.next_step(node).await)?;
                 return Ok(ExitCode::SUCCESS);
             }
-            let exit = self.carry_out(plan, options, &empty).await?;
+            let exit = self.apply_plan(plan, options, &empty).await?;
             if !options.run || exit != ExitCode::SUCCESS {
                 return Ok(exit);
             }
-            // New partitions may have come to the broker meanwhile.
+            // Plan again, because new partitions may have been assigned to the broker meanwhile.
             has_run = true;
         }
     }
 
     async fn uncordon(&self, node: BrokerId) -> anyhow::Result<ExitCode> {
-        cordon::lift(&self.admin, broker(&self.admin.describe_cluster().await?, node)?).await?;
-        self.say(&format!(
-            "broker {node} may get replicas again; `ottla cluster rebalance` gives it its share"
+        cordon::uncordon(&self.admin, broker(&self.admin.describe_cluster().await?, node)?).await?;
+        self.print_message(&format!(
+            "broker {node} is uncordoned; `ottla cluster rebalance` moves replicas to it"
         ))?;
         Ok(ExitCode::SUCCESS)
     }
 
-    /// Prints a line for people, where it does not get among JSON.
-    fn say(&self, line: &str) -> std::io::Result<()> {
+    /// Prints a human-readable line: to standard error if standard output carries JSON.
+    fn print_message(&self, line: &str) -> std::io::Result<()> {
         if self.is_json {
             writeln!(std::io::stderr(), "{line}")
         } else {
@@ -179,7 +183,7 @@ impl ClusterAdmin {
         }
     }
 
-    async fn carry_out(
+    async fn apply_plan(
         &self,
         plan: Vec<Move>,
         options: MoveOptions,
@@ -202,13 +206,14 @@ impl ClusterAdmin {
         }
         print_table(&table)?;
         let copies: usize = plan.iter().map(Move::copies).sum();
-        writeln!(std::io::stdout(), "\n{copies} replicas to copy; --run does it")?;
+        writeln!(std::io::stdout(), "\n{copies} replicas to copy; add --run to execute")?;
         Ok(ExitCode::SUCCESS)
     }
 }
 
-/// Leaves out partitions that nobody leads, and names them: there is nobody to copy them from. Whether there are none.
-fn leave_out_offline(plan: Vec<Move>, topics: &[Arc<Topic>]) -> (Vec<Move>, bool) {
+/// Removes offline partitions from the plan and lists them, because they have no leader to copy from. Returns
+/// the remaining plan, and `true` if nothing was removed.
+fn skip_offline(plan: Vec<Move>, topics: &[Arc<Topic>]) -> (Vec<Move>, bool) {
     let is_offline = |step: &Move| {
         let topic = topics.iter().find(|topic| topic.name == step.partition.topic);
         let mut partitions = topic.into_iter().flat_map(|topic| &topic.partitions);
@@ -217,53 +222,53 @@ fn leave_out_offline(plan: Vec<Move>, topics: &[Arc<Topic>]) -> (Vec<Move>, bool
     let (offline, plan): (Vec<_>, Vec<_>) = plan.into_iter().partition(is_offline);
     if !offline.is_empty() {
         let names: Vec<String> = offline.iter().map(|step| step.partition.to_string()).collect();
-        eprintln!("left where they are, for nobody leads them: {}", named(&names));
+        eprintln!("skipped offline partitions: {}", list_partitions(&names));
     }
     (plan, offline.is_empty())
 }
 
 fn broker(cluster: &ClusterDescription, id: BrokerId) -> anyhow::Result<&BrokerDescription> {
-    cluster.brokers.iter().find(|broker| broker.id == id).with_context(|| format!("there is no broker {id}"))
+    cluster.brokers.iter().find(|broker| broker.id == id).with_context(|| format!("unknown broker {id}"))
 }
 
-/// Bytes in a broker's directories.
+/// Returns the total size in bytes of the replicas in a broker's directories.
 fn size(dirs: &[LogDir]) -> u64 {
     let replicas = dirs.iter().flat_map(|dir| &dir.replicas);
     replicas.map(|replica| u64::try_from(replica.size_bytes).unwrap_or(0)).sum()
 }
 
-fn survey(topics: &[Arc<Topic>]) -> (BTreeMap<BrokerId, Load>, Troubles) {
+fn summarize(topics: &[Arc<Topic>]) -> (BTreeMap<BrokerId, Load>, UnhealthyPartitions) {
     let mut loads: BTreeMap<BrokerId, Load> = BTreeMap::new();
-    let mut troubles = Troubles::default();
+    let mut unhealthy = UnhealthyPartitions::default();
     for (topic, partition) in topics.iter().flat_map(|topic| topic.partitions.iter().map(move |p| (topic, p)))
     {
         let name = || format!("{}-{}", topic.name, partition.index);
         for replica in &partition.replicas {
             let load = loads.entry(*replica).or_default();
             load.replicas += 1;
-            load.behind += usize::from(!partition.isr.contains(replica));
+            load.out_of_sync += usize::from(!partition.isr.contains(replica));
         }
         match partition.leader {
-            None => troubles.offline.push(name()),
+            None => unhealthy.offline.push(name()),
             Some(leader) => {
                 loads.entry(leader).or_default().leaders += 1;
                 if partition.replicas.first() != Some(&leader) {
-                    troubles.not_preferred.push(name());
+                    unhealthy.not_preferred.push(name());
                 }
             }
         }
         if partition.isr.len() < partition.replicas.len() {
-            troubles.under_replicated.push(name());
+            unhealthy.under_replicated.push(name());
         }
     }
-    (loads, troubles)
+    (loads, unhealthy)
 }
 
 fn print_status(
     cluster: &ClusterDescription,
     quorum: Option<&QuorumDescription>,
     loads: &BTreeMap<BrokerId, Load>,
-    troubles: &Troubles,
+    unhealthy: &UnhealthyPartitions,
     dirs: &BTreeMap<BrokerId, Vec<LogDir>>,
     moving: usize,
 ) -> std::io::Result<()> {
@@ -285,7 +290,7 @@ fn print_status(
             state(broker, dirs).to_owned(),
             load.leaders.to_string(),
             load.replicas.to_string(),
-            load.behind.to_string(),
+            load.out_of_sync.to_string(),
             dirs.get(&broker.id).map_or_else(|| "?".to_owned(), |dirs| bytes(size(dirs))),
         ]);
     }
@@ -298,21 +303,22 @@ fn print_status(
         writeln!(out, "replicas on brokers that are down: {}", ids(&lost))?;
     }
     if let Some(quorum) = quorum {
-        for (what, missed) in [("away", voters::away(quorum)), ("lagging", voters::lagging(quorum))] {
-            if !missed.is_empty() {
-                writeln!(out, "voters {what}: {}; {}", ids(&missed), voters::outlook(quorum))?;
+        for (label, affected) in [("away", voters::unavailable(quorum)), ("lagging", voters::lagging(quorum))]
+        {
+            if !affected.is_empty() {
+                writeln!(out, "voters {label}: {}; {}", ids(&affected), voters::fault_tolerance(quorum))?;
             }
         }
     }
-    for (what, partitions) in [
-        ("offline", &troubles.offline),
-        ("under-replicated", &troubles.under_replicated),
-        ("not led by the preferred replica", &troubles.not_preferred),
+    for (label, partitions) in [
+        ("offline", &unhealthy.offline),
+        ("under-replicated", &unhealthy.under_replicated),
+        ("not led by the preferred replica", &unhealthy.not_preferred),
     ] {
-        writeln!(out, "partitions {what}: {}", named(partitions))?;
+        writeln!(out, "partitions {label}: {}", list_partitions(partitions))?;
     }
     if moving > 0 {
-        writeln!(out, "partitions on the move: {moving}")?;
+        writeln!(out, "partitions being reassigned: {moving}")?;
     }
     Ok(())
 }
@@ -325,8 +331,8 @@ fn state(broker: &BrokerDescription, dirs: &BTreeMap<BrokerId, Vec<LogDir>>) -> 
     }
 }
 
-/// `3 (a-0, a-1, b-0)`, with not more names than fit a line.
-fn named(partitions: &[String]) -> String {
+/// Formats a count and at most [`NAMED_MAX`] names, as in `3 (a-0, a-1, b-0)`.
+fn list_partitions(partitions: &[String]) -> String {
     if partitions.is_empty() {
         return "0".to_owned();
     }
@@ -339,7 +345,7 @@ fn status_json(
     cluster: &ClusterDescription,
     quorum: Option<&QuorumDescription>,
     loads: &BTreeMap<BrokerId, Load>,
-    troubles: &Troubles,
+    unhealthy: &UnhealthyPartitions,
     dirs: &BTreeMap<BrokerId, Vec<LogDir>>,
     moving: usize,
 ) -> Value {
@@ -353,7 +359,7 @@ fn status_json(
             "state": state(broker, dirs),
             "leaders": load.leaders,
             "replicas": load.replicas,
-            "replicas_behind": load.behind,
+            "replicas_behind": load.out_of_sync,
             "size_bytes": dirs.get(&broker.id).map(|dirs| size(dirs)),
         })
     };
@@ -364,7 +370,7 @@ fn status_json(
             "epoch": quorum.leader_epoch.0,
             "high_watermark": quorum.high_watermark.0,
             "voters": quorum.voters.iter().map(|voter| voter.id.0).collect::<Vec<_>>(),
-            "voters_away": voters::away(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
+            "voters_away": voters::unavailable(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "voters_lagging": voters::lagging(quorum).iter().map(|id| id.0).collect::<Vec<_>>(),
             "observers": quorum.observers.iter().map(|observer| observer.id.0).collect::<Vec<_>>(),
         })
@@ -373,9 +379,9 @@ fn status_json(
         "cluster_id": cluster.cluster_id,
         "quorum": quorum,
         "brokers": brokers,
-        "offline": troubles.offline,
-        "under_replicated": troubles.under_replicated,
-        "not_led_by_preferred": troubles.not_preferred,
+        "offline": unhealthy.offline,
+        "under_replicated": unhealthy.under_replicated,
+        "not_led_by_preferred": unhealthy.not_preferred,
         "moving": moving,
     })
 }
@@ -399,10 +405,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn long_lists_are_cut() {
+    fn long_partition_lists_are_truncated() {
         let names: Vec<String> = (0..12).map(|index| format!("a-{index}")).collect();
-        assert_eq!(named(&[]), "0");
-        assert_eq!(named(&names[..2]), "2 (a-0, a-1)");
-        assert!(named(&names).ends_with("a-9, ...)"));
+        assert_eq!(list_partitions(&[]), "0");
+        assert_eq!(list_partitions(&names[..2]), "2 (a-0, a-1)");
+        assert!(list_partitions(&names).ends_with("a-9, ...)"));
     }
 }

@@ -1,4 +1,4 @@
-//! `ottla consume`.
+//! `ottla consume`: prints the records of topics.
 
 mod format;
 
@@ -19,7 +19,7 @@ use self::format::Format;
 use super::output::or_broken_pipe;
 use crate::cli::{ConsumeOptions, Start};
 
-/// How long to wait for records before looking whether the end is reached.
+/// Maximum time to wait for records before checking whether the end has been reached.
 const POLL_WAIT: Duration = Duration::from_millis(50);
 
 /// Runs `ottla consume`.
@@ -32,7 +32,7 @@ pub async fn run(options: ConsumeOptions) -> anyhow::Result<ExitCode> {
 }
 
 async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> anyhow::Result<ExitCode> {
-    let plan = if options.group.is_some() { Plan::endless() } else { Plan::make(client, options).await? };
+    let plan = if options.group.is_some() { Plan::unbounded() } else { Plan::make(client, options).await? };
     let mut consumer = Consumer::builder(client)
         .isolation_level(options.isolation_level())
         .offset_reset(OffsetReset::Earliest)
@@ -42,13 +42,13 @@ async fn consume(client: &Client, options: &ConsumeOptions, format: &Format) -> 
         consumer.assign(partition.clone(), *start);
     }
     if let Some(group) = &options.group {
-        // Committed by hand, so that no record counts as read that was not printed.
+        // Offsets are committed manually, so that a record is never committed before it is printed.
         let group = GroupOptions { auto_commit: None, ..GroupOptions::new(group) };
         consumer.subscribe(group, options.topics.clone()).await;
     }
     let result = tokio::select! {
         result = print(&mut consumer, &plan, options, format) => result,
-        // What was printed is whole: it is flushed after each batch.
+        // No output is lost, because `print` flushes whole batches.
         _ = tokio::signal::ctrl_c() => Ok(ExitCode::SUCCESS),
     };
     consumer.close().await;
@@ -62,7 +62,8 @@ async fn print(
     format: &Format,
 ) -> anyhow::Result<ExitCode> {
     let mut out = BufWriter::with_capacity(256 << 10, io::stdout().lock());
-    // A reader at the other end of a pipe may wait for single records too, so only files are written in large pieces.
+    // The reader of a pipe may be waiting for single records too, so open-ended output is flushed after every
+    // poll.
     let is_eager = options.follow || options.group.is_some() || io::stdout().is_terminal();
     let mut left = options.count.unwrap_or(u64::MAX);
     while left > 0 && !plan.is_done(consumer) {
@@ -93,21 +94,22 @@ async fn commit(consumer: &mut Consumer, last: BTreeMap<(Arc<str>, i32), Offset>
         .into_iter()
         .map(|((topic, partition), offset)| (TopicPartition::new(topic, partition), offset.next()));
     match consumer.commit_offsets(positions).await {
-        // The group went on without us and reads these records again; so do we, if they are ours again.
+        // The group has rebalanced. The next owner of the partitions, which may be this consumer, reads the
+        // records again.
         Err(error) if error.is_rebalance() => Ok(()),
         result => Ok(result?),
     }
 }
 
-/// Where each partition is read from and, unless more is waited for, up to where.
+/// The start offset of each partition and, without `--follow`, its end offset.
 struct Plan {
     starts: Vec<(TopicPartition, StartOffset)>,
     ends: Option<BTreeMap<TopicPartition, Offset>>,
 }
 
 impl Plan {
-    /// For a group, which tells where to read.
-    fn endless() -> Self {
+    /// Returns the plan for a group member, whose assignment and start offsets come from the group.
+    fn unbounded() -> Self {
         Self { starts: Vec::new(), ends: None }
     }
 
@@ -136,7 +138,7 @@ impl Plan {
                 Start::Beginning => StartOffset::Earliest,
                 Start::End => StartOffset::Latest,
                 Start::Offset(offset) => StartOffset::At(Offset(offset)),
-                // The consumer goes on at the first record if that is later.
+                // The consumer resets to the log start offset if that is higher.
                 Start::Last(count) => StartOffset::At(Offset((end_of(partition).0 - count).max(0))),
                 Start::Time(_) => match times.get(partition).and_then(|listed| listed.offset) {
                     Some(offset) => StartOffset::At(offset),
@@ -168,7 +170,7 @@ async fn partitions(client: &Client, options: &ConsumeOptions) -> anyhow::Result
     for name in &options.topics {
         let topic = client.topic(name).await?;
         if let Some(missing) = options.partition.iter().find(|&&index| topic.partition(index).is_none()) {
-            bail!("topic `{name}` has partitions 0 to {}, and no {missing}", topic.partition_count() - 1);
+            bail!("topic `{name}` has no partition {missing}, only 0 to {}", topic.partition_count() - 1);
         }
         let wanted = |index: &i32| options.partition.is_empty() || options.partition.contains(index);
         let indexes = topic.partitions.iter().map(|partition| partition.index).filter(wanted);
@@ -183,8 +185,8 @@ async fn offsets(
     partitions: &[TopicPartition],
     spec: OffsetSpec,
 ) -> anyhow::Result<BTreeMap<TopicPartition, ListedOffset>> {
-    let questions: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-    let answers = client.admin().list_offsets(&questions, options.isolation_level()).await;
-    let answers = answers.into_iter().map(|(partition, answer)| Ok((partition, answer?)));
-    answers.collect::<Result<_, ottla_client::Error>>().map_err(Into::into)
+    let queries: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+    let results = client.admin().list_offsets(&queries, options.isolation_level()).await;
+    let results = results.into_iter().map(|(partition, result)| Ok((partition, result?)));
+    results.collect::<Result<_, ottla_client::Error>>().map_err(Into::into)
 }

@@ -1,4 +1,4 @@
-//! `ottla doctor`.
+//! `ottla doctor`: checks and repairs data directories.
 
 use std::fmt::Write as _;
 use std::io::{IsTerminal, Write};
@@ -20,10 +20,10 @@ use serde_json::json;
 use super::output::{bytes, print_json};
 use crate::cli::DoctorOptions;
 
-/// Runs `ottla doctor`: 0 if nothing is wrong (any more).
+/// Runs `ottla doctor`. The exit code is 0 if no problem remains.
 pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     let disk: Arc<dyn Disk> = PosixDisk::shared();
-    let mut diagnosis = look(&disk, options);
+    let mut diagnosis = diagnose(&disk, options);
     let mut repaired = Vec::new();
     if options.repair || options.remove_strays {
         let _locks = lock(&disk, &diagnosis)?;
@@ -37,7 +37,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
             }
         }
         if !repaired.is_empty() {
-            diagnosis = look(&disk, options);
+            diagnosis = diagnose(&disk, options);
         }
     }
     if options.output.json {
@@ -48,7 +48,7 @@ pub fn run(options: &DoctorOptions) -> anyhow::Result<ExitCode> {
     Ok(if diagnosis.has_problems() { ExitCode::FAILURE } else { ExitCode::SUCCESS })
 }
 
-fn look(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
+fn diagnose(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
     let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
     let now = Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), ..Now::default() };
     let thoroughness = if options.quick { Thoroughness::Quick } else { Thoroughness::Thorough };
@@ -56,7 +56,7 @@ fn look(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
     let shows_progress = errors.is_terminal() && !options.output.json;
     let mut progress = |path: &Path| {
         if shows_progress {
-            // Whether anybody sees it does not matter.
+            // A failure to print progress is harmless.
             let _ = write!(errors, "\r\x1b[Kreading {}", path.display());
         }
     };
@@ -67,7 +67,7 @@ fn look(disk: &Arc<dyn Disk>, options: &DoctorOptions) -> Diagnosis {
     diagnosis
 }
 
-/// Keeps brokers out while something is changed.
+/// Locks the directories, so that no broker starts on them during a repair.
 fn lock(disk: &Arc<dyn Disk>, diagnosis: &Diagnosis) -> anyhow::Result<Vec<Box<dyn DiskLock>>> {
     let mut locks = Vec::new();
     for directory in &diagnosis.directories {
@@ -82,22 +82,22 @@ fn lock(disk: &Arc<dyn Disk>, diagnosis: &Diagnosis) -> anyhow::Result<Vec<Box<d
 fn to_text(diagnosis: &Diagnosis, repaired: &[String]) -> String {
     let mut text = String::new();
     for directory in &diagnosis.directories {
-        text.push_str(&describe(directory));
+        text.push_str(&format_directory(directory));
     }
     if let Some(count) = diagnosis.topic_count {
-        let _ = writeln!(text, "The metadata log knows {}.", counted(count, "topic"));
+        let _ = writeln!(text, "The metadata log contains {}.", pluralize(count, "topic"));
     }
     for line in repaired {
         let _ = writeln!(text, "\nDone: {line}");
     }
     for finding in &diagnosis.findings {
-        text.push_str(&explain(finding));
+        text.push_str(&format_finding(finding));
     }
-    text.push_str(&conclude(diagnosis));
+    text.push_str(&summarize(diagnosis));
     text
 }
 
-fn describe(directory: &DirectoryReport) -> String {
+fn format_directory(directory: &DirectoryReport) -> String {
     let mut text = format!("{}: ", directory.path.display());
     match (directory.node_id, &directory.cluster_id) {
         (Some(node), Some(cluster)) => {
@@ -112,26 +112,26 @@ fn describe(directory: &DirectoryReport) -> String {
     let _ = write!(
         text,
         "\n  {} with {} in {}",
-        counted(directory.replicas.len(), "partition"),
+        pluralize(directory.replicas.len(), "partition"),
         bytes(directory.size()),
-        counted(segments, "segment"),
+        pluralize(segments, "segment"),
     );
     if let Some((total, usable)) = directory.space {
         let _ = write!(text, "; {} of {} are free", bytes(usable), bytes(total));
     }
     text.push_str(if directory.is_in_use {
-        "\n  A broker is using it: what is said here may have changed meanwhile.\n"
+        "\n  In use by a broker: this report may already be out of date.\n"
     } else if directory.was_clean {
-        "\n  The broker was stopped cleanly: the next start reads no logs.\n"
+        "\n  Clean shutdown: the next startup needs no log recovery.\n"
     } else if directory.node_id.is_none() {
         "\n"
     } else {
-        "\n  The broker was not stopped cleanly: the next start reads what may not have been on the disk.\n"
+        "\n  Unclean shutdown: the next startup recovers the data that may not have been flushed.\n"
     });
     text
 }
 
-fn explain(finding: &Finding) -> String {
+fn format_finding(finding: &Finding) -> String {
     let heading = match finding.severity {
         Severity::Note => "Note",
         Severity::Problem => "Problem",
@@ -142,7 +142,7 @@ fn explain(finding: &Finding) -> String {
     }
     let _ = write!(text, "\n  {}.", capitalized(&finding.what));
     if let Some(start) = &finding.start {
-        let _ = write!(text, "\n  At the next start: {start}.");
+        let _ = write!(text, "\n  At the next startup: {start}.");
     }
     if let Some(repair) = &finding.repair {
         let option = if repair.loses_records() { "--remove-strays" } else { "--repair" };
@@ -152,17 +152,17 @@ fn explain(finding: &Finding) -> String {
     text
 }
 
-fn conclude(diagnosis: &Diagnosis) -> String {
+fn summarize(diagnosis: &Diagnosis) -> String {
     let problems = diagnosis.findings.iter().filter(|finding| finding.severity == Severity::Problem).count();
     let notes = diagnosis.findings.len() - problems;
     match (problems, notes) {
-        (0, 0) => "\nNothing is wrong.\n".to_owned(),
-        (0, notes) => format!("\nNothing is wrong; {} above.\n", counted(notes, "note")),
-        (problems, _) => format!("\n{} found.\n", counted(problems, "problem")),
+        (0, 0) => "\nNo problems found.\n".to_owned(),
+        (0, notes) => format!("\nNo problems found; {} above.\n", pluralize(notes, "note")),
+        (problems, _) => format!("\n{} found.\n", pluralize(problems, "problem")),
     }
 }
 
-fn counted(count: usize, what: &str) -> String {
+fn pluralize(count: usize, what: &str) -> String {
     format!("{count} {what}{}", if count == 1 { "" } else { "s" })
 }
 

@@ -1,4 +1,4 @@
-//! `ottla group`.
+//! `ottla group`: lists, describes, resets and deletes groups.
 
 mod describe;
 mod lag;
@@ -65,7 +65,7 @@ impl Groups {
     }
 
     async fn delete_offsets(&self, group: &str, topics: &[TopicPartitions]) -> anyhow::Result<ExitCode> {
-        // What the group has committed is known, also of topics that are gone.
+        // Use the committed offsets to find the partitions, because the topic may have been deleted.
         let committed = self.admin.list_group_offsets(group).await?;
         let mut partitions = Vec::new();
         for TopicPartitions { topic, partitions: indexes } in topics {
@@ -75,7 +75,7 @@ impl Groups {
                 partitions.extend(known.cloned());
                 anyhow::ensure!(
                     partitions.len() > before,
-                    "group {group} has committed no offset of {topic}"
+                    "group {group} has no committed offsets for {topic}"
                 );
             }
             let topic: Arc<str> = topic.as_str().into();
@@ -85,11 +85,11 @@ impl Groups {
         self.report(results, |partition| {
             let json =
                 json!({ "group": group, "topic": &*partition.topic, "partition": partition.partition });
-            (format!("group {group} has forgotten its offset of {partition}"), json)
+            (format!("deleted the offset of group {group} for {partition}"), json)
         })
     }
 
-    /// Prints what came of each thing: successes to standard output, errors to standard error.
+    /// Prints the result for each key: successes to standard output, and errors to standard error.
     fn report<K: std::fmt::Display>(
         &self,
         results: EachResult<K, ()>,

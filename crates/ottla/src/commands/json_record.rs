@@ -1,6 +1,7 @@
-//! A record as a JSON object: what `ottla consume --json` prints and `ottla produce --input json` reads.
+//! The JSON form of a record, which `ottla consume --json` prints and `ottla produce --input json` reads.
 //!
-//! Keys, values and header values are strings if they are UTF-8, else `{"base64": ".."}`; null is null.
+//! Keys, values and header values are strings if they are valid UTF-8, `null` if they are null, and otherwise
+//! `{"base64": ".."}`.
 
 use std::sync::Arc;
 
@@ -10,7 +11,7 @@ use serde_json::{Value, json};
 
 use super::base64;
 
-/// The object of a record that was read.
+/// Converts a consumed record to a JSON object.
 pub fn to_json(record: &ConsumerRecord) -> Value {
     let headers: Vec<Value> = record
         .headers
@@ -37,8 +38,10 @@ fn bytes_to_json(bytes: Option<&[u8]>) -> Value {
     }
 }
 
-/// The record for `topic` that the object in `line` describes. Topic, partition and offset of the object do not count: a copy
-/// is sent where the command says. A value that is a JSON object or number is sent as its text.
+/// Parses the JSON object in `line` as a record for `topic`.
+///
+/// The object's topic, partition and offset are ignored, because the command selects the destination. A value
+/// that is a JSON object or number is sent as its JSON text.
 pub fn from_json(line: &[u8], topic: &Arc<str>) -> anyhow::Result<Record> {
     let object: Value = serde_json::from_slice(line).context("not a JSON object")?;
     let Value::Object(fields) = object else { bail!("not a JSON object") };
@@ -47,7 +50,7 @@ pub fn from_json(line: &[u8], topic: &Arc<str>) -> anyhow::Result<Record> {
     record.value = bytes_from_json(fields.get("value")).context("value")?.map(Into::into);
     record.timestamp = match fields.get("timestamp") {
         None | Some(Value::Null) => None,
-        Some(time) => Some(Timestamp(time.as_i64().context("timestamp is not a whole number")?)),
+        Some(time) => Some(Timestamp(time.as_i64().context("timestamp is not an integer")?)),
     };
     if let Some(headers) = fields.get("headers").filter(|headers| !headers.is_null()) {
         for header in headers.as_array().context("headers is not a list")? {
@@ -81,7 +84,7 @@ mod tests {
     use ottla_protocol::types::{LeaderEpoch, Offset};
 
     #[test]
-    fn a_record_round_trips_through_json() {
+    fn record_round_trips_through_json() {
         let read = ConsumerRecord {
             topic: "a".into(),
             partition: 1,
@@ -117,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_record_is_refused() {
+    fn invalid_record_is_rejected() {
         for line in [
             "",
             "[]",

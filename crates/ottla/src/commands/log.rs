@@ -1,4 +1,4 @@
-//! `ottla log`.
+//! `ottla log`: dumps and verifies log files.
 
 use std::io::{self, BufWriter, Write};
 use std::ops::ControlFlow;
@@ -35,7 +35,7 @@ fn dump_all(options: &DumpOptions) -> anyhow::Result<ExitCode> {
     Ok(exit)
 }
 
-/// The files themselves, and those of the directories that a log has.
+/// Returns `paths`, with each directory replaced by the log files in it.
 fn files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
     let mut files = Vec::new();
     for path in paths {
@@ -52,7 +52,7 @@ fn files(paths: &[PathBuf]) -> anyhow::Result<Vec<PathBuf>> {
             }
         }
         if of_dir.is_empty() {
-            bail!("{} holds no files of a log: it should be the directory of one partition", path.display());
+            bail!("{} contains no log files: expected a partition directory", path.display());
         }
         of_dir.sort();
         files.append(&mut of_dir);
@@ -65,7 +65,7 @@ fn is_log_file(path: &Path) -> bool {
     name == LEADER_EPOCH_CHECKPOINT || name.ends_with(CHECKPOINT_SUFFIX) || FileName::parse(name).is_some()
 }
 
-/// Prints a file. Gives what is wrong with it.
+/// Prints a file, and returns the problems found in it.
 fn dump_file(path: &Path, options: &DumpOptions, out: &mut impl Write) -> anyhow::Result<Vec<String>> {
     let dump_options = dump::DumpOptions {
         records: options.records,

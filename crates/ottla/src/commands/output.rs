@@ -1,4 +1,4 @@
-//! What commands print: tables, JSON, messages.
+//! Output formatting for the commands: tables, JSON and sizes.
 
 use std::io::{self, ErrorKind, IsTerminal, Write};
 use std::process::ExitCode;
@@ -6,7 +6,7 @@ use std::process::ExitCode;
 use comfy_table::{CellAlignment, Table, presets};
 use serde_json::Value;
 
-/// Prints one JSON value, on several lines for people and on one for programs.
+/// Prints one JSON value: pretty-printed on a terminal, and otherwise on one line.
 pub fn print_json(value: &Value) -> io::Result<()> {
     let mut out = io::stdout().lock();
     if io::stdout().is_terminal() {
@@ -17,7 +17,7 @@ pub fn print_json(value: &Value) -> io::Result<()> {
     writeln!(out)
 }
 
-/// A table without lines, with this header.
+/// Creates a borderless table with this header.
 pub fn table(header: &[&str]) -> Table {
     let mut table = Table::new();
     table.load_style(presets::NOTHING);
@@ -28,7 +28,7 @@ pub fn table(header: &[&str]) -> Table {
     table
 }
 
-/// Aligns the columns of numbers.
+/// Right-aligns the given columns.
 pub fn align_right(table: &mut Table, columns: &[usize]) {
     for &column in columns {
         if let Some(column) = table.column_mut(column) {
@@ -37,7 +37,7 @@ pub fn align_right(table: &mut Table, columns: &[usize]) {
     }
 }
 
-/// Prints a table, without the spaces at the end of lines.
+/// Prints a table without trailing spaces.
 pub fn print_table(table: &Table) -> io::Result<()> {
     let mut out = io::stdout().lock();
     for line in table.lines() {
@@ -46,12 +46,13 @@ pub fn print_table(table: &Table) -> io::Result<()> {
     Ok(())
 }
 
-/// Prints what is laid out in lines already.
+/// Prints preformatted text.
 pub fn print(text: &impl std::fmt::Display) -> io::Result<()> {
     write!(io::stdout().lock(), "{text}")
 }
 
-/// Ends well if whoever read the output has had enough (`ottla consume t | head`).
+/// Treats a broken pipe as success, because it only means that the reader has exited (`ottla consume t |
+/// head`).
 pub fn or_broken_pipe(result: anyhow::Result<ExitCode>) -> anyhow::Result<ExitCode> {
     match result {
         Err(error) if is_broken_pipe(&error) => Ok(ExitCode::SUCCESS),
@@ -66,7 +67,7 @@ fn is_broken_pipe(error: &anyhow::Error) -> bool {
         .any(|error| error.kind() == ErrorKind::BrokenPipe)
 }
 
-/// A number of bytes for people.
+/// Formats a number of bytes with a decimal unit.
 pub fn bytes(count: u64) -> String {
     let mut value = count as f64;
     for unit in ["B", "kB", "MB", "GB"] {
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn bytes_are_written_with_a_fitting_unit() {
+    fn bytes_are_formatted_with_decimal_units() {
         let cases = [(0, "0 B"), (999, "999 B"), (1_500, "1.5 kB"), (2_000_000_000, "2.0 GB")];
         for (count, text) in cases {
             assert_eq!(bytes(count), text);
@@ -92,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn only_a_broken_pipe_ends_well() {
+    fn only_broken_pipe_counts_as_success() {
         let pipe = anyhow::Error::from(io::Error::from(ErrorKind::BrokenPipe)).context("cannot print");
         assert!(or_broken_pipe(Err(pipe)).is_ok());
         assert!(or_broken_pipe(Err(io::Error::from(ErrorKind::NotFound).into())).is_err());

@@ -1,7 +1,8 @@
 //! `ottla perf`: a load generator that is light enough for the broker to be the bottleneck.
 //!
-//! Requests are encoded before the clock starts and written as they are; responses are looked at for errors only. One thread
-//! drives all connections by hand-written futures: a round trip costs one send, one receive and a share of one epoll wait.
+//! Requests are encoded before the measurement starts, and responses are only checked for errors. One thread
+//! drives all connections with hand-written futures, so a round trip costs one send, one receive and a share
+//! of one epoll wait.
 
 mod fetch;
 mod frames;
@@ -58,21 +59,21 @@ async fn run_load(args: PerfArgs) -> anyhow::Result<ExitCode> {
     Ok(if report.errors == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })
 }
 
-/// What all kinds of load have in common.
+/// The state that all workloads share.
 struct Bench<'a> {
     client: &'a Client,
     meter: Rc<Meter>,
     quiet: bool,
-    /// The broker's process, if it runs on this machine and is watched.
+    /// Process id of a local broker to monitor.
     broker_pid: Option<u32>,
 }
 
 impl Bench<'_> {
-    /// From here on it counts.
+    /// Starts or restarts the measurement.
     fn start(&self) {
-        // A process that cannot be looked at is found out at the end, with an error.
+        // If the process cannot be read, `measure` reports the error at the end.
         if let Some(times) = self.broker_pid.and_then(|pid| ProcessTimes::of(pid).ok()) {
-            self.meter.note_broker(times);
+            self.meter.record_broker_times(times);
         }
         self.meter.start();
     }
@@ -84,7 +85,7 @@ async fn measure(client: &Client, args: &PerfArgs) -> anyhow::Result<Report> {
         match &args.command {
             PerfCommand::Produce(options) => produce(&bench, options).await,
             PerfCommand::Consume(options) => fetch::run(&bench, options).await,
-            PerfCommand::Groups(_) => bail!("groups are measured in a way of their own"),
+            PerfCommand::Groups(_) => bail!("`perf groups` has a separate runner"),
             PerfCommand::Ping(options) => repeat::run(&bench, &options.load, ping(&bench)?).await,
         }
     };
@@ -96,10 +97,10 @@ async fn measure(client: &Client, args: &PerfArgs) -> anyhow::Result<Report> {
     Ok(report)
 }
 
-/// What a connection of a constant load sends, over and over.
+/// A workload in which each connection repeats one request.
 struct Work {
     mode: &'static str,
-    /// For each connection: where it goes, and its frame.
+    /// The broker address and the request frame of each connection.
     frames: Vec<(Address, bytes::Bytes)>,
     response: repeat::ResponseKind,
     records_per_request: u64,
@@ -154,9 +155,9 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
             _ => {}
         }
     }
-    let topic = client.topic(&options.topic).await.context("give --create to create it")?;
+    let topic = client.topic(&options.topic).await.context("use --create to create it")?;
     let topic = wait_for_leaders(client, &topic).await?;
-    // A leader that was only just appointed may not know it yet. This asks until it does.
+    // A newly elected leader may not have applied its leadership yet. `list_offsets` retries until it has.
     let ends: Vec<_> = topic
         .partitions
         .iter()
@@ -168,12 +169,12 @@ async fn topic(client: &Client, options: &PerfProduceOptions) -> anyhow::Result<
     Ok(topic)
 }
 
-/// A topic that was just created gets its leaders a moment later.
+/// Waits until every partition has a leader, which takes a moment after a topic is created.
 async fn wait_for_leaders(client: &Client, topic: &Topic) -> anyhow::Result<Arc<Topic>> {
     let mut wait = std::time::Duration::from_millis(10);
     for _ in 0..10 {
         let cluster = client.refresh(&[&topic.name], ottla_client::AutoCreate::Forbidden).await?;
-        let topic = cluster.topics.get(&*topic.name).context("the topic is gone")?;
+        let topic = cluster.topics.get(&*topic.name).context("the topic was deleted")?;
         if topic.partitions.iter().all(|partition| partition.leader.is_some()) {
             return Ok(Arc::clone(topic));
         }

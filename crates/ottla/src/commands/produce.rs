@@ -1,4 +1,4 @@
-//! `ottla produce`.
+//! `ottla produce`: sends input from files or standard input as records.
 
 mod input;
 
@@ -21,11 +21,11 @@ use self::input::{Parser, Splitter};
 use super::output;
 use crate::cli::ProduceOptions;
 
-/// Size of the pieces in which input is read.
+/// Size in bytes of the chunks in which input is read.
 const READ_SIZE: usize = 256 << 10;
-/// Pieces that may be read ahead.
+/// Maximum number of chunks that are read ahead.
 const READ_AHEAD: usize = 4;
-/// Records between two looks at what came of earlier ones.
+/// Number of records between two checks of the delivery results.
 const CHECK_INTERVAL: u64 = 1_024;
 
 /// Runs `ottla produce`.
@@ -45,17 +45,17 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
         .request_size_max(options.request_size_max)
         .start();
     let progress = progress_bar(options);
-    let mut sending =
-        Sending { producer: &producer, deliveries: VecDeque::new(), sent: 0, delivered: 0, bytes: 0 };
+    let mut sender =
+        RecordSender { producer: &producer, deliveries: VecDeque::new(), sent: 0, delivered: 0, bytes: 0 };
     let started = Instant::now();
-    let result = sending.send_all(options, &progress).await;
+    let result = sender.send_all(options, &progress).await;
     producer.close().await;
-    // Errors of reading come with those records delivered that were read before.
-    let result = result.and(sending.check(true));
+    // Even after an input error, the records that were read before it are delivered and counted.
+    let result = result.and(sender.check(true));
     progress.finish_and_clear();
-    let (delivered, bytes, seconds) = (sending.delivered, sending.bytes, started.elapsed().as_secs_f64());
+    let (delivered, bytes, seconds) = (sender.delivered, sender.bytes, started.elapsed().as_secs_f64());
     if let Err(error) = result {
-        return Err(error.context(format!("{delivered} of {} records are delivered", sending.sent)));
+        return Err(error.context(format!("{delivered} of {} records were delivered", sender.sent)));
     }
     if options.output.json {
         let topic = &options.topic;
@@ -69,39 +69,39 @@ async fn produce(client: &Client, options: &ProduceOptions) -> anyhow::Result<Ex
     Ok(ExitCode::SUCCESS)
 }
 
-/// Records on their way.
-struct Sending<'a> {
+/// The in-flight records and the totals of a run.
+struct RecordSender<'a> {
     producer: &'a Producer,
     deliveries: VecDeque<Delivery>,
     sent: u64,
     delivered: u64,
-    /// Of keys and values.
+    /// Total size of the keys and values.
     bytes: u64,
 }
 
-impl Sending<'_> {
+impl RecordSender<'_> {
     async fn send_all(&mut self, options: &ProduceOptions, progress: &ProgressBar) -> anyhow::Result<()> {
-        let (pieces, mut read) = mpsc::channel(READ_AHEAD);
+        let (chunks, mut read) = mpsc::channel(READ_AHEAD);
         let files = options.file.clone();
-        // Reading may block, for ever if nobody types anything. The runtime does not wait for it at the end.
-        let _reader = tokio::task::spawn_blocking(move || read_all(files, &pieces));
+        // Reading a terminal can block indefinitely, so the runtime does not wait for this task at shutdown.
+        let _reader = tokio::task::spawn_blocking(move || read_all(files, &chunks));
         let parser = Parser::of(options);
         let mut splitter = Splitter::new(options);
         let interrupted = tokio::signal::ctrl_c();
         tokio::pin!(interrupted);
         loop {
-            let piece = tokio::select! {
-                piece = read.recv() => piece.transpose()?,
-                // What was read of the next record is none.
+            let chunk = tokio::select! {
+                chunk = read.recv() => chunk.transpose()?,
+                // A partially read record is discarded.
                 _ = &mut interrupted => None,
             };
-            let Some(piece) = piece else { return Ok(()) };
-            progress.inc(piece.len() as u64);
-            splitter.add(&piece);
+            let Some(chunk) = chunk else { return Ok(()) };
+            progress.inc(chunk.len() as u64);
+            splitter.add(&chunk);
             while let Some(text) = splitter.next_record() {
                 self.send(&parser, text).await?;
             }
-            let is_end = piece.is_empty();
+            let is_end = chunk.is_empty();
             if is_end && let Some(text) = splitter.finish() {
                 self.send(&parser, text).await?;
             }
@@ -123,7 +123,8 @@ impl Sending<'_> {
         Ok(())
     }
 
-    /// Looks at what came of the oldest records, or of all once the producer is closed.
+    /// Collects the delivery results that are available, oldest first. Once the producer is closed, a missing
+    /// result is an error.
     fn check(&mut self, is_closed: bool) -> anyhow::Result<()> {
         while let Some(delivery) = self.deliveries.front_mut() {
             match delivery.try_result() {
@@ -134,7 +135,7 @@ impl Sending<'_> {
                     return Err(anyhow::Error::from(error).context(format!("record {number}")));
                 }
                 None if is_closed => {
-                    return Err(anyhow!("record {} is neither delivered nor refused", self.delivered + 1));
+                    return Err(anyhow!("record {} has no delivery result", self.delivered + 1));
                 }
                 None => return Ok(()),
             }
@@ -149,38 +150,39 @@ fn size(record: &Record) -> u64 {
     length(&record.key) + length(&record.value)
 }
 
-/// Reads files one after the other, or standard input, until the end or until nobody listens. An empty piece follows the last one of
-/// each.
-fn read_all(files: Vec<PathBuf>, pieces: &mpsc::Sender<anyhow::Result<Vec<u8>>>) {
+/// Reads `files` in order, or standard input, until the end or until the receiver is dropped. An empty chunk
+/// marks the end of each source.
+fn read_all(files: Vec<PathBuf>, chunks: &mpsc::Sender<anyhow::Result<Vec<u8>>>) {
     let result = if files.is_empty() {
-        read_pieces(&mut io::stdin().lock(), pieces).context("cannot read standard input")
+        read_chunks(&mut io::stdin().lock(), chunks).context("cannot read standard input")
     } else {
         files.into_iter().try_for_each(|path| {
-            let read = File::open(&path).and_then(|mut file| read_pieces(&mut file, pieces));
+            let read = File::open(&path).and_then(|mut file| read_chunks(&mut file, chunks));
             read.with_context(|| format!("cannot read {}", path.display()))
         })
     };
     if let Err(error) = result {
-        let _ = pieces.blocking_send(Err(error));
+        let _ = chunks.blocking_send(Err(error));
     }
 }
 
-fn read_pieces(source: &mut impl Read, pieces: &mpsc::Sender<anyhow::Result<Vec<u8>>>) -> io::Result<()> {
+fn read_chunks(source: &mut impl Read, chunks: &mpsc::Sender<anyhow::Result<Vec<u8>>>) -> io::Result<()> {
     loop {
-        let mut piece = vec![0; READ_SIZE];
-        let size = match source.read(&mut piece) {
+        let mut chunk = vec![0; READ_SIZE];
+        let size = match source.read(&mut chunk) {
             Ok(size) => size,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => continue,
             Err(error) => return Err(error),
         };
-        piece.truncate(size);
-        if pieces.blocking_send(Ok(piece)).is_err() || size == 0 {
+        chunk.truncate(size);
+        if chunks.blocking_send(Ok(chunk)).is_err() || size == 0 {
             return Ok(());
         }
     }
 }
 
-/// A bar that shows how much was read, if a person watches and does not type the input.
+/// Returns a progress bar. It is hidden unless standard error is a terminal and the input is not typed
+/// interactively.
 fn progress_bar(options: &ProduceOptions) -> ProgressBar {
     let types_input = options.file.is_empty() && io::stdin().is_terminal();
     if options.quiet || types_input || !io::stderr().is_terminal() {
@@ -203,7 +205,7 @@ fn progress_bar(options: &ProduceOptions) -> ProgressBar {
     bar
 }
 
-/// For [`input`]: the topic as records carry it.
+/// Returns the topic name in the form that [`Record`] stores.
 fn topic_of(options: &ProduceOptions) -> Arc<str> {
     options.topic.as_str().into()
 }

@@ -1,4 +1,4 @@
-//! `ottla storage`: what `kafka-storage` does.
+//! `ottla storage`: the equivalent of `kafka-storage`.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -25,7 +25,7 @@ use crate::cli::{
 };
 use crate::serve;
 
-/// Release whose features a new cluster begins with.
+/// The release that determines the default feature levels of a new cluster.
 const RELEASE_DEFAULT: &str = "4.3";
 
 /// Runs `ottla storage`.
@@ -50,7 +50,7 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         credential_of_argument(argument, &salt, base64::decode).context("--add-scram")
     };
     let scram_credentials = options.add_scram.iter().map(credential).collect::<anyhow::Result<_>>()?;
-    let first = FirstControllers {
+    let quorum_options = QuorumOptions {
         standalone: options.standalone,
         joins_others: options.no_initial_controllers,
         controllers: options.initial_controllers,
@@ -62,7 +62,7 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         set: options.set,
         ..Default::default()
     })?;
-    let quorum = first.quorum(&config)?;
+    let quorum = quorum_options.quorum(&config)?;
     let options = format::FormatOptions {
         cluster_id: Some(cluster_id.to_string()),
         node_id: config.node.id,
@@ -82,18 +82,18 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
     Ok(ExitCode::SUCCESS)
 }
 
-/// Who the first voters of a quorum that can grow are.
-struct FirstControllers {
+/// The options that select the initial voters of a dynamic quorum.
+struct QuorumOptions {
     standalone: bool,
     joins_others: bool,
     controllers: Vec<InitialController>,
 }
 
-impl FirstControllers {
+impl QuorumOptions {
     fn quorum(self, config: &BrokerConfig) -> anyhow::Result<InitialQuorum> {
-        let is_said = self.standalone || self.joins_others || !self.controllers.is_empty();
+        let is_specified = self.standalone || self.joins_others || !self.controllers.is_empty();
         if !config.quorum.voters.is_empty() {
-            if is_said {
+            if is_specified {
                 bail!(
                     "--standalone, --initial-controllers and --no-initial-controllers are for nodes without controller.quorum.voters"
                 );
@@ -101,7 +101,7 @@ impl FirstControllers {
             return Ok(InitialQuorum::Static);
         }
         if !config.node.roles.controller && (self.standalone || !self.controllers.is_empty()) {
-            bail!("process.roles has no controller: only one can be among the first");
+            bail!("an initial controller must have the controller role in process.roles");
         }
         if self.standalone {
             return Ok(InitialQuorum::Standalone(own_endpoint(config)?));
@@ -123,13 +123,13 @@ impl FirstControllers {
             return Ok(InitialQuorum::Static);
         }
         bail!(
-            "controller.quorum.voters is not set for this controller: say --standalone, --initial-controllers or \
+            "controller.quorum.voters is not set for this controller: use --standalone, --initial-controllers or \
              --no-initial-controllers"
         );
     }
 }
 
-/// Where others reach this node's controller listener.
+/// Returns the endpoint of this node's controller listener.
 fn own_endpoint(config: &BrokerConfig) -> anyhow::Result<VoterEndpoint> {
     let node = &config.node;
     let is_controllers = |name: &str| node.controller_listener_names.iter().any(|known| known == name);

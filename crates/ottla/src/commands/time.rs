@@ -8,7 +8,8 @@ pub fn format_rfc3339(millis: i64) -> String {
     format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{:03}Z", of_day % 1_000)
 }
 
-/// Milliseconds of a date, or of a date and time with an optional fraction and an optional offset (`Z` if left out).
+/// Milliseconds of a date, or of a date and time with an optional fraction and an optional offset (`Z` if
+/// left out).
 pub fn parse_rfc3339(text: &str) -> Option<i64> {
     let (date, time) = match text.split_once(['T', 't', ' ']) {
         Some((date, time)) => (date, Some(time)),
@@ -79,7 +80,8 @@ fn days_in(year: i64, month: i64) -> i64 {
     }
 }
 
-/// Days from the epoch to a date of the Gregorian calendar. Years are counted from March, so that the leap day is last.
+/// Days from the epoch to a date of the Gregorian calendar. Years are counted from March, so that the leap
+/// day is last.
 fn days_of(year: i64, month: i64, day: i64) -> i64 {
     let year = if month <= 2 { year - 1 } else { year };
     let (era, of_era) = (year.div_euclid(400), year.rem_euclid(400));

@@ -1,4 +1,4 @@
-//! `ottla topic`.
+//! `ottla topic`: creates, lists, describes, alters and deletes topics.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -20,7 +20,7 @@ use crate::cli::{KeyValue, TopicArgs, TopicCommand};
 pub async fn run(args: TopicArgs) -> anyhow::Result<ExitCode> {
     let client = super::connect(&args.cluster, super::BRIEF_WAIT).await?;
     let topics = Topics { admin: client.admin(), is_json: args.output.json };
-    // The client is not closed: that would wait for answers that were given up.
+    // The client is not closed, because that would wait for the responses to requests that timed out.
     or_broken_pipe(topics.run(args.command).await).map_err(super::explain_timeout)
 }
 
@@ -166,18 +166,18 @@ impl Topics {
         Ok(exit)
     }
 
-    /// First offset and end of each partition; `None` where it could not be asked.
+    /// Returns the earliest and latest offset of each partition, or `None` if they are unavailable.
     async fn offsets(&self, topic: &Topic) -> Vec<(Option<i64>, Option<i64>)> {
-        let ask = |spec| {
+        let queries = |spec| {
             let led = topic.partitions.iter().filter(|partition| partition.leader.is_some());
             led.map(|p| (TopicPartition::new(Arc::clone(&topic.name), p.index), spec)).collect::<Vec<_>>()
         };
         let isolation_level = IsolationLevel::ReadUncommitted;
-        let earliest = self.admin.list_offsets(&ask(OffsetSpec::Earliest), isolation_level).await;
-        let latest = self.admin.list_offsets(&ask(OffsetSpec::Latest), isolation_level).await;
-        let find = |answers: &EachResult<TopicPartition, ottla_client::ListedOffset>, index: i32| {
-            let (_, answer) = answers.iter().find(|(partition, _)| partition.partition == index)?;
-            answer.as_ref().ok()?.offset.map(|offset| offset.0)
+        let earliest = self.admin.list_offsets(&queries(OffsetSpec::Earliest), isolation_level).await;
+        let latest = self.admin.list_offsets(&queries(OffsetSpec::Latest), isolation_level).await;
+        let find = |results: &EachResult<TopicPartition, ottla_client::ListedOffset>, index: i32| {
+            let (_, result) = results.iter().find(|(partition, _)| partition.partition == index)?;
+            result.as_ref().ok()?.offset.map(|offset| offset.0)
         };
         topic.partitions.iter().map(|p| (find(&earliest, p.index), find(&latest, p.index))).collect()
     }
@@ -193,7 +193,7 @@ impl Topics {
             set.into_iter().map(|config| ConfigChange::set(config.key, config.value)).collect();
         changes.extend(delete.into_iter().map(ConfigChange::delete));
         if changes.is_empty() && partitions.is_none() {
-            bail!("nothing to change: give --partitions, --set KEY=VALUE or --delete KEY");
+            bail!("nothing to change: use --partitions, --set KEY=VALUE or --delete KEY");
         }
         if !changes.is_empty() {
             self.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &changes).await?;
@@ -219,11 +219,12 @@ impl Topics {
         })
     }
 
-    /// Prints what came of each topic: successes to standard output, errors but `forgiven` ones to standard error.
+    /// Prints the result for each topic: successes to standard output, and errors other than `ignored` to
+    /// standard error.
     fn report<V>(
         &self,
         results: EachResult<String, V>,
-        forgiven: Option<ErrorCode>,
+        ignored: Option<ErrorCode>,
         describe: impl Fn(&str, V) -> (String, Value),
     ) -> anyhow::Result<ExitCode> {
         let mut exit = ExitCode::SUCCESS;
@@ -238,7 +239,7 @@ impl Topics {
                         writeln!(std::io::stdout(), "{text}")?;
                     }
                 }
-                Err(error) if error.code().is_some() && error.code() == forgiven => {
+                Err(error) if error.code().is_some() && error.code() == ignored => {
                     list.push(json!({ "topic": name, "unchanged": true }));
                 }
                 Err(error) => {
@@ -267,9 +268,9 @@ fn ids(brokers: &[BrokerId]) -> String {
     brokers.iter().map(ToString::to_string).collect::<Vec<_>>().join(",")
 }
 
-/// `1 partition`, `2 partitions`.
-fn count(count: i32, what: &str) -> String {
-    if count == 1 { format!("1 {what}") } else { format!("{count} {what}s") }
+/// Formats a count with its noun: `1 partition`, `2 partitions`.
+fn count(count: i32, noun: &str) -> String {
+    if count == 1 { format!("1 {noun}") } else { format!("{count} {noun}s") }
 }
 
 fn describe_json(topic: &Topic, configs: &[ConfigEntry], offsets: &[(Option<i64>, Option<i64>)]) -> Value {

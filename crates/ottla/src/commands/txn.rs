@@ -1,4 +1,4 @@
-//! `ottla txn`.
+//! `ottla txn`: lists and describes transactions, and finds and aborts hanging ones.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -122,7 +122,7 @@ impl Transactions {
         }
         if found.is_empty() {
             let count = partitions.len();
-            writeln!(std::io::stdout(), "no transaction hangs on {count} partitions")?;
+            writeln!(std::io::stdout(), "no hanging transactions on {count} partitions")?;
             return Ok(ExitCode::SUCCESS);
         }
         let mut table = table(&[
@@ -150,7 +150,8 @@ impl Transactions {
         Ok(ExitCode::SUCCESS)
     }
 
-    /// The partitions with a leader of these topics, or of all; or the one that was asked for.
+    /// Returns the partitions of `topics` (of all topics if empty) that have a leader, optionally restricted
+    /// to one index.
     async fn partitions(
         &self,
         topics: &[String],
@@ -235,7 +236,7 @@ fn describe_text(transaction: &TransactionDescription) -> std::io::Result<()> {
     writeln!(out, "  producer     {} epoch {}", transaction.producer_id, transaction.producer_epoch)?;
     writeln!(out, "  coordinator  {}", transaction.coordinator)?;
     writeln!(out, "  timeout      {:?}", transaction.timeout)?;
-    writeln!(out, "  begun        {started}")?;
+    writeln!(out, "  started      {started}")?;
     for partition in &transaction.partitions {
         writeln!(out, "  partition    {partition}")?;
     }

@@ -1,4 +1,4 @@
-//! Which connections are taken: the broker's count of them, shared by the listeners, the shards and the control plane.
+//! Admission control: enforces `max.connections` and the per-IP limits on accepted connections.
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -11,20 +11,20 @@ use tokio::sync::Notify;
 
 use super::descriptors::{Descriptor, Descriptors};
 
-/// The count, and whoever waits for a slot.
+/// The broker-wide connection quota, shared by the listeners, the shards and the control plane.
 pub(super) struct Admission {
     quota: Mutex<ConnectionQuota>,
     slot_is_free: Notify,
     descriptors: Descriptors,
-    names: Mutex<Names>,
+    names: Mutex<HostNames>,
     lookup: Box<Lookup>,
 }
 
 type Lookup = dyn Fn(&str) -> Option<IpAddr> + Send + Sync;
 
-/// The host names in `max.connections.per.ip.overrides`.
+/// Resolution state of the host names in `max.connections.per.ip.overrides`.
 #[derive(Default)]
-struct Names {
+struct HostNames {
     /// Results of the latest lookups.
     resolved: BTreeMap<String, IpAddr>,
     /// The configuration whose names are to be resolved next.
@@ -32,7 +32,7 @@ struct Names {
     is_resolving: bool,
 }
 
-/// A connection that is counted in. Counted out when it is dropped.
+/// An admitted connection's slot in the quota. Dropping it releases the slot.
 pub(super) struct Admitted {
     admission: Arc<Admission>,
     pub listener: Arc<str>,
@@ -41,7 +41,8 @@ pub(super) struct Admitted {
 }
 
 impl Admission {
-    /// Blocks while host names are resolved, so that the limits hold from the first connection on.
+    /// Creates the quota. Blocks while host names are resolved, so that the limits apply from the first
+    /// connection on.
     pub(super) fn new(config: &BrokerConfig, layers: &ConfigLayers, descriptors: Descriptors) -> Arc<Self> {
         let lookup = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
         Self::with_lookup(config, layers, descriptors, Box::new(lookup))
@@ -54,7 +55,7 @@ impl Admission {
         lookup: Box<Lookup>,
     ) -> Arc<Self> {
         let (limits, resolved) = resolve_limits(config, layers, &lookup);
-        let (quota, names) = (ConnectionQuota::new(limits), Names { resolved, ..Names::default() });
+        let (quota, names) = (ConnectionQuota::new(limits), HostNames { resolved, ..HostNames::default() });
         Arc::new(Self {
             quota: Mutex::new(quota),
             slot_is_free: Notify::new(),
@@ -73,7 +74,8 @@ impl Admission {
             has_names.set(true);
             names.resolved.get(host).copied()
         }));
-        // A lookup in progress must learn that its configuration is outdated, even if this one has no names.
+        // A lookup in progress must detect that its configuration is outdated, even if the new one has no
+        // host names.
         if has_names.get() || names.is_resolving {
             names.pending = Some((config.clone(), layers.clone()));
         }
@@ -106,17 +108,17 @@ impl Admission {
         self.slot_is_free.notify_waiters();
     }
 
-    fn names(&self) -> MutexGuard<'_, Names> {
+    fn names(&self) -> MutexGuard<'_, HostNames> {
         self.names.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Counts a connection in. Waits for a slot while the broker or the listener has none; `None` if there are too many from this
-    /// address.
+    /// Admits a connection. Waits while the broker or the listener is at its limit, and returns `None` if
+    /// `ip` is at its limit.
     pub(super) async fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Admitted> {
         let descriptor = self.descriptors.acquire(listener).await;
         loop {
             let mut freed = std::pin::pin!(self.slot_is_free.notified());
-            // From here on a slot that is given back is not missed.
+            // Register before the check, so that a slot released in between is not missed.
             freed.as_mut().enable();
             match self.quota().admit(listener, ip) {
                 Ok(()) => {
@@ -124,8 +126,8 @@ impl Admission {
                     return Some(Admitted { admission, listener, ip, descriptor });
                 }
                 Err(ConnectionRefusal::NoSlot) => {}
-                Err(refusal @ ConnectionRefusal::TooManyFromIp { .. }) => {
-                    tracing::info!(%refusal, "connection refused");
+                Err(rejection @ ConnectionRefusal::TooManyFromIp { .. }) => {
+                    tracing::info!(%rejection, "connection rejected");
                     return None;
                 }
             }
@@ -134,19 +136,20 @@ impl Admission {
     }
 
     fn quota(&self) -> MutexGuard<'_, ConnectionQuota> {
-        // The counting does not panic, and if it did the process would end.
+        // `ConnectionQuota` does not panic, and a panic would end the process anyway.
         self.quota.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Admitted {
-    /// Whether there are more connections than `max.connections`.
-    pub(super) fn is_too_many(&self) -> bool {
+    /// Returns `true` if the broker has more connections than `max.connections`.
+    pub(super) fn is_broker_over_limit(&self) -> bool {
         self.admission.quota().is_exceeded("")
     }
 
-    /// Whether brokers have taken slots of this listener's clients, of whom one must leave.
-    pub(super) fn has_displaced(&self, listener: &str) -> bool {
+    /// Returns `true` if inter-broker connections have taken slots of `listener`, so that one of its
+    /// connections must be closed.
+    pub(super) fn is_listener_over_limit(&self, listener: &str) -> bool {
         self.admission.quota().is_exceeded(listener)
     }
 }
@@ -158,7 +161,7 @@ impl Drop for Admitted {
     }
 }
 
-/// The limits, and the addresses of the host names in them. Blocks.
+/// Returns the limits and the addresses of the host names in them. Blocks on name lookups.
 fn resolve_limits(
     config: &BrokerConfig,
     layers: &ConfigLayers,
@@ -208,11 +211,11 @@ mod tests {
     }
 
     #[test]
-    fn whoever_finds_no_slot_waits_for_one() {
+    fn connection_over_broker_limit_waits_for_slot() {
         let admission = admission(&[("max.connections", "1")]);
         let (listener, ip) = (Arc::from("PLAINTEXT"), IpAddr::from([127, 0, 0, 1]));
         let mut first = std::pin::pin!(admission.admit(&listener, ip));
-        let Poll::Ready(Some(admitted)) = poll(first.as_mut()) else { panic!("the first comes in") };
+        let Poll::Ready(Some(admitted)) = poll(first.as_mut()) else { panic!("the first was not admitted") };
         let mut second = std::pin::pin!(admission.admit(&listener, ip));
         assert!(poll(second.as_mut()).is_pending());
         drop(admitted);
@@ -220,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn configuration_change_does_not_wait_for_a_name_lookup() {
+    fn config_change_does_not_wait_for_name_lookup() {
         let ip = IpAddr::from([10, 0, 0, 1]);
         let (finish_lookup, finished) = std::sync::mpsc::channel();
         let finished = Mutex::new(finished);
@@ -246,11 +249,11 @@ mod tests {
     }
 
     #[test]
-    fn too_many_from_one_address_are_turned_away_at_once() {
+    fn connection_over_per_ip_limit_is_rejected_immediately() {
         let admission = admission(&[("max.connections.per.ip", "1")]);
         let (listener, ip) = (Arc::from("PLAINTEXT"), IpAddr::from([127, 0, 0, 1]));
         let mut first = std::pin::pin!(admission.admit(&listener, ip));
-        let Poll::Ready(Some(_admitted)) = poll(first.as_mut()) else { panic!("the first comes in") };
+        let Poll::Ready(Some(_admitted)) = poll(first.as_mut()) else { panic!("the first was not admitted") };
         let mut second = std::pin::pin!(admission.admit(&listener, ip));
         assert!(matches!(poll(second.as_mut()), Poll::Ready(None)));
         let mut other = std::pin::pin!(admission.admit(&listener, IpAddr::from([127, 0, 0, 2])));

@@ -1,6 +1,6 @@
 //! The broker's listeners, which follow the dynamic config `listeners` (docs/decisions/0035).
 //!
-//! Controller listeners are not among them: those never change while the node runs.
+//! Controller listeners are not managed here, because they never change while the node runs.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -73,7 +73,7 @@ impl BrokerListeners {
         self.is_ready.send_replace(true);
     }
 
-    /// Closes all listening sockets for good. Established connections remain.
+    /// Closes all listening sockets permanently. Established connections stay open.
     pub(super) fn stop(&mut self) {
         self.is_stopped = true;
         self.tasks.abort_all();
@@ -85,23 +85,23 @@ impl BrokerListeners {
             return;
         }
         while self.tasks.try_join_next().is_some() {}
-        let mut wanted = config.node.listeners.clone();
-        wanted.retain(|listener| !config.node.controller_listener_names.contains(&listener.name));
+        let mut desired = config.node.listeners.clone();
+        desired.retain(|listener| !config.node.controller_listener_names.contains(&listener.name));
         // A change that was sent directly to a controller has not been validated by this broker.
         for listener in &self.advertised {
             let is_secured = |it: &Listener| {
                 it.name == listener.name && it.security_protocol != SecurityProtocol::PLAINTEXT
             };
-            if !wanted.contains(listener) && !wanted.iter().any(is_secured) {
+            if !desired.contains(listener) && !desired.iter().any(is_secured) {
                 tracing::error!(
                     listener = listener.name,
                     "an advertised listener cannot be changed; it stays open"
                 );
-                wanted.retain(|it| it.name != listener.name);
-                wanted.push(listener.clone());
+                desired.retain(|it| it.name != listener.name);
+                desired.push(listener.clone());
             }
         }
-        for listener in wanted.extract_if(.., |it| it.security_protocol != SecurityProtocol::PLAINTEXT) {
+        for listener in desired.extract_if(.., |it| it.security_protocol != SecurityProtocol::PLAINTEXT) {
             let protocol = listener.security_protocol.name();
             tracing::error!(
                 listener = listener.name,
@@ -109,7 +109,7 @@ impl BrokerListeners {
                 "unsupported protocol: the listener is closed"
             );
         }
-        for (listener, task) in self.running.extract_if(.., |(listener, _)| !wanted.contains(listener)) {
+        for (listener, task) in self.running.extract_if(.., |(listener, _)| !desired.contains(listener)) {
             tracing::info!(listener = listener.name, port = listener.port, "closing listener");
             task.abort();
             for shard in &self.to_shards {
@@ -117,8 +117,8 @@ impl BrokerListeners {
                 let _ = shard.send(ShardMessage::ListenerClosed(listener.name.clone()));
             }
         }
-        wanted.retain(|listener| self.running.iter().all(|(running, _)| running != listener));
-        for listener in wanted {
+        desired.retain(|listener| self.running.iter().all(|(running, _)| running != listener));
+        for listener in desired {
             self.open(listener, Vec::new());
         }
     }

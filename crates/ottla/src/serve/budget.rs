@@ -1,11 +1,15 @@
-//! The memory that the connections of all shards may hold together: frames that have not arrived whole, requests that wait, and
-//! responses that have not left (docs/decisions/0025).
+//! The broker-wide memory budget of connections. It covers partially received frames, requests in flight and
+//! unsent responses (docs/decisions/0025).
 //!
-//! Half of the budget is anybody's. When that is taken memory is short, and three rules keep the others going:
+//! The first half of the budget is available to any connection. Once it is used up, the budget is under
+//! pressure and three rules guarantee progress:
 //!
-//! * The second half is divided evenly. A request that fits into its connection's share waits for nobody.
-//! * Larger requests stand in [`Line`], and are read one at a time, beyond the budget if need be.
-//! * Whoever holds more than a share, or the turn, has to move: [`Claim::is_overdue`].
+//! * The second half is divided evenly into shares. A request that fits into its connection's share never
+//!   waits.
+//! * Larger requests wait in a queue (see [`QueueKind`]) for that queue's single permit. The permit holder
+//!   may read its request even if that exceeds the budget.
+//! * A connection that holds more than its share, or a permit, is closed unless it makes progress
+//!   ([`Allocation::is_stalled`]).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::AtomicU64;
@@ -14,54 +18,57 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 use std::time::Duration;
 
-/// Bytes that a connection may hold whatever the others do.
+/// Minimum share in bytes. A connection can always hold this much, regardless of the other connections.
 const SHARE_MIN: u64 = 8 * 1024;
-/// How long a client may take to move half of what its connection holds, while others wait for the memory.
-const CLIENT_PATIENCE: Duration = Duration::from_secs(3);
-/// The same whoever is to blame. Clients have given up by then (`request.timeout.ms`).
-const PATIENCE: Duration = Duration::from_secs(30);
+/// Time within which a client must transfer half of its connection's memory while other requests wait for
+/// memory.
+const CLIENT_STALL_TIMEOUT: Duration = Duration::from_secs(3);
+/// The same limit, counting the time spent waiting for the broker too. By then clients have timed out
+/// (`request.timeout.ms`).
+const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The connection memory of a broker. All sizes are in bytes.
+/// The connection memory budget of a broker. All sizes are in bytes.
 ///
-/// The shards share it, because one request of each [`Line`] may exceed it. The queues are locked only while memory
-/// is short.
-pub(super) struct Budget {
+/// All shards share one budget, because one request per [`QueueKind`] may exceed it. The queues are locked
+/// only under pressure.
+pub(super) struct MemoryBudget {
     max: u64,
     held: AtomicU64,
     /// The part of `held` that was granted as shares. At most half of `max`, except for concurrent grants.
     shared: AtomicU64,
     connections: AtomicU64,
-    /// By [`Line`].
+    /// Indexed by [`QueueKind`].
     queues: [Mutex<Queue>; 2],
 }
 
-/// Where a request waits for memory. A Produce keeps its turn until followers have fetched, so they must not stand behind it.
+/// The queue in which a request waits for memory. A Produce request keeps its permit until the followers have
+/// fetched its records, so their requests must not wait in the same queue.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum Line {
+pub(super) enum QueueKind {
     Produce,
     Others,
 }
 
-const LINES: [Line; 2] = [Line::Produce, Line::Others];
+const QUEUE_KINDS: [QueueKind; 2] = [QueueKind::Produce, QueueKind::Others];
 
-/// Whom a connection waits for.
+/// The party that keeps a connection from releasing its memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Awaited {
-    /// To send the rest of a request, or to take a response.
+pub(super) enum WaitingFor {
+    /// The client has to send the rest of a request, or read a response.
     Client,
-    /// For memory, or for a response.
+    /// The broker has to grant memory, or complete a request.
     Broker,
 }
 
-/// A fair queue: requests take turns in the order in which they would end if all were read side by side. So small ones pass large
-/// ones, but not for ever.
+/// A fair queue: requests get the permit in the order in which they would finish if all were read
+/// concurrently. Small requests overtake large ones, but cannot starve them.
 #[derive(Default)]
 struct Queue {
-    /// Bytes that each would have got by now.
+    /// Bytes that each request would have received so far under concurrent reading.
     virtual_time: u64,
     arrivals: u64,
-    turn: Option<Ticket>,
-    /// Invariant: empty if it is nobody's turn.
+    permit_holder: Option<Ticket>,
+    /// Invariant: empty if `permit_holder` is `None`.
     waiting: BTreeMap<Ticket, Waker>,
 }
 
@@ -72,21 +79,22 @@ struct Ticket {
     size: u64,
 }
 
-impl Budget {
+impl MemoryBudget {
     pub(super) fn new(max: u64) -> Arc<Self> {
         let [held, shared, connections] = Default::default();
         Arc::new(Self { max, held, shared, connections, queues: Default::default() })
     }
 
-    /// Whether connections have to ask before they take more.
-    pub(super) fn is_short(&self) -> bool {
+    /// Returns `true` if more than half of the budget is in use. Connections then need a share or a permit to
+    /// read.
+    pub(super) fn is_under_pressure(&self) -> bool {
         self.held.load(Relaxed) > self.max / 2
     }
 
-    /// Has all who stand in line ask again: shares grow when others leave.
+    /// Wakes all queued connections to retry, because shares grow when other connections close.
     pub(super) fn wake_all(&self) {
-        for line in LINES {
-            self.queue(line).waiting.values().for_each(Waker::wake_by_ref);
+        for kind in QUEUE_KINDS {
+            self.queue(kind).waiting.values().for_each(Waker::wake_by_ref);
         }
     }
 
@@ -94,132 +102,144 @@ impl Budget {
         (self.max / 2 / self.connections.load(Relaxed).max(1)).max(SHARE_MIN)
     }
 
-    fn is_waited_for(&self) -> bool {
-        LINES.into_iter().any(|line| !self.queue(line).waiting.is_empty())
+    fn has_waiters(&self) -> bool {
+        QUEUE_KINDS.into_iter().any(|kind| !self.queue(kind).waiting.is_empty())
     }
 
-    fn queue(&self, line: Line) -> MutexGuard<'_, Queue> {
-        self.queues[line as usize].lock().unwrap_or_else(PoisonError::into_inner)
+    fn queue(&self, kind: QueueKind) -> MutexGuard<'_, Queue> {
+        self.queues[kind as usize].lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Queue {
-    fn enter(&mut self, size: u64, waker: &Waker) -> Ticket {
+    fn enqueue(&mut self, size: u64, waker: &Waker) -> Ticket {
         self.arrivals += 1;
         let ticket = Ticket { virtual_end: self.virtual_time + size, arrival: self.arrivals, size };
-        if *self.turn.get_or_insert(ticket) != ticket {
+        if *self.permit_holder.get_or_insert(ticket) != ticket {
             self.waiting.insert(ticket, waker.clone());
         }
         ticket
     }
 
-    fn leave(&mut self, ticket: Ticket) {
+    fn dequeue(&mut self, ticket: Ticket) {
         if self.waiting.remove(&ticket).is_some() {
             return;
         }
         self.virtual_time += ticket.size.div_ceil(self.waiting.len() as u64 + 1);
-        self.turn = self.waiting.pop_first().map(|(next, waker)| {
+        self.permit_holder = self.waiting.pop_first().map(|(next, waker)| {
             waker.wake();
             next
         });
     }
 }
 
-/// One connection's part of the budget.
-pub(super) struct Claim {
-    budget: Arc<Budget>,
+/// The memory that one connection holds in the budget. Dropping it releases the memory and any permit.
+pub(super) struct Allocation {
+    budget: Arc<MemoryBudget>,
     held: u64,
-    /// Its part of [`Budget::shared`].
+    /// This connection's part of [`MemoryBudget::shared`].
     shared: u64,
-    place: Option<(Line, Ticket)>,
-    awaited: Awaited,
+    queue_entry: Option<(QueueKind, Ticket)>,
+    waiting_for: WaitingFor,
     stall: Stall,
 }
 
-/// What has happened since a connection was last found to move.
+/// Bytes transferred and time elapsed since a connection last made enough progress.
 #[derive(Default)]
 struct Stall {
-    moved: u64,
+    transferred: u64,
     time: Duration,
-    time_of_client: Duration,
+    client_time: Duration,
 }
 
-impl Claim {
-    pub(super) fn new(budget: &Arc<Budget>) -> Self {
+impl Allocation {
+    pub(super) fn new(budget: &Arc<MemoryBudget>) -> Self {
         budget.connections.fetch_add(1, Relaxed);
         let budget = Arc::clone(budget);
-        Self { budget, held: 0, shared: 0, place: None, awaited: Awaited::Broker, stall: Stall::default() }
+        Self {
+            budget,
+            held: 0,
+            shared: 0,
+            queue_entry: None,
+            waiting_for: WaitingFor::Broker,
+            stall: Stall::default(),
+        }
     }
 
-    /// Says how many bytes the connection holds now, and who keeps it from letting them go.
-    pub(super) fn set(&mut self, bytes: u64, awaited: Awaited) {
-        self.awaited = awaited;
+    /// Sets the number of bytes that the connection holds, and the party that it is waiting for.
+    pub(super) fn set(&mut self, bytes: u64, waiting_for: WaitingFor) {
+        self.waiting_for = waiting_for;
         if bytes == self.held {
             return;
         }
         // Atomic addition wraps, so one operation serves both directions.
-        let was_short =
+        let was_under_pressure =
             self.budget.held.fetch_add(bytes.wrapping_sub(self.held), Relaxed) > self.budget.max / 2;
         self.held = bytes;
         self.set_shared(self.shared.min(bytes));
-        if was_short && !self.budget.is_short() {
+        if was_under_pressure && !self.budget.is_under_pressure() {
             self.budget.wake_all();
         }
     }
 
-    /// So many bytes have come in or left.
-    pub(super) fn moved(&mut self, bytes: u64) {
-        self.stall.moved += bytes;
+    /// Records that `bytes` were received or sent.
+    pub(super) fn record_transfer(&mut self, bytes: u64) {
+        self.stall.transferred += bytes;
     }
 
-    /// Takes so many more bytes from the connection's share, if they fit. Then it needs no turn.
-    pub(super) fn take_from_share(&mut self, more: u64) -> bool {
-        let wanted = self.held + more;
-        if wanted > SHARE_MIN {
-            // Others may still have the larger shares of a time with fewer connections.
-            let left = (self.budget.max / 2).saturating_sub(self.budget.shared.load(Relaxed) - self.shared);
-            if wanted > self.budget.share().min(left) {
+    /// Reserves `more` additional bytes from the connection's share. Returns `true` if they fit; the
+    /// connection then leaves its queue.
+    pub(super) fn try_reserve_share(&mut self, more: u64) -> bool {
+        let total = self.held + more;
+        if total > SHARE_MIN {
+            // Other connections may still hold the larger shares that were granted when there were fewer
+            // connections.
+            let available =
+                (self.budget.max / 2).saturating_sub(self.budget.shared.load(Relaxed) - self.shared);
+            if total > self.budget.share().min(available) {
                 return false;
             }
-            self.set_shared(wanted);
+            self.set_shared(total);
         }
-        self.leave();
+        self.dequeue();
         true
     }
 
-    /// Whether it is the turn of a request of this size. If not it stands in line, and is woken when it is.
-    pub(super) fn take_turn(&mut self, line: Line, size: u64, waker: &Waker) -> bool {
-        self.place.get_or_insert_with(|| (line, self.budget.queue(line).enter(size, waker)));
-        self.has_turn()
+    /// Returns `true` if the connection holds the permit of the queue. Otherwise its request of `size` bytes
+    /// is queued, and `waker` is woken when it gets the permit.
+    pub(super) fn try_acquire_permit(&mut self, kind: QueueKind, size: u64, waker: &Waker) -> bool {
+        self.queue_entry.get_or_insert_with(|| (kind, self.budget.queue(kind).enqueue(size, waker)));
+        self.has_permit()
     }
 
-    /// Leaves the turn, or the place in line, to the next.
-    pub(super) fn leave(&mut self) {
-        if let Some((line, ticket)) = self.place.take() {
-            self.budget.queue(line).leave(ticket);
+    /// Leaves the queue, and passes the permit to the next request if this connection held it.
+    pub(super) fn dequeue(&mut self) {
+        if let Some((kind, ticket)) = self.queue_entry.take() {
+            self.budget.queue(kind).dequeue(ticket);
         }
     }
 
-    /// Memory has been short for so much longer. Returns whether the connection has to be closed for the sake of the others.
-    pub(super) fn is_overdue(&mut self, passed: Duration) -> bool {
-        let is_in_the_way = self.held > self.budget.share() || self.has_turn();
-        if !is_in_the_way || self.stall.moved >= self.held / 2 {
+    /// Accounts for `elapsed` more time under pressure. Returns `true` if the connection must be closed to
+    /// free memory for other connections.
+    pub(super) fn is_stalled(&mut self, elapsed: Duration) -> bool {
+        let blocks_others = self.held > self.budget.share() || self.has_permit();
+        if !blocks_others || self.stall.transferred >= self.held / 2 {
             self.stall = Stall::default();
             return false;
         }
-        self.stall.time += passed;
-        if self.awaited == Awaited::Client {
-            self.stall.time_of_client += passed;
+        self.stall.time += elapsed;
+        if self.waiting_for == WaitingFor::Client {
+            self.stall.client_time += elapsed;
         }
-        if self.budget.is_waited_for() {
-            self.stall.time_of_client >= CLIENT_PATIENCE || self.stall.time >= PATIENCE
+        if self.budget.has_waiters() {
+            self.stall.client_time >= CLIENT_STALL_TIMEOUT || self.stall.time >= STALL_TIMEOUT
         } else {
-            self.budget.held.load(Relaxed) > self.budget.max && self.stall.time_of_client >= PATIENCE
+            self.budget.held.load(Relaxed) > self.budget.max && self.stall.client_time >= STALL_TIMEOUT
         }
     }
 
-    fn has_turn(&self) -> bool {
-        self.place.is_some_and(|(line, ticket)| self.budget.queue(line).turn == Some(ticket))
+    fn has_permit(&self) -> bool {
+        self.queue_entry.is_some_and(|(kind, ticket)| self.budget.queue(kind).permit_holder == Some(ticket))
     }
 
     fn set_shared(&mut self, bytes: u64) {
@@ -230,10 +250,10 @@ impl Claim {
     }
 }
 
-impl Drop for Claim {
+impl Drop for Allocation {
     fn drop(&mut self) {
-        self.set(0, Awaited::Broker);
-        self.leave();
+        self.set(0, WaitingFor::Broker);
+        self.dequeue();
         self.budget.connections.fetch_sub(1, Relaxed);
     }
 }

@@ -1,4 +1,4 @@
-//! Read buffers that connections hand back, for the next one that needs one.
+//! A per-shard pool of reusable read buffers.
 
 use std::cell::RefCell;
 
@@ -6,45 +6,47 @@ use std::cell::RefCell;
 const SHARD_BYTES_MAX: usize = 8 << 20;
 const BROKER_BYTES_MAX: usize = 24 << 20;
 
-/// Initialised buffers by size. Every buffer's length is its capacity in use: no part of it is uninitialised.
-pub(super) struct Buffers {
+/// The pooled buffers of one shard. Each buffer is initialized over its whole length.
+pub(super) struct BufferPool {
     bytes_max: usize,
-    kept: RefCell<Kept>,
+    free: RefCell<FreeList>,
 }
 
 #[derive(Default)]
-struct Kept {
+struct FreeList {
     buffers: Vec<Vec<u8>>,
     bytes: usize,
 }
 
-impl Buffers {
-    /// The cache of one of `shard_count` shards. Each has an equal part, because connections are spread evenly.
+impl BufferPool {
+    /// Creates the pool of one of `shard_count` shards. All shards get the same limit, because connections
+    /// are spread evenly.
     pub(super) fn new(shard_count: u16) -> Self {
         let bytes_max = (BROKER_BYTES_MAX / usize::from(shard_count.max(1))).min(SHARD_BYTES_MAX);
-        Self { bytes_max, kept: RefCell::default() }
+        Self { bytes_max, free: RefCell::default() }
     }
 
-    /// A buffer of at least `size` bytes and less than four times that.
-    pub(super) fn take(&self, size: usize) -> Vec<u8> {
-        let mut kept = self.kept.borrow_mut();
-        let fitting = kept.buffers.iter().rposition(|buffer| (size..size * 4).contains(&buffer.len()));
+    /// Returns a buffer of at least `size` bytes. A pooled buffer is reused only if it is less than four
+    /// times as large.
+    pub(super) fn acquire(&self, size: usize) -> Vec<u8> {
+        let mut free = self.free.borrow_mut();
+        let fitting = free.buffers.iter().rposition(|buffer| (size..size * 4).contains(&buffer.len()));
         match fitting {
             Some(index) => {
-                let buffer = kept.buffers.swap_remove(index);
-                kept.bytes -= buffer.len();
+                let buffer = free.buffers.swap_remove(index);
+                free.bytes -= buffer.len();
                 buffer
             }
             None => vec![0; size.next_multiple_of(4096)],
         }
     }
 
-    /// Takes a buffer back.
-    pub(super) fn give(&self, buffer: Vec<u8>) {
-        let mut kept = self.kept.borrow_mut();
-        if !buffer.is_empty() && kept.bytes + buffer.len() <= self.bytes_max {
-            kept.bytes += buffer.len();
-            kept.buffers.push(buffer);
+    /// Returns a buffer to the pool, or drops it if the pool is full.
+    pub(super) fn release(&self, buffer: Vec<u8>) {
+        let mut free = self.free.borrow_mut();
+        if !buffer.is_empty() && free.bytes + buffer.len() <= self.bytes_max {
+            free.bytes += buffer.len();
+            free.buffers.push(buffer);
         }
     }
 }

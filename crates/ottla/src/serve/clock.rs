@@ -1,10 +1,10 @@
-//! The machine's clocks, read once per fact and handed to the core as values.
+//! The system clocks, read once per input and passed to the core as values.
 
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 
-/// Both clocks, with a common start for the monotonic one.
+/// The wall clock and the monotonic clock. All copies share the origin of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Clock {
     start: Instant,
@@ -20,12 +20,13 @@ impl Clock {
         Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), mono: self.monotonic() }
     }
 
-    /// Half of [`Self::now`], for half of its cost.
+    /// Reads only the monotonic clock, at half the cost of [`Self::now`].
     pub(super) fn monotonic(self) -> Monotonic {
         Monotonic(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
-    /// The instant of a deadline, for the runtime's timers. A deadline that never comes is a day away.
+    /// Converts a deadline to an `Instant` for the runtime's timers. The result is at most one day in the
+    /// future.
     pub(super) fn instant(self, deadline: Monotonic) -> Instant {
         let day = Duration::from_secs(86_400);
         let latest = Instant::now() + day;

@@ -1,7 +1,8 @@
-//! Resolves `${provider:path:key}` placeholders in the static configuration with Kafka's three built-in providers.
+//! Resolves `${provider:path:key}` placeholders in the static configuration with Kafka's three built-in
+//! providers.
 //!
-//! Kafka keeps a placeholder that it cannot resolve as the literal value. Here it is an error. Resolved values
-//! may be secrets, so errors contain only the placeholder.
+//! Kafka keeps a placeholder that it cannot resolve as the literal value; Ottla reports an error. Resolved
+//! values may be secrets, so errors contain only the placeholder.
 //!
 //! Source: KIP-421, KIP-632, KIP-887, KIP-993.
 
@@ -17,7 +18,8 @@ const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
 
 /// Replaces every placeholder with its value. `environment` looks up an environment variable.
 ///
-/// Errors: a provider is misconfigured, a placeholder cannot be resolved, or its value is invalid for its key.
+/// Errors: a provider is misconfigured, a placeholder cannot be resolved, or its value is invalid for its
+/// key.
 pub(super) fn resolve(
     config: &mut StaticConfig,
     environment: impl Fn(&str) -> Option<String>,
@@ -42,7 +44,7 @@ pub(super) fn resolve(
             position = placeholder.range.end;
         }
         value.push_str(&text[position..]);
-        // The error of the check quotes the value, so it must not be passed on.
+        // The error of `check` quotes the value, which may be a secret, so it must not be propagated.
         let is_valid = StaticConfig::from_iter([(key, value.as_str())]).check().is_ok();
         ensure!(is_valid, "the value of {text} is not valid for {key}");
         config.set(key, value);
@@ -62,19 +64,19 @@ enum Provider {
 
 impl Provider {
     fn new(config: &StaticConfig, alias: &str) -> anyhow::Result<Self> {
-        let setting = |name: &str| config.get(&format!("{PROVIDERS}.{alias}.{name}")).map(str::trim);
-        let class = setting("class").with_context(|| format!("{PROVIDERS}.{alias}.class is not set"))?;
+        let property = |name: &str| config.get(&format!("{PROVIDERS}.{alias}.{name}")).map(str::trim);
+        let class = property("class").with_context(|| format!("{PROVIDERS}.{alias}.class is not set"))?;
         match class.strip_prefix(PACKAGE) {
             Some("EnvVarConfigProvider") => {
-                let pattern = setting("param.allowlist.pattern").unwrap_or(".*");
+                let pattern = property("param.allowlist.pattern").unwrap_or(".*");
                 // As in Java, character classes are ASCII.
                 Ok(Self::Environment(
                     Regex::new(&format!("(?-u)^(?:{pattern})$")).context("allowlist.pattern")?,
                 ))
             }
-            Some("FileConfigProvider") => AllowedPaths::new(setting("param.allowed.paths")).map(Self::File),
+            Some("FileConfigProvider") => AllowedPaths::new(property("param.allowed.paths")).map(Self::File),
             Some("DirectoryConfigProvider") => {
-                AllowedPaths::new(setting("param.allowed.paths")).map(Self::Directory)
+                AllowedPaths::new(property("param.allowed.paths")).map(Self::Directory)
             }
             _ => bail!(
                 "the Java class {class} cannot be loaded. Use EnvVarConfigProvider, FileConfigProvider or \
@@ -141,7 +143,8 @@ mod tests {
 
     use super::*;
 
-    /// Resolves `key=text`, in which `DIR` stands for a directory with the subdirectories `allowed` and `other`.
+    /// Resolves `key=text`, in which `DIR` stands for a directory with the subdirectories `allowed` and
+    /// `other`.
     fn resolved(key: &str, text: &str) -> Result<String, String> {
         let dir = tempfile::tempdir().unwrap();
         for name in ["allowed", "other"] {
@@ -174,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn an_unresolved_placeholder_is_an_error() {
+    fn unresolved_placeholder_is_rejected() {
         for (text, reason) in [
             ("${env:UNSET}", "is not set"),
             ("${env:NOT_KAFKA_RACK}", "does not match allowlist.pattern"),
@@ -194,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn an_invalid_resolved_value_is_not_part_of_the_error() {
+    fn invalid_resolved_value_is_omitted_from_error() {
         let error = resolved("num.partitions", "${file:DIR/allowed/secrets:a}").unwrap_err();
         assert!(error.ends_with("is not valid for num.partitions") && !error.contains("s3cret"), "{error}");
     }

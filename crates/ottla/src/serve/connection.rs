@@ -1,10 +1,12 @@
-//! One client connection: frames in, responses out, in request order.
+//! One client connection: reads request frames, and writes the responses in request order.
 //!
-//! A request starts when its [`RequestClass`] allows it, which for most is after all earlier ones have completed.
-//! A connection keeps reading while requests may overlap, up to [`Limits::requests_in_flight`] requests and
-//! [`Limits::response_bytes`] of unsent responses; past that it stops reading, and TCP slows the client down.
-//! Small frames are read through a buffer that all connections of a shard share, so that an idle connection holds
-//! none; a frame that has not arrived whole waits in a buffer of its own, which grows only as bytes arrive.
+//! A request starts when its [`RequestClass`] allows it, which for most requests is after all earlier ones
+//! have completed. A connection keeps reading while requests may overlap, up to
+//! [`Limits::requests_in_flight`] requests and [`Limits::response_bytes`] of unsent responses. Beyond that it
+//! stops reading, and TCP flow control slows the client down.
+//!
+//! Small frames are read through a buffer that all connections of a shard share, so that an idle connection
+//! holds no buffer. An incomplete frame is kept in a per-connection buffer, which grows only as bytes arrive.
 
 use std::cell::{Cell, RefCell};
 use std::collections::VecDeque;
@@ -28,45 +30,47 @@ use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
 
-use super::budget::{Awaited, Claim, Line};
+use super::budget::{Allocation, QueueKind, WaitingFor};
 use super::output::Output;
 use super::shard_thread::ShardHost;
 
-/// Bounds of one connection.
+/// Limits of one connection.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
-    /// Largest request frame in bytes, without its size field (`socket.request.max.bytes`).
+    /// Maximum size of a request frame in bytes, excluding its size field (`socket.request.max.bytes`).
     pub frame_bytes: usize,
-    /// Requests that may wait for their response at once.
+    /// Maximum number of requests in flight.
     pub requests_in_flight: usize,
-    /// Bytes of requests that wait for their response, and of responses that wait for their turn, past which no further
-    /// request is taken.
+    /// Bytes of in-flight requests, and of responses queued after them, at which the connection stops
+    /// reading.
     pub waiting_bytes: usize,
-    /// Unsent response bytes past which no further request is taken.
+    /// Bytes of unsent responses above which the connection stops reading.
     pub response_bytes: u64,
 }
 
-/// Frames from this size on are read straight into a buffer of the connection's own.
+/// Minimum size in bytes of a frame that is read directly into a per-connection buffer.
 const LARGE_FRAME: usize = 48 * 1024;
-/// So many bytes of large requests are taken before the responses to them leave.
-const READ_BEFORE_A_SEND: usize = 256 * 1024;
+/// Maximum number of bytes of consecutive large requests that are read before their responses are sent.
+const READ_BATCH_BYTES: usize = 256 * 1024;
 /// Time after which a connection with more requests yields to the other connections of its shard.
 const TIME_SLICE: Duration = Duration::from_millis(10);
-/// First size of a buffer for a frame that has not arrived whole.
+/// Initial size in bytes of the buffer for an incomplete frame.
 const PARTIAL_MIN: usize = 4 * 1024;
 
-/// The part of a connection that its shard's host reaches: responses that come later, and the wish to close.
+/// The connection state that the shard's host can access, to deliver deferred responses and to close the
+/// connection.
 pub(super) struct Mailbox {
     listener: Arc<str>,
     slots: RefCell<Slots>,
     waker: RefCell<Option<Waker>>,
     closed: Cell<bool>,
     finishing: Cell<bool>,
-    /// The client has shut down its sending side, or has closed the connection: TCP shows no difference.
+    /// Set when the client has shut down its sending side or closed the connection. TCP cannot distinguish
+    /// the two.
     is_half_closed: Cell<bool>,
-    claim: RefCell<Claim>,
+    allocation: RefCell<Allocation>,
     active_at: Cell<Monotonic>,
-    /// Bytes of responses in memory that the socket has not taken.
+    /// Bytes of in-memory responses that have not been written to the socket.
     unsent_bytes: Cell<usize>,
 }
 
@@ -75,13 +79,13 @@ struct Slots {
     /// Sequence number of the first slot.
     first: u64,
     queue: VecDeque<Slot>,
-    /// Bytes of all slots.
+    /// Sum of the `bytes` of all slots.
     bytes: usize,
 }
 
-/// One request, until its response leaves.
+/// An in-flight request. The slot exists until its response moves to the output.
 struct Slot {
-    /// Size of the request, and of what was answered to it at once.
+    /// Size of the request in bytes, plus that of its response once there is one.
     bytes: usize,
     class: RequestClass,
     response: Option<ResponseSink>,
@@ -98,8 +102,8 @@ impl Slots {
         self.queue.iter().all(|earlier| class.may_overlap(earlier.class))
     }
 
-    /// The response of the first slot, if it is there.
-    fn pop_due(&mut self) -> Option<ResponseSink> {
+    /// Removes the first slot and returns its response, if that response is complete.
+    fn pop_completed(&mut self) -> Option<ResponseSink> {
         let response = self.queue.front_mut()?.response.take()?;
         let slot = self.queue.pop_front()?;
         self.bytes -= slot.bytes;
@@ -109,7 +113,7 @@ impl Slots {
 }
 
 impl Mailbox {
-    pub(super) fn new(listener: Arc<str>, claim: Claim, now: Monotonic) -> Self {
+    pub(super) fn new(listener: Arc<str>, allocation: Allocation, now: Monotonic) -> Self {
         Self {
             listener,
             slots: RefCell::default(),
@@ -117,18 +121,18 @@ impl Mailbox {
             closed: Cell::new(false),
             finishing: Cell::new(false),
             is_half_closed: Cell::new(false),
-            claim: RefCell::new(claim),
+            allocation: RefCell::new(allocation),
             active_at: Cell::new(now),
             unsent_bytes: Cell::new(0),
         }
     }
 
-    /// Name of the listener that the connection came through.
+    /// Returns the name of the listener that accepted the connection.
     pub(super) fn listener(&self) -> &str {
         &self.listener
     }
 
-    /// Takes the response of an earlier request.
+    /// Stores the response to the deferred request with this sequence number.
     pub(super) fn deliver(&self, sequence: u64, response: ResponseSink) {
         let mut slots = self.slots.borrow_mut();
         let Some(index) = sequence.checked_sub(slots.first) else { return };
@@ -139,32 +143,33 @@ impl Mailbox {
         slot.bytes += size;
         slot.response = Some(response);
         slots.bytes += size;
-        // The response that is due next gives the connection something to do, and a large one something to count.
-        let concerns = index == 0 || size >= LARGE_FRAME;
+        // Wake the connection if it can send this response next, or if it must charge a large one to the
+        // memory budget.
+        let should_wake = index == 0 || size >= LARGE_FRAME;
         drop(slots);
-        if concerns {
+        if should_wake {
             self.wake();
         }
     }
 
-    /// Ends the connection as soon as it runs.
+    /// Closes the connection the next time its task runs.
     pub(super) fn close(&self) {
         self.closed.set(true);
         self.wake();
     }
 
-    /// Ends the connection when what was asked is answered.
+    /// Closes the connection after the responses to all started requests have been sent.
     pub(super) fn finish(&self) {
         self.finishing.set(true);
         self.wake();
     }
 
-    /// See [`Claim::is_overdue`].
-    pub(super) fn is_overdue(&self, passed: Duration) -> bool {
-        self.claim.borrow_mut().is_overdue(passed)
+    /// See [`Allocation::is_stalled`].
+    pub(super) fn is_stalled(&self, elapsed: Duration) -> bool {
+        self.allocation.borrow_mut().is_stalled(elapsed)
     }
 
-    /// When the last bytes came in or left.
+    /// Returns the time at which bytes were last received or sent.
     pub(super) fn active_at(&self) -> Monotonic {
         self.active_at.get()
     }
@@ -174,12 +179,13 @@ impl Mailbox {
         self.finishing.get() || self.is_half_closed.get()
     }
 
-    /// Bytes of unsent responses, and whether the connection is already closing and about to release them.
+    /// Returns the bytes of unsent responses, and whether the connection is already closing and about to
+    /// release them.
     pub(super) fn unsent(&self) -> (usize, bool) {
         (self.unsent_bytes.get(), self.closed.get())
     }
 
-    /// Whether no request waits for its response.
+    /// Returns `true` if no request is in flight.
     pub(super) fn is_idle(&self) -> bool {
         self.slots.borrow().queue.is_empty()
     }
@@ -210,13 +216,13 @@ pub(super) async fn serve(
         host,
         state,
         mailbox,
-        partial: Partial::default(),
+        partial: PartialFrame::default(),
         output: Output::default(),
         sequence: 0,
-        in_line: None,
+        queued_for_memory: None,
         blocked: None,
         half_close_reported_at: None,
-        ending: None,
+        close_reason: None,
     };
     let served = poll_fn(|cx| {
         let is_half_closed = &connection.mailbox.is_half_closed;
@@ -225,7 +231,7 @@ pub(super) async fn serve(
         }
         connection.poll(cx)
     });
-    // An error here is the peer's going away or its nonsense: it ends this connection and concerns nobody else.
+    // An error means that the client disconnected or violated the protocol. It affects only this connection.
     if let Err(reason) = served.await {
         tracing::debug!(peer = %connection.state.peer(), %reason, "connection closed");
     }
@@ -237,7 +243,7 @@ struct Connection<'a> {
     host: Rc<ShardHost>,
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
-    partial: Partial,
+    partial: PartialFrame,
     output: Output,
     /// The size of `output` in the broker's budget for unsent responses.
     unsent: RefCell<Reservation>,
@@ -245,23 +251,25 @@ struct Connection<'a> {
     slice_end: Monotonic,
     /// Sequence number of the next request.
     sequence: u64,
-    /// Sequence number of the last request that had to stand in line for memory.
-    in_line: Option<u64>,
+    /// Sequence number of the last request that had to queue for memory.
+    queued_for_memory: Option<u64>,
     /// Class of the first frame in `partial`, if that frame waits for earlier requests to complete.
     blocked: Option<RequestClass>,
     /// Value of `sequence` when the shard was last notified that the connection is half closed.
     half_close_reported_at: Option<u64>,
-    /// Why the connection ends once the responses that are due have left.
-    ending: Option<io::Error>,
+    /// The reason for closing the connection, which takes effect once the pending responses have been sent.
+    close_reason: Option<io::Error>,
 }
 
-/// Bytes received of frames that have not been handed on. `buffer` is initialised in full; `filled` of it count.
+/// Received bytes that have not been dispatched yet. All of `buffer` is initialized; its first `filled` bytes
+/// are valid.
 #[derive(Default)]
-struct Partial {
+struct PartialFrame {
     buffer: Vec<u8>,
     filled: usize,
-    /// Size of the last large frame with its size field, 0 after a small one: the next is probably alike.
-    large: usize,
+    /// Size of the last frame including its size field if that frame was large, otherwise 0. The next frame
+    /// is probably of a similar size.
+    last_large_size: usize,
 }
 
 impl Connection<'_> {
@@ -273,52 +281,53 @@ impl Connection<'_> {
             if self.mailbox.closed.get() {
                 return Poll::Ready(Err(io::Error::other("closed by the broker")));
             }
-            if self.mailbox.finishing.get() && self.ending.is_none() {
-                self.ending = Some(io::Error::other("the broker or the listener is shutting down"));
+            if self.mailbox.finishing.get() && self.close_reason.is_none() {
+                self.close_reason = Some(io::Error::other("the broker or the listener is shutting down"));
             }
-            self.collect_due();
-            let sent_before = self.output.sent_in_all;
+            self.collect_responses();
+            let sent_before = self.output.total_sent;
             let flushed = self.output.poll_flush(self.stream.as_ref(), self.host.read_buffer(), cx)?;
-            if self.output.sent_in_all != sent_before {
-                self.moved(self.output.sent_in_all - sent_before);
+            if self.output.total_sent != sent_before {
+                self.record_transfer(self.output.total_sent - sent_before);
             }
-            if let Some(reason) = self.ending.take() {
-                // What was asked before the nonsense is still answered.
+            if let Some(reason) = self.close_reason.take() {
+                // Requests that started before the error still get their responses.
                 if flushed.is_ready() && self.mailbox.is_idle() {
                     return Poll::Ready(Err(reason));
                 }
-                self.ending = Some(reason);
+                self.close_reason = Some(reason);
                 return self.park(cx);
             }
             if flushed.is_pending() && self.output.sink.size() > self.limits.response_bytes {
                 return self.park(cx);
             }
-            if !self.may_take() {
+            if !self.may_dispatch() {
                 return self.park(cx);
             }
-            if self.partial.filled > 0 && (self.take_buffered() || self.blocked.is_some()) {
+            if self.partial.filled > 0 && (self.dispatch_buffered() || self.blocked.is_some()) {
                 if self.is_slice_over() {
                     return self.yield_now(cx);
                 }
                 continue;
             }
-            self.count_held();
-            let read = if self.host.budget().is_short() {
+            self.report_memory();
+            let read = if self.host.budget().is_under_pressure() {
                 self.poll_one_request(cx)
             } else {
-                // A request keeps its place until it is whole: the room is gone as soon as all who waited have read a little.
-                if self.in_line != Some(self.sequence) {
-                    self.mailbox.claim.borrow_mut().leave();
+                // A queued request keeps its queue entry until it is complete, because the pressure returns
+                // as soon as every waiting connection has read a little.
+                if self.queued_for_memory != Some(self.sequence) {
+                    self.mailbox.allocation.borrow_mut().dequeue();
                 }
                 self.poll_requests(cx)
             };
             match read? {
-                Poll::Ready(0) => self.ending = Some(io::Error::other("closed by the client")),
+                Poll::Ready(0) => self.close_reason = Some(io::Error::other("closed by the client")),
                 Poll::Ready(_) if self.is_slice_over() => return self.yield_now(cx),
                 Poll::Ready(_) => {
-                    // First the others that have something to read. Then what all wrote shares a sync, and a client of many
-                    // connections is woken once.
-                    self.count_held();
+                    // Let the other readable connections run first. The writes of all of them then share one
+                    // sync, and a client with many connections is woken only once.
+                    self.report_memory();
                     cx.waker().wake_by_ref();
                     return Poll::Pending;
                 }
@@ -335,33 +344,39 @@ impl Connection<'_> {
         }
     }
 
-    /// Reads and hands on what is there; several large requests, if they come one behind the other, so that their responses leave
-    /// together: a send that wakes the client costs as much as a request's CRC. Returns the number of bytes read, 0 at the end.
+    /// Reads and dispatches the available requests. Returns the number of bytes read, or 0 at the end of the
+    /// stream.
+    ///
+    /// Consecutive large requests are read together so that their responses share one send: a send that wakes
+    /// the client costs as much as the CRC of a request.
     fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let mut read = ready!(self.poll_fill(cx))?;
         let mut is_open = read > 0;
         while is_open
-            && read < READ_BEFORE_A_SEND
-            && self.partial.large > 0
-            && self.ending.is_none()
+            && read < READ_BATCH_BYTES
+            && self.partial.last_large_size > 0
+            && self.close_reason.is_none()
             && self.output.sink.splices.is_empty()
-            && self.may_take()
+            && self.may_dispatch()
             && !self.is_slice_over()
         {
             match self.poll_fill(cx)? {
                 Poll::Ready(more) if more > 0 => read += more,
-                // Both are met again once the responses have left.
+                // The next read sees the same end of stream or empty socket, after the responses have been
+                // sent.
                 _ => is_open = false,
             }
         }
         Poll::Ready(Ok(read))
     }
 
-    /// The same while memory is short: no further than to the end of a request, and only what the budget grants.
+    /// Like [`Self::poll_requests`], for a budget under pressure: reads at most to the end of one request,
+    /// and only as much as the budget grants.
     fn poll_one_request(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         if self.partial.filled == 0 {
-            // Who holds more than a share is woken by the responses that end it, and keeps the turn so long.
-            if !self.mailbox.claim.borrow_mut().take_from_share(PARTIAL_MIN as u64) {
+            // A connection over its share keeps its permit until its responses free the memory. Those
+            // responses wake it.
+            if !self.mailbox.allocation.borrow_mut().try_reserve_share(PARTIAL_MIN as u64) {
                 return Poll::Pending;
             }
             return self.poll_fill_shared(PARTIAL_MIN, cx);
@@ -369,10 +384,10 @@ impl Connection<'_> {
         let size = frame_end(self.partial.bytes()).unwrap_or(FRAME_LENGTH_SIZE);
         let missing = size.saturating_sub(self.partial.filled).max(1);
         if self.partial.is_full() {
-            let mut claim = self.mailbox.claim.borrow_mut();
-            if !claim.take_from_share(missing as u64) {
-                self.in_line = Some(self.sequence);
-                if !claim.take_turn(self.partial.line(), size as u64, cx.waker()) {
+            let mut allocation = self.mailbox.allocation.borrow_mut();
+            if !allocation.try_reserve_share(missing as u64) {
+                self.queued_for_memory = Some(self.sequence);
+                if !allocation.try_acquire_permit(self.partial.queue_kind(), size as u64, cx.waker()) {
                     return Poll::Pending;
                 }
             }
@@ -381,13 +396,13 @@ impl Connection<'_> {
     }
 
     /// Reports the connection's memory to the budget.
-    fn count_held(&self) {
+    fn report_memory(&self) {
         let waiting = self.mailbox.slots.borrow().bytes;
         let bytes = self.partial.buffer.len() + self.output.sink.memory_size() + waiting;
-        let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_take();
-        let awaited =
-            if would_read || !self.output.sink.is_empty() { Awaited::Client } else { Awaited::Broker };
-        self.mailbox.claim.borrow_mut().set(bytes as u64, awaited);
+        let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_dispatch();
+        let waiting_for =
+            if would_read || !self.output.sink.is_empty() { WaitingFor::Client } else { WaitingFor::Broker };
+        self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
         let unsent = self.output.sink.bytes.len();
         if unsent != self.mailbox.unsent_bytes.get() {
             self.unsent.borrow_mut().resize(unsent);
@@ -401,22 +416,24 @@ impl Connection<'_> {
         self.host.monotonic() >= self.slice_end
     }
 
-    /// Continues after the runtime has polled the sockets. A task that only wakes itself runs dozens of times first.
+    /// Yields until the runtime has polled the sockets. A task that only wakes itself would run dozens of
+    /// times before that.
     fn yield_now(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        self.count_held();
+        self.report_memory();
         let _ = pin!(tokio::task::yield_now()).poll(cx);
         Poll::Pending
     }
 
-    /// So many bytes have come in or left.
-    fn moved(&self, bytes: u64) {
+    /// Records that `bytes` were received or sent.
+    fn record_transfer(&self, bytes: u64) {
         self.mailbox.active_at.set(self.host.monotonic());
-        self.mailbox.claim.borrow_mut().moved(bytes);
+        self.mailbox.allocation.borrow_mut().record_transfer(bytes);
     }
 
-    /// Waits for the socket or the budget (which have our waker where it matters), or for a response.
+    /// Suspends the task until a response is delivered. The socket and the budget already have the waker if
+    /// the connection is waiting for them.
     fn park(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
-        self.count_held();
+        self.report_memory();
         let mut waker = self.mailbox.waker.borrow_mut();
         if !waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
             *waker = Some(cx.waker().clone());
@@ -424,29 +441,29 @@ impl Connection<'_> {
         Poll::Pending
     }
 
-    fn may_take(&self) -> bool {
+    fn may_dispatch(&self) -> bool {
         let slots = self.mailbox.slots.borrow();
         slots.queue.len() < self.limits.requests_in_flight
             && slots.bytes < self.limits.waiting_bytes
             && self.blocked.is_none_or(|class| slots.admits(class))
     }
 
-    /// Moves the responses whose turn has come to the output.
-    fn collect_due(&mut self) {
+    /// Moves the responses that are next in request order to the output.
+    fn collect_responses(&mut self) {
         let mut slots = self.mailbox.slots.borrow_mut();
-        while let Some(response) = slots.pop_due() {
+        while let Some(response) = slots.pop_completed() {
             if response.is_broken {
-                self.ending = Some(io::Error::other("a response that no frame can hold"));
+                self.close_reason = Some(io::Error::other("response too large for a frame"));
                 break;
             }
             self.output.sink.append(response);
         }
     }
 
-    /// Hands on whole frames that wait in the connection's own buffer. True if any was there.
-    fn take_buffered(&mut self) -> bool {
+    /// Dispatches the complete frames in the per-connection buffer. Returns `true` if there were any.
+    fn dispatch_buffered(&mut self) -> bool {
         let mut buffer = std::mem::take(&mut self.partial.buffer);
-        let consumed = self.take_frames(&mut buffer[..self.partial.filled]);
+        let consumed = self.dispatch_frames(&mut buffer[..self.partial.filled]);
         if consumed > 0 {
             buffer.copy_within(consumed..self.partial.filled, 0);
         }
@@ -456,9 +473,10 @@ impl Connection<'_> {
         consumed > 0
     }
 
-    /// Reads once, and hands on the frames that are whole. Returns the number of bytes read, 0 at the end.
+    /// Reads once, and dispatches the complete frames. Returns the number of bytes read, or 0 at the end of
+    /// the stream.
     fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        if self.partial.buffer.is_empty() && self.partial.large == 0 {
+        if self.partial.buffer.is_empty() && self.partial.last_large_size == 0 {
             self.poll_fill_shared(usize::MAX, cx)
         } else {
             self.poll_fill_own(usize::MAX, cx)
@@ -466,9 +484,9 @@ impl Connection<'_> {
     }
 
     fn poll_fill_own(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let room = self.partial.make_room(&self.host);
-        let size = room.len().min(bytes_max);
-        let mut into = ReadBuf::new(&mut room[..size]);
+        let unfilled = self.partial.reserve(&self.host);
+        let size = unfilled.len().min(bytes_max);
+        let mut into = ReadBuf::new(&mut unfilled[..size]);
         let read = match Pin::new(&mut self.stream).poll_read(cx, &mut into) {
             Poll::Ready(result) => result.map(|()| into.filled().len())?,
             Poll::Pending => {
@@ -477,9 +495,9 @@ impl Connection<'_> {
             }
         };
         self.partial.filled += read;
-        self.moved(read as u64);
+        self.record_transfer(read as u64);
         if read > 0 {
-            self.take_buffered();
+            self.dispatch_buffered();
         }
         Poll::Ready(Ok(read))
     }
@@ -487,34 +505,38 @@ impl Connection<'_> {
     fn poll_fill_shared(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
         let host = Rc::clone(&self.host);
         let mut shared = host.read_buffer().borrow_mut();
-        let room = shared.len().min(bytes_max);
-        let mut into = ReadBuf::new(&mut shared[..room]);
+        let size = shared.len().min(bytes_max);
+        let mut into = ReadBuf::new(&mut shared[..size]);
         ready!(Pin::new(&mut self.stream).poll_read(cx, &mut into))?;
         let read = into.filled().len();
-        self.moved(read as u64);
-        let consumed = self.take_frames(&mut shared[..read]);
+        self.record_transfer(read as u64);
+        let consumed = self.dispatch_frames(&mut shared[..read]);
         let rest = &shared[consumed..read];
         if !rest.is_empty() {
-            self.partial.buffer = with_room(rest, &host);
+            self.partial.buffer = grow_buffer(rest, &host);
             self.partial.filled = rest.len();
         }
         Poll::Ready(Ok(read))
     }
 
-    /// Hands on every whole frame of `bytes`, as far as the bounds allow. Returns the number of bytes that are done with.
-    fn take_frames(&mut self, bytes: &mut [u8]) -> usize {
+    /// Dispatches the complete frames in `bytes`, as far as the limits allow. Returns the number of bytes
+    /// consumed.
+    fn dispatch_frames(&mut self, bytes: &mut [u8]) -> usize {
         let mut consumed = 0;
         self.blocked = None;
         while let Some(size) = bytes.get(consumed..consumed + 4) {
             let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
             let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
             let Some(size) = size else {
-                self.ending = Some(io::Error::new(io::ErrorKind::InvalidData, "impossible frame size"));
+                self.close_reason = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid frame size"));
                 consumed = bytes.len();
                 break;
             };
             let end = consumed + 4 + size;
-            if end > bytes.len() || !self.may_take() || self.output.sink.size() > self.limits.response_bytes {
+            if end > bytes.len()
+                || !self.may_dispatch()
+                || self.output.sink.size() > self.limits.response_bytes
+            {
                 break;
             }
             if consumed > 0 && self.is_slice_over() {
@@ -525,10 +547,10 @@ impl Connection<'_> {
                 self.blocked = Some(class);
                 break;
             }
-            self.partial.large = if size >= LARGE_FRAME { 4 + size } else { 0 };
+            self.partial.last_large_size = if size >= LARGE_FRAME { 4 + size } else { 0 };
             consumed = end;
-            if let Err(reason) = self.take_frame(class, &mut bytes[end - size..end]) {
-                self.ending = Some(reason);
+            if let Err(reason) = self.dispatch_frame(class, &mut bytes[end - size..end]) {
+                self.close_reason = Some(reason);
                 consumed = bytes.len();
                 break;
             }
@@ -536,23 +558,23 @@ impl Connection<'_> {
         consumed
     }
 
-    fn take_frame(&mut self, class: RequestClass, frame: &mut [u8]) -> io::Result<()> {
+    fn dispatch_frame(&mut self, class: RequestClass, frame: &mut [u8]) -> io::Result<()> {
         let request = RequestId { connection: self.state.id(), sequence: self.sequence };
         let is_next = self.mailbox.slots.borrow().queue.is_empty();
-        let mut later = ResponseSink::default();
-        let sink = if is_next { &mut self.output.sink } else { &mut later };
-        let answer = self.host.request(&mut self.state, request, frame, sink);
+        let mut deferred = ResponseSink::default();
+        let sink = if is_next { &mut self.output.sink } else { &mut deferred };
+        let outcome = self.host.request(&mut self.state, request, frame, sink);
         let sink_is_broken = sink.is_broken;
         self.sequence += 1;
         let mut slots = self.mailbox.slots.borrow_mut();
         if sink_is_broken {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a response that no frame can hold"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "response too large for a frame"));
         }
-        match answer {
+        match outcome {
             Answer::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
             Answer::Ready | Answer::Nothing if is_next => slots.first = self.sequence,
             Answer::Ready | Answer::Nothing => {
-                slots.push(class, frame.len() + later.memory_size(), Some(later))
+                slots.push(class, frame.len() + deferred.memory_size(), Some(deferred))
             }
             Answer::Later => slots.push(class, frame.len(), None),
         }
@@ -560,26 +582,28 @@ impl Connection<'_> {
     }
 }
 
-/// Where the frame ends that `bytes` begin with, if its size has arrived.
+/// Returns the end position of the first frame in `bytes`, or `None` if its size field is incomplete or
+/// negative.
 fn frame_end(bytes: &[u8]) -> Option<usize> {
     usize::try_from(i32::from_be_bytes(*bytes.first_chunk()?)).ok().map(|size| FRAME_LENGTH_SIZE + size)
 }
 
-/// Whether a request, from behind its size field on, is a Produce.
+/// Returns `true` if `request`, a frame without its size field, is a Produce request.
 fn is_produce(request: &[u8]) -> bool {
     request.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }
 
-/// A buffer that has the beginning of a frame, and room for more. A claimed size alone reserves nothing: the room is for as much
-/// again as has arrived.
-fn with_room(begun: &[u8], host: &ShardHost) -> Vec<u8> {
-    let size = frame_end(begun).unwrap_or(0).min(begun.len() * 2).max(PARTIAL_MIN).max(begun.len() + 1);
-    let mut buffer = host.buffers().take(size);
-    buffer[..begun.len()].copy_from_slice(begun);
+/// Copies the start of a frame into a larger buffer. The new size is twice the received bytes at most, so
+/// that a size field alone cannot reserve memory.
+fn grow_buffer(received: &[u8], host: &ShardHost) -> Vec<u8> {
+    let size =
+        frame_end(received).unwrap_or(0).min(received.len() * 2).max(PARTIAL_MIN).max(received.len() + 1);
+    let mut buffer = host.buffers().acquire(size);
+    buffer[..received.len()].copy_from_slice(received);
     buffer
 }
 
-impl Partial {
+impl PartialFrame {
     fn bytes(&self) -> &[u8] {
         &self.buffer[..self.filled]
     }
@@ -588,26 +612,26 @@ impl Partial {
         self.filled == self.buffer.len()
     }
 
-    /// Where the request that has begun waits for memory.
-    fn line(&self) -> Line {
+    /// Returns the queue in which the incomplete request waits for memory.
+    fn queue_kind(&self) -> QueueKind {
         let header = self.bytes().get(FRAME_LENGTH_SIZE..).unwrap_or_default();
-        if is_produce(header) { Line::Produce } else { Line::Others }
+        if is_produce(header) { QueueKind::Produce } else { QueueKind::Others }
     }
 
-    /// Where the next bytes go: at least one.
-    fn make_room(&mut self, host: &ShardHost) -> &mut [u8] {
+    /// Returns the unfilled part of the buffer, which is grown if necessary to hold at least one more byte.
+    fn reserve(&mut self, host: &ShardHost) -> &mut [u8] {
         if self.buffer.is_empty() {
-            self.buffer = host.buffers().take(self.large.max(PARTIAL_MIN));
+            self.buffer = host.buffers().acquire(self.last_large_size.max(PARTIAL_MIN));
         } else if self.is_full() {
-            let larger = with_room(&self.buffer, host);
-            host.buffers().give(std::mem::replace(&mut self.buffer, larger));
+            let larger = grow_buffer(&self.buffer, host);
+            host.buffers().release(std::mem::replace(&mut self.buffer, larger));
         }
         &mut self.buffer[self.filled..]
     }
 
     fn release_if_empty(&mut self, host: &ShardHost) {
         if self.filled == 0 && !self.buffer.is_empty() {
-            host.buffers().give(std::mem::take(&mut self.buffer));
+            host.buffers().release(std::mem::take(&mut self.buffer));
         }
     }
 }
@@ -615,27 +639,28 @@ impl Partial {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serve::budget::Budget;
+    use crate::serve::budget::MemoryBudget;
 
     fn response(size: usize) -> ResponseSink {
         ResponseSink { bytes: vec![0; size], ..ResponseSink::default() }
     }
 
     #[test]
-    fn responses_that_wait_for_their_turn_are_counted_until_they_leave() {
-        let mailbox = Mailbox::new("PLAINTEXT".into(), Claim::new(&Budget::new(0)), Monotonic(0));
+    fn out_of_order_responses_are_counted_until_sent() {
+        let mailbox = Mailbox::new("PLAINTEXT".into(), Allocation::new(&MemoryBudget::new(0)), Monotonic(0));
         for _ in 0..3 {
             mailbox.slots.borrow_mut().push(RequestClass::WriteTxnMarkers, 10, None);
         }
         mailbox.deliver(1, response(1000));
         mailbox.deliver(2, response(2000));
         assert_eq!(mailbox.slots.borrow().bytes, 3030);
-        assert!(mailbox.slots.borrow_mut().pop_due().is_none(), "the first is still to come");
+        assert!(mailbox.slots.borrow_mut().pop_completed().is_none(), "the first response is still pending");
         mailbox.deliver(0, response(1));
-        let sizes: Vec<_> =
-            std::iter::from_fn(|| mailbox.slots.borrow_mut().pop_due()).map(|r| r.bytes.len()).collect();
+        let sizes: Vec<_> = std::iter::from_fn(|| mailbox.slots.borrow_mut().pop_completed())
+            .map(|r| r.bytes.len())
+            .collect();
         assert_eq!((sizes, mailbox.slots.borrow().bytes), (vec![1, 1000, 2000], 0));
         mailbox.deliver(9, response(5));
-        assert_eq!(mailbox.slots.borrow().bytes, 0, "nobody waits for it");
+        assert_eq!(mailbox.slots.borrow().bytes, 0, "unknown sequence numbers are ignored");
     }
 }

@@ -21,9 +21,9 @@ const FIXED: usize = 24;
 const PER_SHARD: usize = 4;
 /// Minimum number of descriptors to divide.
 const SHARED_MIN: usize = 64;
-/// The limit that is assumed where the system sets none.
+/// The limit that is assumed if the system sets none.
 const LIMIT_DEFAULT: usize = 1 << 20;
-/// Time for which a connection in a reserve may stay without showing that it comes from a broker.
+/// Grace period in which a connection that uses a reserved descriptor must identify itself as inter-broker.
 const RESERVE_GRACE: Duration = Duration::from_millis(250);
 
 /// The descriptor budget of the process.
@@ -34,7 +34,7 @@ pub(super) struct Descriptors {
     reserves: [Reserve; 2],
 }
 
-/// Descriptors that only some listeners may use, and only when the common ones are taken.
+/// Descriptors that only certain listeners may use, and only when the common ones are exhausted.
 struct Reserve {
     listeners: Vec<String>,
     permits: Arc<Semaphore>,
@@ -44,7 +44,8 @@ struct Reserve {
 /// The descriptor of one accepted connection. It returns to the budget when dropped.
 pub(super) struct Descriptor {
     _permit: OwnedSemaphorePermit,
-    /// `None` unless it is from a reserve.
+    /// Notified when another connection waits for the same reserve. `None` if the descriptor is not from a
+    /// reserve.
     contended: Option<Arc<Notify>>,
 }
 
@@ -98,8 +99,8 @@ impl Descriptors {
 }
 
 impl Descriptor {
-    /// Completes when the descriptor is from a reserve that another connection is waiting for. Unless its own
-    /// connection comes from a broker, that must be closed.
+    /// Completes when this descriptor is from a reserve that another connection is waiting for. The caller
+    /// must then close its connection, unless that is an inter-broker connection.
     pub(super) async fn contended(&self) {
         match &self.contended {
             Some(contended) => contended.notified().await,

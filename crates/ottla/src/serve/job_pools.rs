@@ -41,11 +41,10 @@ struct DirPools {
     bulk: Arc<Pool>,
 }
 
-/// Ages of the oldest running jobs, in calls of [`JobPools::tick`]. Jobs without a bound on their duration
-/// are left out.
+/// Ages of the oldest running jobs, in calls of [`JobPools::tick`]. Jobs of unbounded duration are excluded.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct JobAges {
-    /// By index in `log.dirs`.
+    /// Indexed by position in `log.dirs`.
     pub log_dirs: Vec<u64>,
     pub metadata: u64,
 }
@@ -69,7 +68,7 @@ impl JobPools {
         Ok(Self { dirs, metadata, general: Pool::new("job", GENERAL_THREADS) })
     }
 
-    /// The pool that serves a queue.
+    /// Returns the pool that serves `queue`.
     pub(super) fn pool<'a>(&'a self, queue: JobQueue<'_>) -> &'a Arc<Pool> {
         let pool = match queue {
             JobQueue::Sync(path) => self.dir_of(path).map(|dir| &dir.sync),
@@ -81,13 +80,14 @@ impl JobPools {
         pool.unwrap_or(&self.general)
     }
 
-    /// Ages all running jobs by one.
+    /// Ages all running jobs by one tick, and returns the ages of the oldest.
     pub(super) fn tick(&self) -> JobAges {
         let log_dirs = self.dirs.iter().map(|dir| dir.sync.tick().max(dir.read.tick())).collect();
         JobAges { log_dirs, metadata: self.metadata.tick() }
     }
 
-    /// The innermost log directory that contains `path`: one may be mounted inside another.
+    /// Returns the innermost log directory that contains `path`. One log directory may be mounted inside
+    /// another.
     fn dir_of(&self, path: &Path) -> Option<&DirPools> {
         let containing = self.dirs.iter().filter(|dir| dir.paths.iter().any(|root| path.starts_with(root)));
         containing.max_by_key(|dir| dir.paths[1].as_os_str().len())
@@ -129,7 +129,7 @@ impl Pool {
                 Err(error) => assert!(state.threads > 0, "cannot start a {} thread: {error}", self.name),
             }
         }
-        // A thread that woke up to a held lock would sleep again, and delay an acknowledgement.
+        // Unlock first: a thread that wakes up to a held lock would sleep again, and delay an acknowledgment.
         drop(state);
         self.has_work.notify_one();
     }
@@ -147,7 +147,8 @@ impl Pool {
             let started = state.ticks;
             *state.running.entry(started).or_default() += 1;
             drop(state);
-            // A job that never completes would block its waiters for good. Release builds abort on a panic anyway.
+            // A job that never completes would block its waiters forever. Release builds abort on a panic
+            // anyway.
             if std::panic::catch_unwind(std::panic::AssertUnwindSafe(work)).is_err() {
                 std::process::abort();
             }
@@ -177,7 +178,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_hanging_directory_is_detected_and_occupies_only_its_own_threads() {
+    fn hanging_directory_is_detected_and_occupies_only_its_own_threads() {
         let pools = JobPools::new(&["/data".to_owned(), "/data/nested".to_owned()]).unwrap();
         let disk = Arc::new(RwLock::new(()));
         let hang = disk.write().unwrap();

@@ -1,10 +1,10 @@
-//! `--join`: a node finds its cluster through a list of seeds, or forms one with them, and needs no file for
-//! it.
+//! Cluster discovery for `--join`: a node finds its cluster through a list of seeds, or forms a new one with
+//! them, without a configuration file.
 //!
-//! A broker of the cluster reports its id, its controllers and the node ids that are taken. The new node
-//! formats its directory with the next free id, and claims the id by a first registration: if another new
-//! node was faster it takes the next one. From then on the directory has all that, and the cluster need not
-//! respond when the node is started again.
+//! A broker of the cluster reports the cluster id, the controllers and the node ids in use. The new node
+//! formats its directories with the next free id, and claims that id with an initial registration. If another
+//! new node was faster, it retries with the next id. The directories then store the identity, so a restart
+//! does not depend on a response from the cluster.
 
 mod responder;
 mod seeds;
@@ -31,16 +31,17 @@ use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PRO
 use tokio::time::{Instant, sleep};
 
 use super::random_seed;
-use responder::{Greeting, Responder};
-use seeds::{Decision, Prober, Running, SeedState};
+use responder::{JoinIdentity, Responder};
+use seeds::{Decision, Prober, RunningCluster, SeedState};
 
 /// Timeout of one probe of a new node. A probe that times out is repeated.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 /// Time to wait for a seed whose response is useful but not required.
-const BRIEFLY: Duration = Duration::from_secs(1);
+const OPTIONAL_PROBE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// Nodes join as voters until there are so many: a majority is left when one dies.
-const VOTERS_WANTED: usize = 3;
+/// Target number of voters. New nodes join as voters until it is reached, so that a majority survives one
+/// failure.
+const TARGET_VOTER_COUNT: usize = 3;
 
 /// The node that is started with `--join`.
 pub(super) struct LocalNode<'a> {
@@ -55,9 +56,10 @@ pub(super) struct LocalNode<'a> {
     pub(super) disk: &'a Arc<dyn Disk>,
 }
 
-/// Completes the configuration of a node that belongs to the cluster at `seeds`. A new node waits for that
-/// cluster, and its directories are formatted, unless it is the node that forms the cluster: then booting
-/// formats them.
+/// Completes the configuration of a node that belongs to the cluster at `seeds`.
+///
+/// A new node waits for that cluster and formats its directories. If the node forms the cluster itself,
+/// `Node::boot` formats them later.
 pub(super) fn join(
     seeds: &[Address],
     config: &mut StaticConfig,
@@ -67,7 +69,7 @@ pub(super) fn join(
     let stored = format::stored_identity(&**local.disk, Path::new(&resolved.node.metadata_log_dir))?;
     let bootstrap_seed = seeds.iter().min().expect("the seed list is not empty").clone();
     let responder = Rc::new(Responder {
-        greeting: Greeting { token: random_seed()?, bootstrap_seed },
+        identity: JoinIdentity { token: random_seed()?, bootstrap_seed },
         cluster_id: RefCell::new(stored.as_ref().map(|stored| stored.cluster_id.clone()).unwrap_or_default()),
     });
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -97,7 +99,7 @@ struct Joiner<'a> {
     /// The configuration before the join has completed it.
     config: BrokerConfig,
     is_timeout_set: bool,
-    /// Start of the time that `initial.broker.registration.timeout.ms` limits.
+    /// Start of the interval that `initial.broker.registration.timeout.ms` limits.
     started_at: Instant,
     log_origin: Instant,
     wait_log: LogThrottle,
@@ -112,8 +114,8 @@ impl Joiner<'_> {
         let node_id = self.local.node_id.unwrap_or(*node_id);
         config.set("node.id", node_id.to_string());
         let has_metadata = has_metadata(Path::new(&self.config.node.metadata_log_dir));
-        let timeout = if has_metadata { BRIEFLY } else { PROBE_TIMEOUT };
-        let mut prober = Prober::start(self.seeds, self.responder.greeting.token, timeout);
+        let timeout = if has_metadata { OPTIONAL_PROBE_TIMEOUT } else { PROBE_TIMEOUT };
+        let mut prober = Prober::start(self.seeds, self.responder.identity.token, timeout);
         let own_cluster = |prober: &Prober| {
             prober.states.values().find_map(|state| match state {
                 Some(SeedState::Running(running)) if running.cluster_id == *cluster_id => {
@@ -131,7 +133,7 @@ impl Joiner<'_> {
         }
         self.check_cluster_ids(&prober, cluster_id, node_id).await?;
         // A node that stopped before its first fetch of the metadata log can only learn the voters from a
-        // seed. The node that formed the cluster is never one of these: its directory has a bootstrap
+        // seed. This never applies to the node that formed the cluster, whose directory has a bootstrap
         // snapshot.
         while !has_metadata && own_cluster(&prober).is_none() {
             self.keep_waiting("no seed reports the controllers of this node's cluster")?;
@@ -143,7 +145,9 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    /// Logs the seeds that belong to another cluster, here and there. Errors: all of them do.
+    /// Logs each seed that belongs to another cluster, both locally and on that cluster's controller.
+    ///
+    /// Errors: all seeds belong to another cluster.
     async fn check_cluster_ids(
         &self,
         prober: &Prober,
@@ -177,7 +181,7 @@ impl Joiner<'_> {
         Ok(())
     }
 
-    /// Gives a new node its id and its directories, or leaves it to form the cluster.
+    /// Assigns a node id to a new node and formats its directories, unless the node is to form the cluster.
     async fn join_as_new(&mut self, config: &mut StaticConfig) -> anyhow::Result<()> {
         loop {
             self.responder.cluster_id.take();
@@ -194,8 +198,8 @@ impl Joiner<'_> {
 
     /// Probes the seeds until one belongs to a running cluster. Returns `None` if this node is to form the
     /// cluster.
-    async fn find_cluster(&mut self, config: &mut StaticConfig) -> anyhow::Result<Option<Running>> {
-        let mut prober = Prober::start(self.seeds, self.responder.greeting.token, PROBE_TIMEOUT);
+    async fn find_cluster(&mut self, config: &mut StaticConfig) -> anyhow::Result<Option<RunningCluster>> {
+        let mut prober = Prober::start(self.seeds, self.responder.identity.token, PROBE_TIMEOUT);
         let mut found_at = None;
         loop {
             prober.update(Instant::now() + RETRY_INTERVAL).await;
@@ -207,18 +211,19 @@ impl Joiner<'_> {
                     }
                     return Ok(None);
                 }
-                // The other seeds get a moment to reveal a second cluster.
+                // Wait briefly for the other seeds, which may belong to a second cluster.
                 Decision::Join(running) => {
-                    if prober.is_complete() || found_at.get_or_insert_with(Instant::now).elapsed() >= BRIEFLY
+                    if prober.is_complete()
+                        || found_at.get_or_insert_with(Instant::now).elapsed() >= OPTIONAL_PROBE_TIMEOUT
                     {
                         return Ok(Some(running.clone()));
                     }
                 }
                 Decision::Conflict(members) => bail!("cluster id mismatch among the seeds: {members}"),
-                // Seeds wait for each other without a default limit, so that they can be started in any
-                // order, however far apart.
+                // By default seeds wait for each other indefinitely, so that they can be started in any order
+                // and at any time.
                 Decision::Wait(reason) if prober.includes_local() && !self.is_timeout_set => {
-                    // The time for the registration counts from the end of this wait.
+                    // The registration timeout counts from the end of this wait.
                     self.log_wait(&reason);
                     self.started_at = Instant::now();
                 }
@@ -230,7 +235,7 @@ impl Joiner<'_> {
     /// Formats the directories and claims a node id. The inner error is the reason for another attempt.
     async fn try_join(
         &self,
-        running: &Running,
+        running: &RunningCluster,
         config: &mut StaticConfig,
     ) -> anyhow::Result<Result<(), String>> {
         let is_at_own_address = |host: &str, port: i32| {
@@ -273,29 +278,29 @@ impl Joiner<'_> {
             tracing::info!(cluster_id = running.cluster_id, %node_id, "joined a cluster");
             return Ok(Ok(()));
         }
-        forget(&**self.local.disk, &formatted)?;
+        unformat(&**self.local.disk, &formatted)?;
         let is_id_fixed = self.local.node_id.is_some() && predecessor != Some(node_id);
         match registered {
             Ok(ErrorCode::DUPLICATE_BROKER_REGISTRATION) if is_id_fixed => {
                 bail!("another node of the cluster at {} is running with the id {node_id}", running.source)
             }
-            // Another node was faster, or there is another controller: everything may be different.
+            // Another node was faster, or the active controller has changed. Probe the seeds again.
             Ok(
                 code @ (ErrorCode::DUPLICATE_BROKER_REGISTRATION
                 | ErrorCode::NOT_CONTROLLER
                 | ErrorCode::REQUEST_TIMED_OUT),
             ) => Ok(Err(format!("the registration as node {node_id} failed with {code}"))),
             Ok(code) => {
-                bail!("the cluster at {} does not take this node: {}", running.source, code.message())
+                bail!("the cluster at {} rejected this node: {}", running.source, code.message())
             }
             Err(error) => Ok(Err(format!("{error:#}"))),
         }
     }
 
-    /// Registers the id for these directories, so that no other node gets it while this one starts.
+    /// Registers `node_id` for these directories, so that no other node gets the id while this one starts.
     async fn register(
         &self,
-        running: &Running,
+        running: &RunningCluster,
         cluster_id: &str,
         node_id: BrokerId,
         directories: Vec<DirectoryId>,
@@ -314,7 +319,9 @@ impl Joiner<'_> {
         Ok(ErrorCode::from(response.error_code))
     }
 
-    /// Errors: `initial.broker.registration.timeout.ms` has passed.
+    /// Logs the reason for waiting.
+    ///
+    /// Errors: `initial.broker.registration.timeout.ms` has expired.
     fn keep_waiting(&mut self, reason: &str) -> anyhow::Result<()> {
         let timeout_ms = self.config.node.registration_timeout_ms;
         if self.started_at.elapsed() >= Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0)) {
@@ -335,13 +342,13 @@ impl Joiner<'_> {
     }
 }
 
-fn next_id(running: &Running) -> BrokerId {
-    let free = (1..).map(BrokerId).find(|id| !running.taken.contains(id));
+fn next_id(running: &RunningCluster) -> BrokerId {
+    let free = (1..).map(BrokerId).find(|id| !running.used_ids.contains(id));
     free.expect("there are fewer nodes than numbers")
 }
 
 /// Returns `true` if a partition without a leader has a replica on `broker`.
-async fn has_offline_partitions(running: &Running, broker: BrokerId) -> anyhow::Result<bool> {
+async fn has_offline_partitions(running: &RunningCluster, broker: BrokerId) -> anyhow::Result<bool> {
     let connection = Connection::connect(&running.source, ConnectionOptions::default()).await?;
     let metadata = connection.send(&MetadataRequest { topics: None, ..Default::default() }).await?;
     let mut partitions = metadata.topics.iter().flat_map(|topic| &topic.partitions);
@@ -357,31 +364,38 @@ fn has_metadata(metadata_log_dir: &Path) -> bool {
     })
 }
 
-/// Whatever the others are told of this node they must reach from where they are.
-fn check_reachable(local: &LocalNode<'_>, running: &Running) -> anyhow::Result<()> {
+/// Checks that the other nodes can reach the advertised addresses of this node.
+///
+/// Errors: this node advertises a loopback address, and the active controller is on another machine.
+fn check_reachable(local: &LocalNode<'_>, running: &RunningCluster) -> anyhow::Result<()> {
     let own = local.listeners.iter().chain(local.controller_listeners);
-    let there = &running.active_controller.host;
-    match unreachable(own.map(|listener| &*listener.host), there, &super::host_name()) {
+    let controller_host = &running.active_controller.host;
+    match find_unreachable_host(own.map(|listener| &*listener.host), controller_host, &super::host_name()) {
         Some(host) => bail!(
-            "the cluster's nodes are on other machines ({there}), and cannot reach this one as {host}: say --listen HOST:PORT"
+            "the cluster's nodes are on other machines ({controller_host}), and cannot reach this one as {host}: use --listen HOST:PORT"
         ),
         None => Ok(()),
     }
 }
 
-/// The first of a node's own hosts that means another machine to a controller on the host `there`. The machine's name is `here`.
-fn unreachable<'a>(mut own: impl Iterator<Item = &'a str>, there: &str, here: &str) -> Option<&'a str> {
+/// Returns the first of `own` that is a loopback address, if `controller_host` is a different machine than
+/// `local_host`.
+fn find_unreachable_host<'a>(
+    mut own: impl Iterator<Item = &'a str>,
+    controller_host: &str,
+    local_host: &str,
+) -> Option<&'a str> {
     let is_loopback =
         |host: &str| host == "localhost" || host.parse::<IpAddr>().is_ok_and(|ip| ip.is_loopback());
-    let is_elsewhere = !is_loopback(there) && there != here;
-    own.find(|host| is_elsewhere && is_loopback(host))
+    let is_other_machine = !is_loopback(controller_host) && controller_host != local_host;
+    own.find(|host| is_other_machine && is_loopback(host))
 }
 
-fn configure(config: &mut StaticConfig, running: &Running, node_id: BrokerId) {
-    let votes = running.voters.contains(&node_id) || running.voters.len() < VOTERS_WANTED;
+fn configure(config: &mut StaticConfig, running: &RunningCluster, node_id: BrokerId) {
+    let is_voter = running.voters.contains(&node_id) || running.voters.len() < TARGET_VOTER_COUNT;
     config.set("node.id", node_id.to_string());
     config.set("controller.quorum.bootstrap.servers", running.controllers.join(","));
-    config.set("controller.quorum.auto.join.enable", votes.to_string());
+    config.set("controller.quorum.auto.join.enable", is_voter.to_string());
 }
 
 fn resolve(config: &StaticConfig) -> anyhow::Result<BrokerConfig> {
@@ -402,8 +416,8 @@ fn format_options(config: &BrokerConfig, cluster_id: &str) -> FormatOptions {
     }
 }
 
-/// Makes directories that were formatted a moment ago anybody's again.
-fn forget(disk: &dyn Disk, formatted: &Formatted) -> anyhow::Result<()> {
+/// Reverts the formatting of directories after a failed registration.
+fn unformat(disk: &dyn Disk, formatted: &Formatted) -> anyhow::Result<()> {
     for (directory, ..) in &formatted.directories {
         disk.remove_file(&directory.join(META_PROPERTIES))?;
         disk.remove_file(&directory.join(BOOTSTRAP_CHECKPOINT))?;
@@ -421,8 +435,8 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_a_name_for_every_machine_itself_is_refused() {
-        for (own, there, expected) in [
+    fn loopback_address_is_rejected_only_if_controller_is_on_another_machine() {
+        for (own, controller_host, expected) in [
             ("localhost", "node1", Some("localhost")),
             ("127.0.0.1", "10.0.0.1", Some("127.0.0.1")),
             ("node2", "node1", None),
@@ -431,7 +445,11 @@ mod tests {
             ("localhost", "node2", None),
             ("127.0.0.1", "127.0.0.1", None),
         ] {
-            assert_eq!(unreachable([own].into_iter(), there, "node2"), expected, "{own} {there}");
+            assert_eq!(
+                find_unreachable_host([own].into_iter(), controller_host, "node2"),
+                expected,
+                "{own} {controller_host}"
+            );
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Listening sockets: bound before anything else, opened to clients when the broker is ready.
+//! Listening sockets. They are bound at the beginning of startup, and accept clients once the broker is
+//! ready.
 
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
@@ -8,7 +9,7 @@ use anyhow::{Context, anyhow};
 use ottla_broker::config::{Listener, NetworkConfig};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
-/// A bound listener, with the port that the system gave it.
+/// A bound listener. `address` has the actual port, also if the configured port was 0.
 pub(super) struct BoundListener {
     pub name: Arc<str>,
     pub address: SocketAddr,
@@ -20,7 +21,7 @@ pub(super) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> a
     let bound = bind(listener, network.listen_backlog)?;
     let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
     for socket in &bound.sockets {
-        // Detects clients that have vanished while a request of theirs is parked.
+        // Keepalive detects clients that disappear while one of their requests is in the purgatory.
         sockopt::set_socket_keepalive(socket, true)?;
         if let Some(bytes) = size(network.socket_send_buffer_bytes) {
             sockopt::set_socket_send_buffer_size(socket, bytes).context("socket.send.buffer.bytes")?;
@@ -32,8 +33,10 @@ pub(super) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> a
     Ok(bound)
 }
 
-/// Binds one listener, with so many connections waiting to be taken (`socket.listen.backlog.size`). A host with several addresses
-/// (such as `localhost`) is bound on all of them that work; no host is every interface, by IPv6 too.
+/// Binds one listener with an accept queue of `backlog` connections (`socket.listen.backlog.size`).
+///
+/// A host with several addresses (such as `localhost`) is bound on all that are available. An empty host
+/// means all IPv4 and IPv6 interfaces.
 fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let host = if listener.host.is_empty() { "0.0.0.0" } else { &listener.host };
     let shown = ottla_client::Address::new(host, listener.port);
@@ -47,14 +50,14 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     let mut port = listener.port;
     let mut failure = None;
     for mut address in addresses {
-        // The system chooses the port once; the other addresses get the same.
+        // If the port is 0, the system chooses it for the first address, and the other addresses reuse it.
         address.set_port(port);
         match TcpListener::bind(address) {
             Ok(socket) => {
                 rustix::net::listen(&socket, backlog).context("cannot listen")?;
                 #[cfg(target_os = "linux")]
                 if address.ip().is_loopback() {
-                    avoid_pacing(&socket);
+                    disable_pacing(&socket);
                 }
                 port = socket.local_addr()?.port();
                 sockets.push(socket);
@@ -63,14 +66,14 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
         }
     }
     if listener.host.is_empty() && !sockets.is_empty() {
-        match listen_on_all_of_ipv6(port, backlog) {
+        match bind_ipv6_wildcard(port, backlog) {
             Ok(socket) => sockets.push(socket),
             Err(error) => failure = Some(error),
         }
     }
-    let is_taken = failure.as_ref().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
-    let Some(first) = sockets.first().filter(|_| !is_taken) else {
-        let hint = if is_taken {
+    let is_in_use = failure.as_ref().is_some_and(|error| error.kind() == io::ErrorKind::AddrInUse);
+    let Some(first) = sockets.first().filter(|_| !is_in_use) else {
+        let hint = if is_in_use {
             ": is another broker running there? (choose another with --listen HOST:PORT)"
         } else {
             ""
@@ -81,8 +84,9 @@ fn bind(listener: &Listener, backlog: i32) -> anyhow::Result<BoundListener> {
     Ok(BoundListener { name: listener.name.as_str().into(), address: first.local_addr()?, sockets })
 }
 
-/// For IPv6 alone, so that clients of IPv4 are known by their own addresses.
-fn listen_on_all_of_ipv6(port: u16, backlog: i32) -> io::Result<TcpListener> {
+/// Binds the IPv6 wildcard address with `IPV6_V6ONLY`, so that IPv4 clients do not appear with IPv4-mapped
+/// addresses.
+fn bind_ipv6_wildcard(port: u16, backlog: i32) -> io::Result<TcpListener> {
     let socket =
         rustix::net::socket_with(AddressFamily::INET6, SocketType::STREAM, SocketFlags::CLOEXEC, None)?;
     sockopt::set_ipv6_v6only(&socket, true)?;
@@ -92,12 +96,14 @@ fn listen_on_all_of_ipv6(port: u16, backlog: i32) -> io::Result<TcpListener> {
     Ok(socket.into())
 }
 
-/// Connections that never leave the machine need no pacing. Some systems send everything by BBR, which spreads packets over time so that no
-/// router has to hold them: on the way to oneself that is a quarter of what a fetch of 64 KiB costs. The listener has to choose: once a
-/// connection was paced, it stays so.
+/// Disables TCP pacing on a loopback listener.
+///
+/// Some systems default to BBR, which spreads packets over time to keep router queues short. On loopback that
+/// is useless, and accounts for a quarter of the cost of a 64 KiB fetch. The option must be set on the
+/// listener, because a connection that was paced once stays paced.
 #[cfg(target_os = "linux")]
-fn avoid_pacing(listener: &TcpListener) {
-    // Reno is part of every Linux, and free to choose. If it is not, that costs time and nothing else.
+fn disable_pacing(listener: &TcpListener) {
+    // Reno is built into every Linux kernel and needs no privileges. A failure affects only performance.
     let _ = sockopt::set_tcp_congestion(listener, "reno");
 }
 
@@ -108,7 +114,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_listener_without_a_host_is_reached_by_both_versions_of_ip() {
+    fn listener_without_host_accepts_ipv4_and_ipv6() {
         let (name, security_protocol) = ("PLAINTEXT".into(), SecurityProtocol::PLAINTEXT);
         let bound = bind(&Listener { name, security_protocol, host: "".into(), port: 0 }, 5).unwrap();
         for host in ["127.0.0.1", "::1"] {
@@ -118,7 +124,7 @@ mod tests {
     }
 
     #[test]
-    fn connections_get_the_configured_buffer_sizes() {
+    fn connections_inherit_configured_buffer_sizes() {
         use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig};
         let buffer_sizes = |extra: &str| {
             let text = format!(
@@ -145,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn only_connections_within_the_machine_go_without_pacing() {
+    fn pacing_is_disabled_only_on_loopback() {
         let system = TcpListener::bind("127.0.0.1:0").unwrap();
         let system = sockopt::tcp_congestion(&system).unwrap();
         for (host, expected) in [("127.0.0.1", "reno"), ("0.0.0.0", system.as_str())] {

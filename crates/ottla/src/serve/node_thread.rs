@@ -1,4 +1,4 @@
-//! The control plane on its own thread.
+//! The control-plane thread: feeds inputs to the [`Node`] and performs its effects.
 
 use std::sync::Arc;
 use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
@@ -17,27 +17,28 @@ use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 use crate::log_filter;
 
-/// Inputs that are taken before the effects are performed, so that they share a sync.
-const INPUTS_AT_ONCE: usize = 256;
+/// Maximum number of queued inputs that are handled before the effects are performed, so that they share a
+/// sync.
+const INPUT_BATCH_MAX: usize = 256;
 
-/// What the program must know of the control plane.
+/// A notification from the control plane to the supervisor.
 #[derive(Debug)]
 pub(super) enum NodeEvent {
-    /// The cluster's state is known: the shards may open their logs.
+    /// The cluster metadata is known, so the shards can open their logs.
     StartShards(Box<BrokerStart>),
-    /// The configuration with its dynamic values: at the start, and after every change.
+    /// The configuration including dynamic values. Sent at startup and after every change.
     Configured(Box<BrokerConfig>),
-    /// Clients may be served.
+    /// The broker is ready to serve clients.
     Ready,
-    /// The broker has given up its leaderships, and closes its logs.
+    /// The broker has handed over its leaderships and is closing its logs.
     Stopping,
-    /// The broker has stopped cleanly.
+    /// The broker has shut down cleanly.
     Stopped,
-    /// The broker cannot go on.
+    /// The broker has failed for this reason, and cannot continue.
     Failed(String),
 }
 
-/// The control plane and whom it talks to.
+/// The control plane and its channels to the other threads.
 pub(super) struct NodeSetup {
     pub node: Node,
     pub clock: Clock,
@@ -46,14 +47,14 @@ pub(super) struct NodeSetup {
     pub pools: Arc<JobPools>,
     pub inbox: Receiver<NodeInput>,
     pub to_self: Sender<NodeInput>,
-    /// All shards. Behind those with logs there may be one that serves other nodes.
+    /// All shards: first the data shards, then the controller shard if there is one.
     pub shards: Vec<UnboundedSender<ShardMessage>>,
-    /// How many of them have logs.
+    /// Number of data shards.
     pub shard_count: usize,
-    /// Whether they run already.
+    /// `true` if the data shards are already running.
     pub has_started: bool,
     pub events: UnboundedSender<NodeEvent>,
-    /// Requests to other nodes, sent by the main thread.
+    /// Requests to other nodes, which the supervisor sends.
     pub to_peers: UnboundedSender<PeerRequest>,
 }
 
@@ -79,7 +80,7 @@ pub(super) fn run(setup: NodeSetup) {
         match setup.inbox.recv_timeout(wait) {
             Ok(input) => {
                 host.node.handle(input, setup.clock.now());
-                for input in setup.inbox.try_iter().take(INPUTS_AT_ONCE) {
+                for input in setup.inbox.try_iter().take(INPUT_BATCH_MAX) {
                     host.node.handle(input, setup.clock.now());
                 }
             }
@@ -117,7 +118,7 @@ impl NodeHost {
                 let to_self = self.to_self.clone();
                 self.pools.pool(job.queue()).run(move || drop(to_self.send(NodeInput::JobDone(job.run()))));
             }
-            // The main thread is gone only when the process ends.
+            // The supervisor drops its receiver only when the broker ends.
             NodeEffect::SendToPeer(request) => drop(self.to_peers.send(request)),
             NodeEffect::Publish { image, changes } => {
                 if changes.has_broker_configs()
@@ -126,11 +127,11 @@ impl NodeHost {
                     self.admission.configure(&config, &self.settings.layers(&image));
                     self.report(NodeEvent::Configured(Box::new(config)));
                 }
-                // Shards that have yet to start begin with an image of their own.
+                // Data shards that have not started yet get their first image from `StartShards`.
                 let first = if self.has_started { 0 } else { self.shard_count };
                 for shard in first..self.shards.len() {
                     let (image, changes) = (Arc::clone(&image), Arc::clone(&changes));
-                    self.tell(shard, ShardInput::Publish { image, changes });
+                    self.send_to_shard(shard, ShardInput::Publish { image, changes });
                 }
             }
             NodeEffect::StartShards(start) => {
@@ -139,19 +140,19 @@ impl NodeHost {
             }
             NodeEffect::Respond(response) => {
                 let ShardId(shard) = response.shard;
-                self.tell(shard.into(), ShardInput::NodeResponse(response));
+                self.send_to_shard(shard.into(), ShardInput::NodeResponse(response));
             }
             NodeEffect::ProducerIds { shard: ShardId(shard), block } => {
-                self.tell(shard.into(), ShardInput::ProducerIds(block));
+                self.send_to_shard(shard.into(), ShardInput::ProducerIds(block));
             }
             NodeEffect::LogDirFailed { log_dir } => {
                 for shard in 0..self.shards.len() {
-                    self.tell(shard, ShardInput::LogDirFailed { log_dir });
+                    self.send_to_shard(shard, ShardInput::LogDirFailed { log_dir });
                 }
             }
             NodeEffect::SessionExpiresAt(time) => {
                 for shard in 0..self.shard_count {
-                    self.tell(shard, ShardInput::SessionExpiresAt(time));
+                    self.send_to_shard(shard, ShardInput::SessionExpiresAt(time));
                 }
             }
             NodeEffect::SetLogFilter(filter) => log_filter::set(&filter),
@@ -159,13 +160,13 @@ impl NodeHost {
             NodeEffect::StopShards => {
                 self.report(NodeEvent::Stopping);
                 for shard in 0..self.shard_count {
-                    self.tell(shard, ShardInput::Stop);
+                    self.send_to_shard(shard, ShardInput::Stop);
                 }
             }
             NodeEffect::Stopped => {
                 self.is_done = true;
                 for shard in self.shard_count..self.shards.len() {
-                    self.tell(shard, ShardInput::Stop);
+                    self.send_to_shard(shard, ShardInput::Stop);
                 }
                 self.report(NodeEvent::Stopped);
             }
@@ -176,8 +177,9 @@ impl NodeHost {
         }
     }
 
-    /// A shard that is gone has stopped, or its thread has died, which the program notices by itself.
-    fn tell(&self, shard: usize, input: ShardInput) {
+    /// Sends an input to a shard. A send error is ignored: the shard has stopped, or its thread has failed
+    /// and has reported that to the supervisor.
+    fn send_to_shard(&self, shard: usize, input: ShardInput) {
         let _ = self.shards[shard].send(ShardMessage::Input(input));
     }
 

@@ -1,4 +1,4 @@
-//! From the command line and a `server.properties` to one configuration.
+//! Builds the static configuration from the startup options and a `server.properties` file.
 
 use std::path::PathBuf;
 
@@ -7,26 +7,30 @@ use ottla_broker::config::{StaticConfig, properties_text};
 
 use super::config_providers;
 
-/// What `ottla serve` is asked for. Later ones win: defaults, the file, options, `--set`.
+/// The startup options of a broker, which correspond to the flags of `ottla serve`.
+///
+/// In order of increasing precedence, the configuration consists of the defaults, the file, the other fields
+/// and `set`.
 #[derive(Clone, Debug, Default)]
 pub struct Options {
-    /// A configuration file with Kafka's keys.
+    /// A configuration file with Kafka's keys. Without one, empty directories are formatted automatically.
     pub config: Option<PathBuf>,
-    /// Where to keep data: `log.dirs`.
+    /// The data directory (`log.dirs`).
     pub data_dir: Option<PathBuf>,
-    /// Where clients connect, as `HOST:PORT`.
+    /// The client listener, as `HOST:PORT`. Port 0 selects a free port.
     pub listen: Option<String>,
-    /// Where other nodes reach the controller, as `HOST:PORT`.
+    /// The controller listener, as `HOST:PORT`.
     pub controller_listen: Option<String>,
-    /// `node.id`.
+    /// The node id (`node.id`).
     pub node_id: Option<i32>,
     /// The seeds through which the node finds or forms its cluster: a comma-separated list of `HOST:PORT`.
     pub join: Option<String>,
-    /// Further keys, as `key=value`.
+    /// Additional configs, as `key=value`.
     pub set: Vec<String>,
 }
 
-/// What a node without any configuration is: on localhost, and content with as many replicas as there are nodes.
+/// The configuration without a file: a combined broker and controller, whose default replication factor is
+/// limited by the number of nodes.
 const DEFAULTS: [(&str, &str); 8] = [
     ("process.roles", "broker,controller"),
     ("node.id", "1"),
@@ -40,7 +44,10 @@ const DEFAULTS: [(&str, &str); 8] = [
 const LISTEN: &str = "localhost:9092";
 
 impl Options {
-    /// The configuration, with its placeholders resolved and checked key by key. Unknown keys produce a warning.
+    /// Returns the static configuration, with its placeholders resolved and every key validated. Unknown keys
+    /// produce a warning.
+    ///
+    /// Errors: the file cannot be read or parsed, a placeholder cannot be resolved, or a value is invalid.
     pub fn into_config(self) -> anyhow::Result<StaticConfig> {
         let mut config = match &self.config {
             None => StaticConfig::from_iter(DEFAULTS),
@@ -49,7 +56,7 @@ impl Options {
                     .map(properties_text)
                     .with_context(|| format!("cannot read configuration file {}", path.display()))?;
                 StaticConfig::from_properties(&text)
-                    .with_context(|| format!("cannot understand configuration file {}", path.display()))?
+                    .with_context(|| format!("cannot parse configuration file {}", path.display()))?
             }
         };
         self.set_listeners(&mut config);
@@ -72,7 +79,7 @@ impl Options {
         Ok(config)
     }
 
-    /// Returns `true` if the command line chooses the node id.
+    /// Returns `true` if the options set the node id explicitly.
     pub(super) fn is_node_id_set(&self) -> bool {
         let mut keys = self.set.iter().filter_map(|item| item.split_once('='));
         self.node_id.is_some() || keys.any(|(key, _)| key.trim() == "node.id")
@@ -84,18 +91,19 @@ impl Options {
             return;
         }
         let listen = self.listen.as_deref().unwrap_or(LISTEN);
-        let controller = self.controller_listen.clone().unwrap_or_else(|| beside(listen));
+        let controller = self.controller_listen.clone().unwrap_or_else(|| default_controller_address(listen));
         config.set("listeners", format!("PLAINTEXT://{listen},CONTROLLER://{controller}"));
     }
 }
 
-/// The address for the controller beside that for clients: the next port, as in Kafka's own examples.
-fn beside(listen: &str) -> String {
+/// Returns the default controller address: the client address with the next port, as in Kafka's example
+/// configurations.
+fn default_controller_address(listen: &str) -> String {
     let (host, port) = listen.rsplit_once(':').unwrap_or((listen, "9092"));
     let port = match port.parse::<u16>() {
         Ok(0) => 0,
         Ok(port) => port.wrapping_add(1),
-        // The listener's own check says what is wrong with it.
+        // The validation of `listeners` reports the invalid port later.
         Err(_) => 9093,
     };
     format!("{host}:{port}")

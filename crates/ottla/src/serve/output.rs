@@ -1,8 +1,8 @@
-//! Responses on their way to the socket: bytes from memory, and stretches of log files.
+//! Writes responses to a socket. A response consists of bytes in memory and regions of log files.
 //!
-//! Stretches go from file to socket without passing through memory (`sendfile`). Only small ones are copied between the bytes around
-//! them, so that a response leaves by one call in one piece: measured, that saves a tenth of a fetch of up to 3 KB, and costs more than it
-//! saves from 14 KB on.
+//! File regions are sent without a copy (`sendfile`). Small regions are instead copied between the
+//! surrounding bytes, so that the response needs only one system call. In measurements, copying saves a tenth
+//! of the cost of a fetch of up to 3 KB, and is slower from 14 KB on.
 
 use std::cell::RefCell;
 use std::io;
@@ -13,30 +13,31 @@ use rustix::net::SendFlags;
 use tokio::io::Interest;
 use tokio::net::TcpStream;
 
-/// Sends in one turn of a connection, each of at most 1 MiB of a file: a fast reader does not hold its shard.
-const SENDS_A_TURN: usize = 8;
-/// A buffer that grew past this is given back once it is empty.
-const BYTES_KEPT: usize = 16 * 1024;
-/// The largest stretch of a file that is copied.
+/// Maximum number of send calls before a connection yields, so that a fast reader cannot monopolize its
+/// shard.
+const SENDS_PER_POLL_MAX: usize = 8;
+/// Capacity in bytes above which the output buffer is freed once it is empty.
+const RETAINED_CAPACITY_MAX: usize = 16 * 1024;
+/// Maximum size in bytes of a file region that is copied.
 const COPIED_MAX: u64 = 8 * 1024;
-/// Most bytes of a file per call, so that one fast reader cannot hold the shard.
-const FILE_AT_ONCE: u64 = 1 << 20;
+/// Maximum number of bytes per `sendfile` call, so that a fast reader cannot monopolize its shard.
+const SENDFILE_BYTES_MAX: u64 = 1 << 20;
 
-/// Responses that have not left yet, and how much of them has.
+/// The unsent responses of a connection, and the position up to which they have been written.
 #[derive(Default)]
 pub(super) struct Output {
     pub sink: ResponseSink,
-    /// Bytes that have ever left.
-    pub sent_in_all: u64,
-    /// Bytes of `sink.bytes` that have left.
+    /// Total number of bytes sent on the connection.
+    pub total_sent: u64,
+    /// Number of bytes of `sink.bytes` that have been sent.
     sent: usize,
-    /// Splices that have left whole.
+    /// Number of splices that have been sent completely.
     spliced: usize,
 }
 
 impl Output {
-    /// Sends as much as the socket takes. `scratch` is where small stretches of files meet the bytes around them; what is in it
-    /// does not matter before or after.
+    /// Sends as much as the socket accepts. `scratch` is temporary space for coalescing small file regions
+    /// with the surrounding bytes; its contents are not preserved.
     pub fn poll_flush(
         &mut self,
         stream: &TcpStream,
@@ -45,15 +46,15 @@ impl Output {
     ) -> io::Result<Poll<()>> {
         let mut sends = 0;
         while self.sent < self.sink.bytes.len() || self.spliced < self.sink.splices.len() {
-            if sends == SENDS_A_TURN {
-                // The socket would take more: the others of the shard come first.
+            if sends == SENDS_PER_POLL_MAX {
+                // The socket is still writable, but the shard's other connections run first.
                 cx.waker().wake_by_ref();
                 return Ok(Poll::Pending);
             }
             sends += 1;
             match self.send_some(stream, &mut scratch.borrow_mut()) {
                 Ok(sent) => {
-                    self.sent_in_all += sent as u64;
+                    self.total_sent += sent as u64;
                     self.advance(sent);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
@@ -69,13 +70,13 @@ impl Output {
         self.spliced = 0;
         self.sink.splices.clear();
         self.sink.bytes.clear();
-        if self.sink.bytes.capacity() > BYTES_KEPT {
+        if self.sink.bytes.capacity() > RETAINED_CAPACITY_MAX {
             self.sink.bytes = Vec::new();
         }
         Ok(Poll::Ready(()))
     }
 
-    /// Sends what comes next, by one call. Returns the number of bytes that have left.
+    /// Sends the next part of the output with one system call. Returns the number of bytes sent.
     fn send_some(&self, stream: &TcpStream, scratch: &mut [u8]) -> io::Result<usize> {
         let splices = &self.sink.splices[self.spliced..];
         let Some(next) = splices.first() else { return send(stream, &self.sink.bytes[self.sent..], false) };
@@ -86,12 +87,13 @@ impl Output {
                 send(stream, &self.sink.bytes[self.sent..next.at], true)
             };
         }
-        let (size, has_more) = self.gather(scratch)?;
+        let (size, has_more) = self.coalesce(scratch)?;
         send(stream, &scratch[..size], has_more)
     }
 
-    /// Copies what comes next into `scratch`, up to a large stretch of a file. Returns how many bytes that are, and whether more follow.
-    fn gather(&self, scratch: &mut [u8]) -> io::Result<(usize, bool)> {
+    /// Copies the next part of the output into `scratch`, up to the first large file region. Returns the
+    /// number of bytes copied, and whether more output follows.
+    fn coalesce(&self, scratch: &mut [u8]) -> io::Result<(usize, bool)> {
         let (mut size, mut from) = (0, self.sent);
         let mut splices = self.sink.splices[self.spliced..].iter();
         loop {
@@ -102,21 +104,21 @@ impl Output {
             size += count;
             from += count;
             let Some(splice) = splice else { return Ok((size, from < until)) };
-            let room = (scratch.len() - size) as u64;
-            if from < until || splice.size > COPIED_MAX.min(room) {
+            let remaining = (scratch.len() - size) as u64;
+            if from < until || splice.size > COPIED_MAX.min(remaining) {
                 return Ok((size, true));
             }
             let end = size + splice.size as usize;
             if splice.file.read_at(&mut scratch[size..end], splice.position).map_err(io::Error::other)?
                 < end - size
             {
-                return Err(cut_short());
+                return Err(truncated_file_error());
             }
             size = end;
         }
     }
 
-    /// So many bytes have left.
+    /// Advances the position by `count` sent bytes.
     fn advance(&mut self, mut count: usize) {
         while let Some(splice) = self.sink.splices.get_mut(self.spliced) {
             let before = count.min(splice.at - self.sent);
@@ -138,31 +140,32 @@ impl Output {
     }
 }
 
-/// Sends bytes. If more follow at once, both may share a packet.
+/// Sends `bytes`. If `has_more` is set, the kernel may combine them into one packet with the next send.
 fn send(stream: &TcpStream, bytes: &[u8], has_more: bool) -> io::Result<usize> {
     let flags = if has_more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
     stream.try_io(Interest::WRITABLE, || Ok(rustix::net::send(stream, bytes, flags)?))
 }
 
-/// Sends the rest of a splice, or some of it, from file to socket. Returns the number of bytes that have left.
+/// Sends all or part of a splice from its file to the socket. Returns the number of bytes sent.
 fn send_file(stream: &TcpStream, splice: &Splice) -> io::Result<usize> {
-    let wanted = splice.size.min(FILE_AT_ONCE) as usize;
+    let count = splice.size.min(SENDFILE_BYTES_MAX) as usize;
     let sent = match splice.file.as_fd() {
         Some(fd) => stream.try_io(Interest::WRITABLE, || {
             let mut position = splice.position;
-            Ok(rustix::fs::sendfile(stream, fd, Some(&mut position), wanted)?)
+            Ok(rustix::fs::sendfile(stream, fd, Some(&mut position), count)?)
         })?,
         None => {
-            let mut copy = vec![0; wanted.min(64 * 1024)];
+            let mut copy = vec![0; count.min(64 * 1024)];
             let read = splice.file.read_at(&mut copy, splice.position).map_err(io::Error::other)?;
             stream.try_write(&copy[..read])?
         }
     };
-    if sent == 0 { Err(cut_short()) } else { Ok(sent) }
+    if sent == 0 { Err(truncated_file_error()) } else { Ok(sent) }
 }
 
-/// The promised bytes are gone (the file was cut): the response cannot be completed.
-fn cut_short() -> io::Error {
+/// Returns the error for a log file that was truncated after the response size was fixed. Such a response
+/// cannot be completed.
+fn truncated_file_error() -> io::Error {
     io::Error::new(io::ErrorKind::UnexpectedEof, "log file is shorter than its region")
 }
 
@@ -179,14 +182,15 @@ mod tests {
 
     use super::*;
 
-    /// Sends `parts`, each some bytes and a stretch of `file` behind them, and returns what arrives and what should.
+    /// Sends `parts`, each a number of bytes followed by a region of `file`. Returns the received and the
+    /// expected bytes.
     async fn sent(file: &Arc<dyn DiskFile>, parts: &[(usize, u64)]) -> (Vec<u8>, Vec<u8>) {
         let (mut output, mut expected) = (Output::default(), Vec::new());
         for (number, &(count, size)) in parts.iter().enumerate() {
             let (bytes, position) = (vec![number as u8; count], number as u64 * 7);
-            let mut stretch = vec![0; size as usize];
-            assert_eq!(file.read_at(&mut stretch, position).unwrap(), stretch.len());
-            expected.extend(bytes.iter().chain(&stretch));
+            let mut region = vec![0; size as usize];
+            assert_eq!(file.read_at(&mut region, position).unwrap(), region.len());
+            expected.extend(bytes.iter().chain(&region));
             output.sink.bytes.extend(bytes);
             let at = output.sink.bytes.len();
             if size > 0 {
@@ -205,19 +209,19 @@ mod tests {
             .await
             .unwrap();
             assert!(output.sink.is_empty());
-            output.sent_in_all
+            output.total_sent
         };
-        let mut got = Vec::new();
-        let (count, read) = tokio::join!(send, reader.read_to_end(&mut got));
+        let mut received = Vec::new();
+        let (count, read) = tokio::join!(send, reader.read_to_end(&mut received));
         read.unwrap();
-        assert_eq!(count, got.len() as u64);
-        (got, expected)
+        assert_eq!(count, received.len() as u64);
+        (received, expected)
     }
 
     #[tokio::test]
-    async fn bytes_and_stretches_of_files_arrive_in_their_order_whatever_their_sizes() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = PosixDisk.open(&folder.path().join("log"), OpenMode::Create).unwrap();
+    async fn bytes_and_file_regions_of_any_size_arrive_in_order() {
+        let dir = tempfile::tempdir().unwrap();
+        let file = PosixDisk.open(&dir.path().join("log"), OpenMode::Create).unwrap();
         let content: Vec<u8> =
             (0..3_000_000_u32).map(|at| (at.wrapping_mul(2_654_435_761) >> 24) as u8).collect();
         file.write_at(&[IoSlice::new(&content)], 0).unwrap();
@@ -227,16 +231,16 @@ mod tests {
             &[(50, 100), (3, 0)],
             &[(0, largest), (0, largest + 1)],
             &[(70, 2_500_000), (3, 0)],
-            // More small ones than meet at once.
+            // More small regions than fit into the scratch buffer.
             &[(9, largest); 9],
             &[(60, 20), (5, 1_000_000), (5, 30), (5, largest + 1), (5, largest), (3, 0)],
-            // More bytes between them than there is room for.
+            // More bytes between the regions than fit into the scratch buffer.
             &[(30_000, 10), (50_000, 10), (1_000_000, 0)],
             &[(19_999, 2), (1, 1), (20_000, 1)],
         ];
         for parts in cases {
-            let (got, expected) = sent(&file, parts).await;
-            assert!(got == expected, "{parts:?}: {} bytes arrive, of {}", got.len(), expected.len());
+            let (received, expected) = sent(&file, parts).await;
+            assert!(received == expected, "{parts:?}: {} of {} bytes", received.len(), expected.len());
         }
     }
 }

@@ -1,11 +1,11 @@
-//! Connections to other nodes: one for each pair of address and channel, opened when it is needed.
+//! Outbound connections to other nodes: one for each pair of address and channel, opened on demand.
 //!
 //! ```text
 //! Peers::send ──queue──► channel's task ──► connection ──► peer
-//!                           └── cannot connect: everybody who waits is told; the next try waits a little longer
+//!                           └── connect failed: all queued requests fail, and the backoff doubles
 //! ```
-//! The task hands a response to the thread's machine itself, and sends what that asks next before it rests: a follower's round trip
-//! wakes one task, once.
+//! The channel's task passes a response directly to the thread's state machine, and sends the resulting
+//! request before it sleeps. A follower's round trip therefore wakes only one task, once.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
@@ -31,27 +31,28 @@ use ottla_protocol::time::Monotonic;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::peer_transport::notice_silence;
+use super::peer_transport::configure_keepalive;
 
-/// Requests of one channel that may wait for their connection.
+/// Maximum number of unsent requests per channel.
 const QUEUE_MAX: usize = 1024;
-/// Requests of one channel that may wait for their responses.
+/// Maximum number of in-flight requests per channel.
 const IN_FLIGHT_MAX: usize = 256;
-/// Time between two tries to connect: so much after the first failure, twice as much after each further one.
+/// Reconnect backoff after the first failure. It doubles with each further failure.
 const RETRY_BACKOFF: Duration = Duration::from_millis(10);
-/// The longest time between two tries: how late a node that came back is noticed.
+/// Maximum reconnect backoff, which bounds the delay in reaching a restarted node.
 const RETRY_BACKOFF_MAX: Duration = Duration::from_millis(250);
-/// Maximum time that a request waits for its connection. The sender can then turn to another node, for
-/// example a new controller. The connection attempt continues until `socket.connection.setup.timeout.ms`, and
-/// serves the retry.
+/// Maximum time that a request waits for its connection. The sender can then try another node, for example a
+/// new controller. The connection attempt continues until `socket.connection.setup.timeout.ms`, and serves
+/// the retry.
 const CONNECTION_WAIT_MAX: Duration = Duration::from_secs(1);
 /// Maximum number of addresses whose failures are logged separately.
 const LOGGED_ADDRESSES_MAX: usize = 1024;
-/// A connection that nobody has needed for so long is closed, before the peer does it (`connections.max.idle.ms`).
+/// Idle time after which a connection is closed, before the peer closes it (`connections.max.idle.ms`).
 const IDLE_MAX: Duration = Duration::from_secs(240);
 
-/// Where responses go: called once for every request that was taken, and never from within [`Peers::send`], which it may call.
-pub(super) type Answers = Rc<dyn Fn(PeerResponse)>;
+/// The callback for responses, called once for every accepted request. It may call [`Peers::send`], and is
+/// never called from within that method.
+pub(super) type ResponseHandler = Rc<dyn Fn(PeerResponse)>;
 
 /// Configuration of the connections to other nodes.
 #[derive(Clone, Debug)]
@@ -67,8 +68,8 @@ impl PeerOptions {
         Self { client_id, config: config.inter_node, resolver: Resolver::default() }
     }
 
-    /// Options of a connection attempt that follows `failures` failed ones. The setup timeout doubles with
-    /// each (KIP-601).
+    /// Returns the options of a connection attempt that follows `failures` failed ones. The setup timeout
+    /// doubles with each failure (KIP-601).
     fn connection(&self, channel: PeerChannel, failures: u32) -> ConnectionOptions {
         let doubled = self.config.connection_setup_timeout.saturating_mul(1 << failures.min(16));
         let is_fetcher = matches!(channel, PeerChannel::Fetcher(_));
@@ -77,7 +78,7 @@ impl PeerOptions {
             connect_timeout: doubled.min(self.config.connection_setup_timeout_max),
             resolver: self.resolver.clone(),
             receive_buffer_bytes: self.config.fetcher_receive_buffer_bytes.filter(|_| is_fetcher),
-            configure_socket: Some(notice_silence),
+            configure_socket: Some(configure_keepalive),
             ..ConnectionOptions::default()
         }
     }
@@ -86,22 +87,23 @@ impl PeerOptions {
 /// The connections of one thread of the broker. Dropping it closes them.
 pub(super) struct Peers {
     options: PeerOptions,
-    answers: Answers,
+    on_response: ResponseHandler,
     queues: BTreeMap<(PeerChannel, PeerAddress), Rc<Queue>>,
     tasks: JoinSet<()>,
 }
 
 impl Peers {
-    pub(super) fn new(options: PeerOptions, answers: Answers) -> Self {
-        Self { options, answers, queues: BTreeMap::new(), tasks: JoinSet::new() }
+    pub(super) fn new(options: PeerOptions, on_response: ResponseHandler) -> Self {
+        Self { options, on_response, queues: BTreeMap::new(), tasks: JoinSet::new() }
     }
 
-    /// Sends a request behind those of its channel. Never waits. Must be called where local tasks can be spawned.
+    /// Queues a request on its channel without blocking. Must be called in a context that can spawn local
+    /// tasks.
     ///
-    /// Errors: too many wait already; this is the response.
+    /// Errors: the queue is full. The error is the response to the request.
     pub(super) fn send(&mut self, request: PeerRequest) -> Result<(), PeerResponse> {
         let queue = self.queues.entry((request.channel, request.to.clone())).or_insert_with(|| {
-            let channel = Channel::new(&request, self.options.clone(), Rc::clone(&self.answers));
+            let channel = Channel::new(&request, self.options.clone(), Rc::clone(&self.on_response));
             let queue = Rc::clone(&channel.queue);
             self.tasks.spawn_local(channel.run());
             queue
@@ -111,79 +113,79 @@ impl Peers {
             return Err(PeerResponse::to(&request, Err(PeerError::Overloaded)));
         }
         let now = Instant::now();
-        requests.push_back(Waiting { queued_at: now, deadline: now + request.timeout, request });
-        if let Some(task) = queue.resting.take() {
+        requests.push_back(QueuedRequest { queued_at: now, deadline: now + request.timeout, request });
+        if let Some(task) = queue.waker.take() {
             task.wake();
         }
         Ok(())
     }
 }
 
-/// The requests that a channel's task has not taken yet.
+/// The requests that a channel's task has not sent yet.
 #[derive(Default)]
 struct Queue {
-    requests: RefCell<VecDeque<Waiting>>,
-    /// The task, if it must be woken for another one.
-    resting: Cell<Option<Waker>>,
+    requests: RefCell<VecDeque<QueuedRequest>>,
+    /// The waker of the task, if the task is waiting for a request.
+    waker: Cell<Option<Waker>>,
 }
 
 impl Queue {
-    fn pop(&self) -> Option<Waiting> {
+    fn pop(&self) -> Option<QueuedRequest> {
         self.requests.borrow_mut().pop_front()
     }
 
-    /// Ready while a request is queued.
+    /// Returns `Ready` if a request is queued.
     fn poll_first(&self, cx: &Context<'_>) -> Poll<()> {
-        self.resting.set(Some(cx.waker().clone()));
+        self.waker.set(Some(cx.waker().clone()));
         if self.requests.borrow().is_empty() { Poll::Pending } else { Poll::Ready(()) }
     }
 }
 
-/// A request with its deadline.
-struct Waiting {
+/// A queued request with its deadline.
+struct QueuedRequest {
     request: PeerRequest,
     queued_at: Instant,
     deadline: Instant,
 }
 
-impl Waiting {
-    /// The time at which the request fails if its channel has no connection.
+impl QueuedRequest {
+    /// Returns the time at which the request fails if its channel still has no connection.
     fn connect_by(&self) -> Instant {
         self.deadline.min(self.queued_at + CONNECTION_WAIT_MAX)
     }
 }
 
-/// A request that waits for its response.
-struct Sent {
+/// A request that has been sent and awaits its response.
+struct InFlightRequest {
     id: u64,
     api_key: ApiKey,
     version: i16,
     deadline: Instant,
 }
 
-/// One connection, now and then another.
+/// The task that serves one channel to one address, and reconnects when necessary.
 struct Channel {
-    purpose: PeerChannel,
+    kind: PeerChannel,
     address: Address,
     options: PeerOptions,
-    answers: Answers,
+    on_response: ResponseHandler,
     queue: Rc<Queue>,
-    in_flight: VecDeque<Sent>,
-    /// Then the connection is closed, unless it is needed again.
+    in_flight: VecDeque<InFlightRequest>,
+    /// Time at which the connection is closed unless another request is sent.
     idle_at: Instant,
-    /// Tries to connect that failed since the last that did not.
+    /// Number of consecutive failed connection attempts.
     failures: u32,
-    /// When to try again.
+    /// Earliest time of the next connection attempt.
     retry_at: Instant,
 }
 
 impl Channel {
-    fn new(first: &PeerRequest, options: PeerOptions, answers: Answers) -> Self {
+    fn new(first: &PeerRequest, options: PeerOptions, on_response: ResponseHandler) -> Self {
         Self {
-            purpose: first.channel,
+            kind: first.channel,
             address: Address::new(&*first.to.host, first.to.port),
             options,
-            answers,
+            on_response,
             queue: Rc::default(),
             in_flight: VecDeque::new(),
             idle_at: Instant::now(),
@@ -197,53 +199,56 @@ impl Channel {
             poll_fn(|cx| self.queue.poll_first(cx)).await;
             match self.connect().await {
                 Ok(pipeline) => self.exchange(pipeline).await,
-                // Whoever has waited for the same connection learns of its failure at once.
+                // All requests that waited for this connection attempt fail immediately.
                 Err(error) => {
-                    for waiting in self.queue.requests.take() {
-                        self.answer(waiting.request.id, Err(error));
+                    for queued in self.queue.requests.take() {
+                        self.complete(queued.request.id, Err(error));
                     }
                 }
             }
         }
     }
 
-    /// Uses a connection until it ends, a response is overdue, or nobody needs it any more.
+    /// Exchanges requests and responses until the connection closes, a request times out, or the idle timeout
+    /// expires.
     async fn exchange(&mut self, mut pipeline: Pipeline) {
         // Every request may have failed while the connection was set up.
         self.idle_at = Instant::now() + IDLE_MAX;
         let mut timer = pin!(sleep_until(self.idle_at));
-        // Those who have asked for the connection share its fate, however soon it ends.
-        self.send_waiting(&mut pipeline, timer.as_mut());
+        // Send the requests that caused this connection first, so that they fail with it even if it closes
+        // immediately.
+        self.send_queued(&mut pipeline, timer.as_mut());
         let ended = poll_fn(|cx| self.poll_exchange(&mut pipeline, timer.as_mut(), cx)).await;
         if let Some(oldest) = self.in_flight.front() {
             let cause = ended.as_ref().map_or_else(ToString::to_string, |()| "timed out".to_owned());
             self.log_failure(&format_args!("no response to {}: {cause}", oldest.api_key));
         }
-        let error = ended.map_or_else(|error| reason(&error), |()| PeerError::Disconnected);
+        let error = ended.map_or_else(|error| to_peer_error(&error), |()| PeerError::Disconnected);
         let now = Instant::now();
         while let Some(sent) = self.in_flight.pop_front() {
-            self.answer(sent.id, Err(if sent.deadline <= now { PeerError::TimedOut } else { error }));
+            self.complete(sent.id, Err(if sent.deadline <= now { PeerError::TimedOut } else { error }));
         }
     }
 
-    /// `timer` is never later than the first deadline. It is left alone while responses come in time.
+    /// Drives the connection. `timer` is never later than the earliest deadline, and is not reset while
+    /// responses arrive in time.
     fn poll_exchange(
         &mut self,
         pipeline: &mut Pipeline,
         mut timer: Pin<&mut Sleep>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), RequestError>> {
-        self.queue.resting.set(None);
+        self.queue.waker.set(None);
         loop {
-            // Reading comes first: no request is entrusted to a connection that is known to have ended.
+            // Read first, so that no request is sent on a connection that is known to be closed.
             if let Poll::Ready(body) = pipeline.poll_response(cx) {
-                self.answer_oldest(body?);
-            } else if !self.send_waiting(pipeline, timer.as_mut()) {
+                self.complete_oldest(body?);
+            } else if !self.send_queued(pipeline, timer.as_mut()) {
                 break;
             }
         }
         if self.queue.poll_first(cx).is_ready() && self.in_flight.len() < IN_FLIGHT_MAX {
-            // Somebody who was refused has asked again: the thread's other tasks come first.
+            // The callback of a rejected request has queued another one. The thread's other tasks run first.
             cx.waker().wake_by_ref();
         }
         loop {
@@ -256,42 +261,43 @@ impl Channel {
         }
     }
 
-    /// Puts the requests that wait on their way, as far as there is room. Returns whether there was any.
-    fn send_waiting(&mut self, pipeline: &mut Pipeline, mut timer: Pin<&mut Sleep>) -> bool {
+    /// Sends queued requests, up to [`IN_FLIGHT_MAX`] in flight. Returns `true` if any was sent.
+    fn send_queued(&mut self, pipeline: &mut Pipeline, mut timer: Pin<&mut Sleep>) -> bool {
         let before = self.in_flight.len();
-        let mut refused = Vec::new();
+        let mut rejected = Vec::new();
         while self.in_flight.len() < IN_FLIGHT_MAX
-            && let Some(Waiting { request: PeerRequest { id, body, .. }, deadline, .. }) = self.queue.pop()
+            && let Some(QueuedRequest { request: PeerRequest { id, body, .. }, deadline, .. }) =
+                self.queue.pop()
         {
             let api_key = body.api_key();
             let pushed = pipeline.versions().pick_of(api_key, body.versions()).and_then(|version| {
                 pipeline.push(api_key, version, |writer| body.encode(writer, version)).map(|()| version)
             });
             match pushed {
-                Ok(version) => self.in_flight.push_back(Sent { id, api_key, version, deadline }),
-                Err(error) => refused.push((id, reason(&error))),
+                Ok(version) => self.in_flight.push_back(InFlightRequest { id, api_key, version, deadline }),
+                Err(error) => rejected.push((id, to_peer_error(&error))),
             }
             self.idle_at = deadline + IDLE_MAX;
             if deadline < timer.deadline() {
                 timer.as_mut().reset(deadline);
             }
         }
-        refused.into_iter().for_each(|(id, error)| self.answer(id, Err(error)));
+        rejected.into_iter().for_each(|(id, error)| self.complete(id, Err(error)));
         self.in_flight.len() > before
     }
 
-    fn answer_oldest(&mut self, body: Bytes) {
-        if let Some(Sent { id, api_key, version, .. }) = self.in_flight.pop_front() {
-            self.answer(id, Ok(PeerAnswer { api_key, version, body }));
+    fn complete_oldest(&mut self, body: Bytes) {
+        if let Some(InFlightRequest { id, api_key, version, .. }) = self.in_flight.pop_front() {
+            self.complete(id, Ok(PeerAnswer { api_key, version, body }));
         }
     }
 
-    fn answer(&self, id: u64, result: Result<PeerAnswer, PeerError>) {
-        (self.answers)(PeerResponse { channel: self.purpose, id, result });
+    fn complete(&self, id: u64, result: Result<PeerAnswer, PeerError>) {
+        (self.on_response)(PeerResponse { channel: self.kind, id, result });
     }
 
     async fn connect(&mut self) -> Result<Pipeline, PeerError> {
-        let options = self.options.connection(self.purpose, self.failures);
+        let options = self.options.connection(self.kind, self.failures);
         let attempt = async {
             if self.retry_at > Instant::now() {
                 sleep_until(self.retry_at).await;
@@ -312,18 +318,18 @@ impl Channel {
         loop {
             poll_fn(|cx| {
                 ready!(self.queue.poll_first(cx));
-                let due = self.queue.requests.borrow().iter().map(Waiting::connect_by).min();
+                let due = self.queue.requests.borrow().iter().map(QueuedRequest::connect_by).min();
                 timer.as_mut().reset(due.expect("a request is queued"));
                 timer.as_mut().poll(cx)
             })
             .await;
             let now = Instant::now();
             let (expired, left): (VecDeque<_>, _) =
-                self.queue.requests.take().into_iter().partition(|waiting| waiting.connect_by() <= now);
+                self.queue.requests.take().into_iter().partition(|queued| queued.connect_by() <= now);
             self.queue.requests.replace(left);
             self.log_failure(&"the name lookup or the connection setup is slow");
-            for waiting in expired {
-                self.answer(waiting.request.id, Err(PeerError::Unreachable));
+            for queued in expired {
+                self.complete(queued.request.id, Err(PeerError::Unreachable));
             }
         }
     }
@@ -343,7 +349,7 @@ impl Channel {
         let allowed = throttle.allow(Monotonic(0) + origin.elapsed());
         drop(throttles);
         if let Some(suppressed) = allowed {
-            let (address, channel) = (&self.address, self.purpose);
+            let (address, channel) = (&self.address, self.kind);
             tracing::warn!(%address, ?channel, %cause, suppressed, "connection to another node failed");
         }
     }
@@ -362,13 +368,13 @@ impl Channel {
     }
 }
 
-fn reason(error: &RequestError) -> PeerError {
+fn to_peer_error(error: &RequestError) -> PeerError {
     match error {
         RequestError::Closed(_) => PeerError::Disconnected,
         RequestError::TimedOut { .. } => PeerError::TimedOut,
         RequestError::UnsupportedVersion { .. } => PeerError::UnsupportedVersion,
         RequestError::Decode { .. } | RequestError::TooLarge { .. } => {
-            tracing::warn!(%error, "a request to a peer failed");
+            tracing::warn!(%error, "request to another node failed");
             PeerError::Disconnected
         }
     }

@@ -1,7 +1,9 @@
-//! TCP between nodes: a wire that was cut is noticed after seconds, and used again a moment after it is mended.
+//! TCP transport between nodes, tuned to detect a network partition within seconds and to recover as soon as
+//! it heals.
 //!
-//! Left to itself TCP repeats what was lost after ever longer waits: twice as long as the wire was cut, at worst. Here the
-//! connection is given up, and a new one tried again and again.
+//! TCP retransmits with exponential backoff, so an existing connection can stall for up to twice the duration
+//! of the partition. Keepalive and `TCP_USER_TIMEOUT` close it instead, and the caller reconnects with a
+//! short backoff.
 
 use std::io;
 use std::time::Duration;
@@ -9,18 +11,19 @@ use std::time::Duration;
 use rustix::net::sockopt;
 use tokio::net::TcpStream;
 
-/// How long a peer's system may leave bytes unacknowledged. A process that is paused or busy has a system that answers.
-const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// When to ask a peer's system whether it is there, if there is nothing else to send; and how often.
-const ASK_AFTER: Duration = Duration::from_secs(2);
-const ASK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time that sent bytes may remain unacknowledged. A paused or busy process does not trigger it,
+/// because its kernel still acknowledges packets.
+const USER_TIMEOUT: Duration = Duration::from_secs(4);
+/// Idle time before the first keepalive probe, and the interval between probes.
+const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
+const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Makes the kernel close a connection whose peer has stopped acknowledging packets.
-pub(super) fn notice_silence(stream: &TcpStream) -> io::Result<()> {
+pub(super) fn configure_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
-    sockopt::set_tcp_keepidle(stream, ASK_AFTER)?;
-    sockopt::set_tcp_keepintvl(stream, ASK_INTERVAL)?;
+    sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
+    sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;
     #[cfg(target_os = "linux")]
-    sockopt::set_tcp_user_timeout(stream, u32::try_from(SILENCE_MAX.as_millis()).unwrap_or(u32::MAX))?;
+    sockopt::set_tcp_user_timeout(stream, u32::try_from(USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX))?;
     Ok(())
 }

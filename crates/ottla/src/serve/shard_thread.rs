@@ -1,4 +1,4 @@
-//! One data-plane shard on its own thread: the runtime, the connections, and the effects of the shard's machine.
+//! A data-plane thread: runs one [`Shard`], serves its connections and performs its effects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -22,62 +22,65 @@ use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
 use super::admission::Admitted;
-use super::budget::{Budget, Claim};
-use super::buffers::Buffers;
+use super::budget::{Allocation, MemoryBudget};
+use super::buffers::BufferPool;
 use super::clock::Clock;
 use super::connection::{self, Limits, Mailbox};
 use super::job_pools::JobPools;
-use super::peer::{Answers, PeerOptions, Peers};
+use super::peer::{PeerOptions, Peers, ResponseHandler};
 use super::watchdog::Progress;
 
-/// Size of the buffer through which a shard reads small frames.
+/// Size in bytes of the shared buffer through which a shard reads small frames.
 const READ_BUFFER: usize = 256 * 1024;
-/// How often idle connections are looked for.
+/// Interval between checks for idle connections.
 const IDLE_SWEEP: Duration = Duration::from_secs(10);
 /// Time without traffic after which a draining connection is closed. Its client may be gone.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
-/// How often connections are looked for that sit on memory.
+/// Interval between checks for connections that hold memory without making progress.
 const MEMORY_SWEEP: Duration = Duration::from_secs(1);
-/// Bytes of unsent responses below which a connection is never closed for them.
+/// Connections with fewer unsent bytes than this are never closed as slow readers.
 const UNSENT_MIN: usize = 64 * 1024;
-/// How long connections may take to finish when the broker stops.
-const FINISH_TIME: Duration = Duration::from_secs(1);
+/// Maximum time for connections to send their remaining responses at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 /// Threads per shard for name lookups, started on demand.
 const LOOKUP_THREADS: usize = 4;
 
-/// What reaches a shard's thread from others. The channel is unbounded, its content is not: at most one message per
-/// request in flight, job under way and published image.
+/// A message to a shard's thread from another thread.
+///
+/// The channel is unbounded, but holds at most one message per in-flight request, running job and published
+/// image.
 pub(super) enum ShardMessage {
-    /// A fact for the shard's machine.
+    /// An input for the shard's state machine.
     Input(ShardInput),
-    /// A connection that the shard shall serve.
+    /// A newly accepted connection.
     Connection(std::net::TcpStream, Admitted),
-    /// The listener of this name was removed: its connections end after the requests in flight.
+    /// The listener of this name was removed. Its connections close after their in-flight requests complete.
     ListenerClosed(String),
 }
 
-/// Messages that are taken before the effects are performed, so that they share a sync and a wake-up.
-const MESSAGES_AT_ONCE: usize = 64;
+/// Maximum number of messages that are handled before the effects are performed, so that they share a sync
+/// and a wakeup.
+const MESSAGE_BATCH_MAX: usize = 64;
 
-/// What a shard's thread needs to run.
+/// The arguments of a shard's thread.
 pub(super) struct ThreadSetup {
     pub shard: ShardSetup,
     pub host: HostSetup,
 }
 
-/// What serves the connections of a shard.
+/// The resources and channels of a [`ShardHost`].
 pub(super) struct HostSetup {
     pub clock: Clock,
     pub peers: PeerOptions,
     pub limits: Limits,
-    pub buffers: Buffers,
+    pub buffers: BufferPool,
     /// Memory budget of the connections, shared with the other shards.
-    pub connection_memory: Arc<Budget>,
+    pub connection_memory: Arc<MemoryBudget>,
     /// Bytes of unsent responses of all shards.
     pub response_bytes: ottla_broker::budget::Budget,
     /// Limit of `response_bytes`.
     pub response_bytes_max: usize,
-    /// `connections.max.idle.ms`, or `None` if it is off.
+    /// `connections.max.idle.ms`, or `None` if it is disabled.
     pub idle_max: Option<Duration>,
     pub pools: Arc<JobPools>,
     pub progress: Progress,
@@ -89,7 +92,7 @@ pub(super) struct HostSetup {
 
 /// Opens a shard's logs, and runs it until it has stopped. Returns when its logs are closed.
 ///
-/// Errors: configs that contradict each other, or a thread without a runtime.
+/// Errors: the configuration is inconsistent, or the runtime cannot be created.
 pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -98,7 +101,8 @@ pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
         .build_local(LocalOptions::default())?;
     let id = setup.shard.id;
     let shard = Shard::new(setup.shard, setup.host.clock.now())?;
-    // A task like the connections: what the runtime waits for itself is looked at whenever any task wakes.
+    // Run the loop as a task, like the connections: the future passed to `block_on` is polled whenever any
+    // task wakes.
     let serving = runtime.spawn_local(serve(setup.host, shard, id));
     if let Err(error) = runtime.block_on(serving)
         && error.is_panic()
@@ -124,7 +128,7 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
         buffers: setup.buffers,
         read_buffer: RefCell::new(vec![0; READ_BUFFER]),
         mailboxes: RefCell::default(),
-        peers: RefCell::new(Peers::new(setup.peers, answers_to(Weak::clone(host)))),
+        peers: RefCell::new(Peers::new(setup.peers, response_handler(Weak::clone(host)))),
         to_shards: setup.to_shards,
         to_node: setup.to_node,
         timer: Notify::new(),
@@ -135,8 +139,8 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
     let mut inbox = setup.inbox;
     let mut messages = Vec::new();
     let mut connections = Connections::default();
-    let mut chores = JoinSet::new();
-    chores.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
+    let mut periodic_tasks = JoinSet::new();
+    periodic_tasks.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
     let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
     host.run_effects();
     while !host.stopped.get() {
@@ -145,9 +149,9 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
             timer.as_mut().reset(deadline);
         }
         tokio::select! {
-            count = inbox.recv_many(&mut messages, MESSAGES_AT_ONCE) => match count {
+            count = inbox.recv_many(&mut messages, MESSAGE_BATCH_MAX) => match count {
                 0 => return,
-                _ => host.take(&mut messages, &mut connections),
+                _ => host.handle_messages(&mut messages, &mut connections),
             },
             Some(done) = poll_fn(|cx| host.synced.borrow_mut().poll_recv(cx)) => {
                 host.handle(ShardInput::JobDone(done));
@@ -161,13 +165,13 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
                 if let Err(error) = ended
                     && error.is_panic()
                 {
-                    // The shard's state cannot be trusted any more.
+                    // After a panic, the shard's state may be inconsistent.
                     std::panic::resume_unwind(error.into_panic());
                 }
             }
         }
     }
-    // What was asked before the stop is still answered, if the clients take it.
+    // Requests that started before the shutdown still get their responses, if the clients read them.
     host.finish_connections();
     let finished = async {
         while !connections.tasks.is_empty() {
@@ -179,35 +183,37 @@ async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
             }
         }
     };
-    // Whoever has not taken it by then does not get it.
-    let _ = tokio::time::timeout(FINISH_TIME, finished).await;
+    // Responses that are still unsent at the timeout are dropped.
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, finished).await;
 }
 
-/// Hands what peers answer to the shard, from the task that has read it.
-fn answers_to(host: Weak<ShardHost>) -> Answers {
+/// Returns the callback that passes responses from other nodes to the shard, directly from the task that read
+/// them.
+fn response_handler(host: Weak<ShardHost>) -> ResponseHandler {
     Rc::new(move |response| {
         let Some(host) = host.upgrade() else { return };
-        let take = AssertUnwindSafe(|| host.handle(ShardInput::PeerResponse(response)));
-        // Where panics unwind, the task would end alone, and the shard go on with a state that cannot be trusted.
-        catch_unwind(take).unwrap_or_else(|_| std::process::abort());
+        let handle = AssertUnwindSafe(|| host.handle(ShardInput::PeerResponse(response)));
+        // If panics unwind, only the peer's task would end, and the shard would continue in an inconsistent
+        // state.
+        catch_unwind(handle).unwrap_or_else(|_| std::process::abort());
     })
 }
 
-/// Periodically looks for connections to close, and reports progress to the watchdog.
+/// Periodically closes idle and stalled connections, and reports progress to the watchdog.
 async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>, progress: Progress) {
     let [mut idle, mut memory] = [IDLE_SWEEP, MEMORY_SWEEP].map(tokio::time::interval);
-    // No client is to blame for the time in which this thread did not run.
+    // Time in which this thread did not run must not count as a client's stall.
     memory.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
     loop {
         progress.report();
         tokio::select! {
             _ = idle.tick() => host.close_idle(idle_max),
-            _ = memory.tick() => host.close_overdue(),
+            _ = memory.tick() => host.close_stalled(),
         }
     }
 }
 
-/// The connections of a shard as tasks.
+/// The connection tasks of a shard.
 #[derive(Default)]
 struct Connections {
     tasks: JoinSet<()>,
@@ -228,8 +234,11 @@ fn open(
     connections.opened += 1;
     let state = ConnectionState::new(id, peer, Arc::clone(&admitted.listener));
     host.close_excess(&admitted);
-    let mailbox =
-        Rc::new(Mailbox::new(Arc::clone(&admitted.listener), Claim::new(&host.budget), host.monotonic()));
+    let mailbox = Rc::new(Mailbox::new(
+        Arc::clone(&admitted.listener),
+        Allocation::new(&host.budget),
+        host.monotonic(),
+    ));
     host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
     let host = Rc::clone(host);
     connections.tasks.spawn_local(async move {
@@ -251,30 +260,31 @@ fn open(
     Ok(())
 }
 
-/// A shard's machine with all that performs its effects.
+/// The host of a [`Shard`]: owns the state machine and performs its effects.
 pub(super) struct ShardHost {
     id: ShardId,
     shard: RefCell<Shard>,
     pools: Arc<JobPools>,
-    /// Syncs that have ended. They do not wait in the inbox until all connections have had their turn: the disk would rest meanwhile.
+    /// Completed syncs. They bypass the inbox, which is read only after all ready connections have run; the
+    /// disk would be idle meanwhile.
     to_synced: mpsc::UnboundedSender<JobDone>,
     synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
     clock: Clock,
     limits: Limits,
-    budget: Arc<Budget>,
+    budget: Arc<MemoryBudget>,
     response_bytes: ottla_broker::budget::Budget,
     response_bytes_max: usize,
-    buffers: Buffers,
+    buffers: BufferPool,
     read_buffer: RefCell<Vec<u8>>,
     mailboxes: RefCell<HashMap<ConnectionId, Rc<Mailbox>>>,
     peers: RefCell<Peers>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
-    /// Told when `armed` moves forward, and when the shard has stopped.
+    /// Notified when `armed` moves to an earlier time, and when the shard has stopped.
     timer: Notify,
     /// The deadline that the thread's timer waits for.
     armed: Cell<Monotonic>,
-    /// The shard has taken requests since its effects were performed.
+    /// `true` if the shard has handled requests since its effects were last performed.
     is_round_open: Cell<bool>,
     stopped: Cell<bool>,
 }
@@ -288,7 +298,7 @@ impl ShardHost {
         self.limits
     }
 
-    pub(super) fn budget(&self) -> &Budget {
+    pub(super) fn budget(&self) -> &MemoryBudget {
         &self.budget
     }
 
@@ -296,9 +306,11 @@ impl ShardHost {
         &self.response_bytes
     }
 
-    /// Closes connections with large unsent responses, the longest stalled first, until the broker is within its limit.
-    /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound them. The `latest`
-    /// connection is spared: its client has not had time to read yet.
+    /// Closes connections with large unsent responses, the longest stalled first, until the broker is within
+    /// its limit.
+    ///
+    /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound the
+    /// responses. The `latest` connection is exempt, because its client has not had time to read yet.
     pub(super) fn limit_unsent_responses(&self, latest: ConnectionId) {
         let Some(mut excess) = self.response_bytes.used().checked_sub(self.response_bytes_max) else {
             return;
@@ -318,7 +330,7 @@ impl ShardHost {
         }
     }
 
-    pub(super) fn buffers(&self) -> &Buffers {
+    pub(super) fn buffers(&self) -> &BufferPool {
         &self.buffers
     }
 
@@ -326,7 +338,8 @@ impl ShardHost {
         &self.read_buffer
     }
 
-    /// Hands one request frame to the shard. What the shard wants done for it is done at the [end of the round](Self::end_round).
+    /// Passes one request frame to the shard. The resulting effects are performed by
+    /// [`end_round`](Self::end_round).
     pub(super) fn request(
         &self,
         connection: &mut ConnectionState,
@@ -338,8 +351,8 @@ impl ShardHost {
         self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
     }
 
-    /// Performs what came of the requests since the last round. Whoever hands on requests calls this soon, when others have
-    /// had their turn.
+    /// Performs the effects of the requests since the last round. A connection calls this soon after it has
+    /// dispatched requests, once the other ready connections have run.
     pub(super) fn end_round(&self) {
         while let Ok(done) = self.synced.borrow_mut().try_recv() {
             self.is_round_open.set(true);
@@ -360,8 +373,8 @@ impl ShardHost {
         self.run_effects();
     }
 
-    /// Takes messages from other threads, and performs what comes of them together.
-    fn take(self: &Rc<Self>, messages: &mut Vec<ShardMessage>, connections: &mut Connections) {
+    /// Handles a batch of messages from other threads, and then performs their effects together.
+    fn handle_messages(self: &Rc<Self>, messages: &mut Vec<ShardMessage>, connections: &mut Connections) {
         for message in messages.drain(..) {
             match message {
                 ShardMessage::Input(input) => self.shard.borrow_mut().handle(input, self.clock.now()),
@@ -374,7 +387,7 @@ impl ShardHost {
                 }
                 ShardMessage::Connection(stream, admitted) => {
                     if let Err(error) = open(self, connections, stream, admitted) {
-                        tracing::debug!(%error, "connection could not be set up");
+                        tracing::debug!(%error, "failed to set up a connection");
                     }
                 }
             }
@@ -386,7 +399,7 @@ impl ShardHost {
         &self.to_shards[usize::from(shard.0)]
     }
 
-    /// Performs what the shard wants done, in its order, and sets the timer.
+    /// Performs the shard's effects in order, and arms the timer.
     fn run_effects(&self) {
         self.is_round_open.set(false);
         let now = self.clock.now();
@@ -399,7 +412,8 @@ impl ShardHost {
             }
         }
         let deadline = self.shard.borrow().poll_deadline();
-        // Most deadlines are met before they come: the timer is not put off for each.
+        // The timer is only moved to an earlier time. Most operations complete before their deadline, so
+        // postponing it each time would be wasted work.
         if deadline < self.armed.get() {
             self.armed.set(deadline);
             self.timer.notify_one();
@@ -418,17 +432,18 @@ impl ShardHost {
                     mailbox.close();
                 }
             }
-            // The node outlives the shards; were it gone, the process is ending and nobody waits.
+            // The node outlives the shards. If it has exited, the broker is ending and the message is not
+            // needed.
             ShardEffect::ToNode(message) => drop(self.to_node.send(NodeInput::FromShard(message))),
-            // A shard that is gone has stopped, and so do we, or its thread has died, and so does the process.
+            // If the other shard has exited, the broker is shutting down or has failed.
             ShardEffect::ToShard { shard, message } => {
                 let _ = self.to_shard(shard).send(ShardMessage::Input(ShardInput::FromShard(message)));
             }
             ShardEffect::Run(job) => self.run_job(job),
             ShardEffect::SendToPeer(request) => {
-                if let Err(refusal) = self.peers.borrow_mut().send(request) {
+                if let Err(rejection) = self.peers.borrow_mut().send(request) {
                     let _ =
-                        self.to_shard(self.id).send(ShardMessage::Input(ShardInput::PeerResponse(refusal)));
+                        self.to_shard(self.id).send(ShardMessage::Input(ShardInput::PeerResponse(rejection)));
                 }
             }
             ShardEffect::Stopped => {
@@ -438,7 +453,7 @@ impl ShardHost {
         }
     }
 
-    /// Runs slow work on another thread; its result comes back through the inbox, that of a sync by a shorter way.
+    /// Runs a job on a pool thread. The result returns through the inbox, or through `to_synced` for a sync.
     fn run_job(&self, job: Job) {
         let pool = self.pools.pool(job.queue());
         if job.is_waited_for() {
@@ -455,15 +470,16 @@ impl ShardHost {
         self.mailboxes.borrow().values().for_each(|mailbox| mailbox.finish());
     }
 
-    /// If brokers have taken slots of clients, the client that has been idle longest leaves for the one that comes.
-    fn close_excess(&self, coming: &Admitted) {
-        if !coming.is_too_many() {
+    /// Closes the least recently active client connection if inter-broker connections have pushed the broker
+    /// over `max.connections`.
+    fn close_excess(&self, admitted: &Admitted) {
+        if !admitted.is_broker_over_limit() {
             return;
         }
         let mailboxes = self.mailboxes.borrow();
-        let excess = mailboxes.values().filter(|mailbox| coming.has_displaced(mailbox.listener()));
-        if let Some(idlest) = excess.min_by_key(|mailbox| mailbox.active_at()) {
-            idlest.close();
+        let excess = mailboxes.values().filter(|mailbox| admitted.is_listener_over_limit(mailbox.listener()));
+        if let Some(least_active) = excess.min_by_key(|mailbox| mailbox.active_at()) {
+            least_active.close();
         }
     }
 
@@ -481,18 +497,18 @@ impl ShardHost {
         }
     }
 
-    /// Closes connections that sit on memory which others need.
-    fn close_overdue(&self) {
-        if !self.budget.is_short() {
+    /// Closes stalled connections that hold memory which other connections need.
+    fn close_stalled(&self) {
+        if !self.budget.is_under_pressure() {
             return;
         }
         let mut closed = 0;
-        for mailbox in self.mailboxes.borrow().values().filter(|mailbox| mailbox.is_overdue(MEMORY_SWEEP)) {
+        for mailbox in self.mailboxes.borrow().values().filter(|mailbox| mailbox.is_stalled(MEMORY_SWEEP)) {
             mailbox.close();
             closed += 1;
         }
         if closed > 0 {
-            tracing::warn!(closed, "memory is short (queued.max.request.bytes): slow connections are closed");
+            tracing::warn!(closed, "queued.max.request.bytes reached; closed stalled connections");
         }
         self.budget.wake_all();
     }

@@ -1,4 +1,4 @@
-//! The broker's threads: the control plane's, and one for each shard.
+//! Starts and joins the broker's threads: one for the control plane, and one for each shard.
 
 use std::sync::Arc;
 use std::thread;
@@ -19,8 +19,8 @@ use rustix::process::{Resource, getrlimit};
 use tokio::sync::mpsc;
 
 use super::admission::Admission;
-use super::budget::Budget;
-use super::buffers::Buffers;
+use super::budget::MemoryBudget;
+use super::buffers::BufferPool;
 use super::clock::Clock;
 use super::connection::Limits;
 use super::descriptors::Descriptors;
@@ -31,16 +31,16 @@ use super::random_seed;
 use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
 
-/// Requests that one connection may have waiting.
+/// Maximum number of in-flight requests per connection.
 const REQUESTS_IN_FLIGHT: usize = 256;
-/// Bytes of waiting requests past which a connection takes no further one.
+/// Bytes of in-flight requests at which a connection stops reading.
 const WAITING_BYTES: usize = 64 << 20;
-/// Maximum default number of shards: more have not been measured.
+/// Maximum default number of shards. Higher counts have not been benchmarked.
 const SHARDS_MAX: u16 = 8;
-/// Unsent bytes past which a connection takes no further request.
+/// Bytes of unsent responses above which a connection stops reading.
 const RESPONSE_BYTES: u64 = 64 << 20;
 
-/// The threads, and how the main thread reaches them.
+/// The broker's threads, and the supervisor's channels to them.
 pub(super) struct Threads {
     pub(super) to_node: std::sync::mpsc::Sender<NodeInput>,
     pub(super) admission: Arc<Admission>,
@@ -48,10 +48,10 @@ pub(super) struct Threads {
     pub(super) watchdog: Watchdog,
     pools: Arc<JobPools>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
-    to_main: mpsc::UnboundedSender<NodeEvent>,
+    to_supervisor: mpsc::UnboundedSender<NodeEvent>,
     running: Vec<thread::JoinHandle<()>>,
-    /// What reaches shards that have yet to start, by their ids.
-    waiting: Vec<mpsc::UnboundedReceiver<ShardMessage>>,
+    /// The inboxes of the data shards that have not started yet, indexed by shard id.
+    unstarted: Vec<mpsc::UnboundedReceiver<ShardMessage>>,
     shard_count: u16,
     identity: Identity,
     disk: Arc<dyn Disk>,
@@ -60,20 +60,21 @@ pub(super) struct Threads {
     pub(super) config: BrokerConfig,
     log_levels: Arc<LogLevels>,
     budgets: BrokerBudgets,
-    /// Memory of the connections of all shards that serve clients.
-    connection_memory: Arc<Budget>,
+    /// The memory budget that the connections of all data shards share.
+    connection_memory: Arc<MemoryBudget>,
     clock: Clock,
 }
 
-/// What the threads have to say to the main thread.
+/// The supervisor's receivers for messages from the other threads.
 pub(super) struct Inboxes {
     pub(super) events: mpsc::UnboundedReceiver<NodeEvent>,
-    /// What the control plane says to other nodes.
+    /// Requests of the control plane to other nodes.
     pub(super) to_peers: mpsc::UnboundedReceiver<PeerRequest>,
 }
 
 impl Threads {
-    /// Starts the control plane and the shards; of a node that is one of several only the one that serves other nodes.
+    /// Starts the control plane and the shards. In cluster mode only the controller shard starts now, and the
+    /// data shards start in [`Self::start_shards`].
     pub(super) fn start(
         booted: Booted,
         disk: Arc<dyn Disk>,
@@ -84,15 +85,15 @@ impl Threads {
         descriptors: Descriptors,
     ) -> anyhow::Result<(Self, Inboxes)> {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
-        let (to_main, events) = mpsc::unbounded_channel();
+        let (to_supervisor, events) = mpsc::unbounded_channel();
         let (node_to_peers, to_peers) = mpsc::unbounded_channel();
-        let with_nodes = shard_count + u16::from(booted.is_member);
-        let (to_shards, mut waiting): (Vec<_>, Vec<_>) =
-            (0..with_nodes).map(|_| mpsc::unbounded_channel()).unzip();
+        let total_count = shard_count + u16::from(booted.is_member);
+        let (to_shards, mut unstarted): (Vec<_>, Vec<_>) =
+            (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
         let settings = SettingsSource::new(Arc::clone(&static_config), config.node.id);
         let dynamic_config = settings.broker_at_start(&booted.image)?;
         let admission = Admission::new(&dynamic_config, &settings.layers(&booted.image), descriptors);
-        to_main.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
+        to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
         let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
         let node = node_thread::NodeSetup {
             node: booted.node,
@@ -105,10 +106,10 @@ impl Threads {
             shards: to_shards.clone(),
             shard_count: shard_count.into(),
             has_started: !booted.is_member,
-            events: to_main.clone(),
+            events: to_supervisor.clone(),
             to_peers: node_to_peers,
         };
-        let for_nodes = if booted.is_member { waiting.pop() } else { None };
+        let controller_inbox = if booted.is_member { unstarted.pop() } else { None };
         let budgets = BrokerBudgets::new(process_memory());
         let mut threads = Self {
             connection_memory: connection_memory(&budgets, &config),
@@ -118,9 +119,9 @@ impl Threads {
             admission,
             peers: PeerOptions::new(&config),
             to_shards,
-            to_main,
+            to_supervisor,
             running: Vec::new(),
-            waiting,
+            unstarted,
             shard_count,
             identity: Identity {
                 cluster_id: booted.cluster_id,
@@ -135,24 +136,24 @@ impl Threads {
             clock,
         };
         let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
-        match for_nodes {
+        match controller_inbox {
             Some(inbox) => threads.start_shard(shard_count, inbox, &start)?,
             None => threads.start_shards(start)?,
         }
-        threads.running.push(spawn("node".to_owned(), threads.to_main.clone(), move || {
+        threads.running.push(spawn("node".to_owned(), threads.to_supervisor.clone(), move || {
             node_thread::run(node);
             Ok(())
         })?);
         Ok((threads, Inboxes { events, to_peers }))
     }
 
-    /// Starts the shards that have logs.
+    /// Starts the data shards.
     pub(super) fn start_shards(&mut self, mut start: BrokerStart) -> anyhow::Result<()> {
         for dir in &mut start.log_dirs {
-            // Clients are told whole paths, and name them so.
+            // Log directories appear as absolute paths in responses and in client requests.
             dir.path = std::path::absolute(&dir.path)?;
         }
-        for (id, inbox) in (0..).zip(std::mem::take(&mut self.waiting)) {
+        for (id, inbox) in (0..).zip(std::mem::take(&mut self.unstarted)) {
             self.start_shard(id, inbox, &start)?;
         }
         Ok(())
@@ -182,8 +183,8 @@ impl Threads {
             clock: self.clock,
             peers: self.peers.clone(),
             limits: limits(config),
-            buffers: Buffers::new(self.shard_count),
-            // The shard for other nodes has its own, so that clients cannot delay the quorum.
+            buffers: BufferPool::new(self.shard_count),
+            // The controller shard has a separate budget, so that clients cannot delay the quorum.
             connection_memory: if id < self.shard_count {
                 Arc::clone(&self.connection_memory)
             } else {
@@ -200,42 +201,43 @@ impl Threads {
         };
         let thread = shard_thread::ThreadSetup { shard, host };
         let run = move || shard_thread::run(thread);
-        self.running.push(spawn(format!("shard-{id}"), self.to_main.clone(), run)?);
+        self.running.push(spawn(format!("shard-{id}"), self.to_supervisor.clone(), run)?);
         Ok(())
     }
 
-    /// Whether other nodes have a shard for themselves.
-    pub(super) fn serves_nodes_apart(&self) -> bool {
+    /// Returns `true` if a dedicated shard serves the controller listeners.
+    pub(super) fn has_controller_shard(&self) -> bool {
         self.to_shards.len() > usize::from(self.shard_count)
     }
 
-    /// The shards that serve clients.
-    pub(super) fn for_clients(&self) -> &[mpsc::UnboundedSender<ShardMessage>] {
+    /// Returns the shards that serve clients.
+    pub(super) fn client_shards(&self) -> &[mpsc::UnboundedSender<ShardMessage>] {
         &self.to_shards[..usize::from(self.shard_count)]
     }
 
-    /// The shards that serve the controller's listeners.
-    pub(super) fn for_nodes(&self) -> &[mpsc::UnboundedSender<ShardMessage>] {
-        if self.serves_nodes_apart() {
+    /// Returns the shards that serve the controller listeners.
+    pub(super) fn controller_shards(&self) -> &[mpsc::UnboundedSender<ShardMessage>] {
+        if self.has_controller_shard() {
             &self.to_shards[usize::from(self.shard_count)..]
         } else {
             &self.to_shards
         }
     }
 
-    /// Waits for all threads to end. Errors: one has failed.
+    /// Waits for all threads to exit. Errors: a thread panicked.
     pub(super) fn join(self) -> anyhow::Result<()> {
         for thread in self.running {
             if thread.join().is_err() {
-                bail!("a thread of the broker failed; the next start recovers the logs");
+                bail!("a broker thread panicked; the next start recovers the logs");
             }
         }
         Ok(())
     }
 }
 
-/// One shard for each core but one: the control plane, the kernel's network and the disk threads need some, too, and on
-/// two cores a second shard makes requests dearer without making more of them.
+/// Returns the number of data shards. The default is one less than the number of cores, because the control
+/// plane, the kernel's network stack and the disk threads need CPU time too. On two cores, a second shard
+/// raises the cost per request without raising throughput.
 pub(super) fn shard_count(config: &BrokerConfig) -> u16 {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     config.node.shard_count.unwrap_or(default_shard_count(cores))
@@ -245,7 +247,8 @@ fn default_shard_count(cores: usize) -> u16 {
     u16::try_from(cores.saturating_sub(1)).unwrap_or(u16::MAX).clamp(1, SHARDS_MAX)
 }
 
-/// Starts a thread whose failure ends the broker, a panic too: it is a bug, after which nothing in memory can be trusted.
+/// Starts a thread whose failure ends the broker. That includes a panic, after which the state in memory may
+/// be inconsistent.
 fn spawn(
     name: String,
     events: mpsc::UnboundedSender<NodeEvent>,
@@ -255,15 +258,15 @@ fn spawn(
     let watched = move || {
         let reason = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
             Ok(Ok(())) => return,
-            Ok(Err(error)) => format!("{name} cannot run: {error}"),
-            Err(_) => format!("{name} has failed: this is a bug of Ottla"),
+            Ok(Err(error)) => format!("thread {name} failed: {error}"),
+            Err(_) => format!("thread {name} panicked: this is a bug in Ottla"),
         };
         let _ = events.send(NodeEvent::Failed(reason));
     };
     builder.spawn(watched)
 }
 
-/// The smallest of the machine's memory, the container's limit and the resource limits of the process.
+/// Returns the minimum of the machine's memory, the container's limit and the resource limits of the process.
 pub(super) fn process_memory() -> ProcessMemory {
     let info = rustix::system::sysinfo();
     let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
@@ -274,8 +277,8 @@ pub(super) fn process_memory() -> ProcessMemory {
     ProcessMemory(usize::try_from(bytes).unwrap_or(usize::MAX))
 }
 
-fn connection_memory(budgets: &BrokerBudgets, config: &BrokerConfig) -> Arc<Budget> {
-    Budget::new(budgets.process_memory.for_connections(config) as u64)
+fn connection_memory(budgets: &BrokerBudgets, config: &BrokerConfig) -> Arc<MemoryBudget> {
+    MemoryBudget::new(budgets.process_memory.for_connections(config) as u64)
 }
 
 fn limits(config: &BrokerConfig) -> Limits {
@@ -290,7 +293,7 @@ fn limits(config: &BrokerConfig) -> Limits {
 #[cfg(test)]
 mod tests {
     #[test]
-    fn the_default_shard_count_leaves_one_cpu_free_and_is_at_most_eight() {
+    fn default_shard_count_leaves_one_cpu_free_and_is_at_most_eight() {
         assert_eq!([1, 2, 4, 9, 64].map(super::default_shard_count), [1, 1, 3, 8, 8]);
     }
 }

@@ -32,7 +32,7 @@ impl Progress {
 /// The stall detector of one node.
 pub(super) struct Watchdog {
     pools: Arc<JobPools>,
-    /// In checks.
+    /// The stall timeout, in checks.
     timeout: u64,
     shards: Vec<(mpsc::UnboundedSender<ShardMessage>, Progress)>,
     to_node: std::sync::mpsc::Sender<NodeInput>,
@@ -41,7 +41,8 @@ pub(super) struct Watchdog {
 }
 
 impl Watchdog {
-    /// The timeout is half of `log.dir.failure.timeout.ms`, so that leaderships have moved within that time.
+    /// Creates a watchdog. Its timeout is half of `log.dir.failure.timeout.ms`, so that leaderships have
+    /// moved within that time.
     pub(super) fn new(
         config: &BrokerConfig,
         pools: Arc<JobPools>,
@@ -73,8 +74,8 @@ impl Watchdog {
                 }
             }
         }
-        let silences = self.shards.iter().map(|(_, progress)| progress.0.fetch_add(1, Ordering::Relaxed));
-        let is_stalled = silences.fold(ages.metadata, u64::max) > self.timeout;
+        let shard_ages = self.shards.iter().map(|(_, progress)| progress.0.fetch_add(1, Ordering::Relaxed));
+        let is_stalled = shard_ages.fold(ages.metadata, u64::max) > self.timeout;
         if std::mem::replace(&mut self.is_node_stalled, is_stalled) != is_stalled {
             let _ = self.to_node.send(NodeInput::Stalled { is_stalled });
         }
@@ -98,7 +99,7 @@ mod tests {
     }
 
     #[test]
-    fn a_hanging_job_marks_its_directory_as_stalled() {
+    fn hanging_job_marks_its_directory_as_stalled() {
         let ((mut watchdog, node), (to_shard, mut shard)) = (watchdog(), mpsc::unbounded_channel());
         let progress = watchdog.watch(to_shard);
         let barrier = Arc::new(std::sync::Barrier::new(2));
@@ -124,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn a_silent_shard_marks_the_node_as_stalled_until_it_runs_again() {
+    fn blocked_shard_marks_node_as_stalled_until_it_runs_again() {
         let ((mut watchdog, node), (to_shard, _shard)) = (watchdog(), mpsc::unbounded_channel());
         let progress = watchdog.watch(to_shard);
         for _ in 0..10 {

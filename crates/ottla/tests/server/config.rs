@@ -1,4 +1,4 @@
-//! The static configuration of a real process: rejected and ignored settings, and config providers.
+//! The static configuration of a real process: rejected and ignored configs, and config providers.
 
 use ottla_protocol::messages::alter_client_quotas_request::{
     AlterClientQuotasRequest, EntityData, EntryData, OpData,
@@ -10,7 +10,7 @@ use crate::harness::{Server, eventually};
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 
 #[tokio::test]
-async fn an_authorizer_stops_the_start_unless_unenforced_security_is_allowed() {
+async fn authorizer_fails_startup_unless_unenforced_security_is_allowed() {
     let mut server = Server::new(1).set("authorizer.class.name", AUTHORIZER);
     server.spawn();
     assert!(!server.wait_for_exit().await.success());
@@ -23,7 +23,7 @@ async fn an_authorizer_stops_the_start_unless_unenforced_security_is_allowed() {
 }
 
 #[tokio::test]
-async fn settings_without_effect_produce_warnings() {
+async fn configs_without_effect_produce_warnings() {
     // From the `server.properties` that Kafka ships.
     let protocols =
         "CONTROLLER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SSL:SSL,SASL_PLAINTEXT:SASL_PLAINTEXT,SASL_SSL:SASL_SSL";
@@ -48,7 +48,7 @@ async fn settings_without_effect_produce_warnings() {
 }
 
 #[tokio::test]
-async fn a_placeholder_is_resolved_from_the_environment() {
+async fn placeholder_is_resolved_from_environment() {
     let mut server = Server::new(1)
         .set("config.providers", "env")
         .set("config.providers.env.class", "org.apache.kafka.common.config.provider.EnvVarConfigProvider")

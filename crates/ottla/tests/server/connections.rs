@@ -58,7 +58,7 @@ impl Pipeline {
     }
 }
 
-/// A version that names topics by name and one group per request.
+/// Returns a version that identifies topics by name and has one group per request.
 fn version<R: Request>() -> i16 {
     R::API_KEY.max_stable_version().min(7)
 }
@@ -174,7 +174,7 @@ async fn check_commit_then_fetch(pipeline: &mut Pipeline) {
 }
 
 #[tokio::test]
-async fn pipelined_requests_take_effect_in_order_on_the_controller_listener() {
+async fn pipelined_requests_take_effect_in_order_on_controller_listener() {
     let server = start(Server::new(3)).await;
     let resource = describe_configs_request::DescribeConfigsResource {
         resource_type: 2,
@@ -208,11 +208,11 @@ async fn half_closed_connection_gets_all_its_responses() {
 }
 
 #[tokio::test]
-async fn client_that_leaves_during_a_long_poll_releases_its_connection() {
+async fn disconnect_during_long_poll_releases_connection_slot() {
     let mut server = start(Server::new(3)).await.set("listener.name.plaintext.max.connections", "1");
     server.stop(rustix::process::Signal::TERM).await;
     server.start().await;
-    // With a second request, the broker has stopped reading when the client leaves.
+    // With a second request queued, the broker has stopped reading when the client disconnects.
     for count in [1, 2, 0] {
         let mut pipeline = Pipeline::connect(server.port);
         // This waits until the previous connection has released the only slot.

@@ -26,7 +26,8 @@ async fn operations(server: &Server, client: &Client, prefix: &str) -> Duration 
     server.cpu_time() - before
 }
 
-/// The cheapest of several runs. Periodic tasks visit every partition, and may fall into any one run.
+/// Returns the lowest CPU time of several runs. Periodic tasks visit every partition, and may coincide with
+/// any single run.
 async fn cost(server: &Server, client: &Client, prefix: &str) -> Duration {
     let mut least = Duration::MAX;
     for run in 0..RUNS {
@@ -37,7 +38,7 @@ async fn cost(server: &Server, client: &Client, prefix: &str) -> Duration {
 
 #[tokio::test]
 async fn operations_on_one_topic_cost_the_same_among_thousands() {
-    // The periodic checkpoint visits every partition, so it must not fall into the measurement.
+    // The periodic checkpoint visits every partition, so it must not run during the measurement.
     let mut server = Server::new(1)
         .set("replica.high.watermark.checkpoint.interval.ms", "600000")
         .set("log.flush.offset.checkpoint.interval.ms", "600000")
@@ -55,7 +56,7 @@ async fn operations_on_one_topic_cost_the_same_among_thousands() {
         (std::fs::read_dir(server.path("data")).unwrap().count() > TOPIC_COUNT + ROUNDS * RUNS).then_some(())
     })
     .await;
-    // The first syncs of the new logs go on for a while, so the runs are repeated until the server is idle. If an
+    // The first syncs of the new logs take a while, so the runs are repeated until the server is idle. If an
     // operation visits every topic, no run is cheap.
     let mut run = 0;
     eventually("a run among many topics costs about as much as one alone", async || {

@@ -14,7 +14,7 @@ use crate::harness::{Server, eventually, free_ports};
 
 const PROTOCOLS: &str = "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OLD:PLAINTEXT,NEW:PLAINTEXT,TLS:SSL";
 
-/// The value of `listeners` with the server's two usual listeners and one more.
+/// Returns a value of `listeners` with the server's two default listeners and an additional one.
 fn listeners(server: &Server, name: &str, port: u16) -> String {
     format!(
         "PLAINTEXT://{},CONTROLLER://127.0.0.1:{},{name}://127.0.0.1:{port}",
@@ -38,7 +38,7 @@ async fn set_listeners(connection: &Connection, value: String) -> ErrorCode {
 }
 
 #[tokio::test]
-async fn added_listeners_open_and_removed_ones_close_also_after_a_restart() {
+async fn listener_changes_take_effect_and_survive_restart() {
     let (server, old) = (Server::new(3), free_ports());
     let new = old + 1;
     let (initial, advertised) = (listeners(&server, "OLD", old), format!("PLAINTEXT://{}", server.address()));
@@ -69,7 +69,7 @@ async fn added_listeners_open_and_removed_ones_close_also_after_a_restart() {
 }
 
 #[tokio::test]
-async fn advertised_listener_stays_open_when_a_controller_accepts_its_removal() {
+async fn advertised_listener_stays_open_when_controller_accepts_its_removal() {
     let mut server = Server::new(1).set("listener.security.protocol.map", PROTOCOLS);
     let other = free_ports();
     let initial = listeners(&server, "OLD", other);

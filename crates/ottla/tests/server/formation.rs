@@ -76,7 +76,7 @@ async fn wipe(node: &mut Server) {
 }
 
 #[tokio::test]
-async fn seeds_form_one_cluster_and_a_wiped_first_node_rejoins_it() {
+async fn seeds_form_one_cluster_and_wiped_first_node_rejoins_it() {
     let mut nodes = seeded();
     nodes.iter_mut().rev().for_each(Server::spawn);
     for node in &mut nodes {
@@ -89,7 +89,7 @@ async fn seeds_form_one_cluster_and_a_wiped_first_node_rejoins_it() {
     client.admin().create_topic(&NewTopic::new("orders").partitions(3)).await.unwrap();
     wait_for_three_in_sync_replicas(&client, "orders").await;
 
-    // The other seeds are paused, so nothing shows the first node that a cluster exists.
+    // The other seeds are paused, so the first node cannot detect that a cluster exists.
     wipe(&mut nodes[0]).await;
     nodes[1..].iter().for_each(|node| node.signal(Signal::STOP));
     nodes[0].spawn();
@@ -103,7 +103,7 @@ async fn seeds_form_one_cluster_and_a_wiped_first_node_rejoins_it() {
 }
 
 #[tokio::test]
-async fn new_seeds_do_not_form_a_cluster_while_one_is_unreachable() {
+async fn new_seeds_do_not_form_cluster_while_one_is_unreachable() {
     let [first, mut second, _never_started] = seeded();
     let mut first = first.set("initial.broker.registration.timeout.ms", "2000");
     second.spawn();
@@ -116,7 +116,7 @@ async fn new_seeds_do_not_form_a_cluster_while_one_is_unreachable() {
 }
 
 #[tokio::test]
-async fn second_cluster_is_logged_on_both_sides() {
+async fn cluster_id_mismatch_is_logged_on_both_sides() {
     let [mut first, mut second] = nodes();
     join(&mut second, &first.address());
     first.start().await;
@@ -136,7 +136,7 @@ async fn second_cluster_is_logged_on_both_sides() {
 }
 
 #[tokio::test]
-async fn offsets_committed_on_a_single_node_survive_its_loss_after_two_more_joined() {
+async fn offsets_committed_on_single_node_survive_its_loss_after_two_more_join() {
     let [mut first, mut second, mut third] = nodes();
     first.start().await;
     let (client, partition) = (first.client().await, TopicPartition::new("orders", 0));
@@ -197,7 +197,7 @@ async fn cluster_forms_and_replicates_over_ipv6() {
 }
 
 #[tokio::test]
-async fn wildcard_listener_recognizes_itself_as_a_seed_and_advertises_the_host_name() {
+async fn wildcard_listener_recognizes_itself_as_seed_and_advertises_host_name() {
     let ipv6_wildcard = if loopback() == "::1" { "[::]" } else { "0.0.0.0" };
     let host_name = rustix::system::uname().nodename().to_string_lossy().into_owned();
     for (wildcard, host) in [("0.0.0.0", "127.0.0.1"), (ipv6_wildcard, loopback()), ("", loopback())] {

@@ -11,7 +11,8 @@ use ottla_client::{Client, Connection, ConnectionOptions};
 use rustix::process::{Pid, Signal, kill_process};
 use tempfile::TempDir;
 
-/// Limit of every wait. It only ends a test that has already failed, so it is long enough for an overloaded machine.
+/// Timeout of every wait. It only ends a test that has already failed, so it is long enough for an overloaded
+/// machine.
 pub const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// One node: its directory, its ports, and its process while that runs. Dropping it kills the process.
@@ -158,10 +159,10 @@ pub async fn eventually<T>(condition: &str, mut probe: impl AsyncFnMut() -> Opti
     }
 }
 
-/// The first of two consecutive free ports.
+/// Returns the first of two consecutive free ports.
 ///
-/// They are below Linux's ephemeral range, so that no outgoing connection takes one while its server restarts. The process
-/// id spreads concurrent test runs over the range.
+/// They are below Linux's ephemeral range, so that no outgoing connection takes one while its server
+/// restarts. The process id spreads concurrent test runs over the range.
 pub fn free_ports() -> u16 {
     const FIRST: u32 = 2_000;
     const PAIRS: u32 = 3_000;

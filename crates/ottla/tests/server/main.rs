@@ -1,4 +1,5 @@
-//! Tests of the `ottla` binary on real threads, sockets and files: the behavior that the sans-IO tests cannot observe.
+//! Tests of the `ottla` binary on real threads, sockets and files: the behavior that the sans-IO tests cannot
+//! observe.
 
 mod harness;
 

@@ -66,7 +66,7 @@ async fn connections_that_do_not_read_their_responses_are_closed_before_memory_r
 }
 
 #[tokio::test]
-async fn rejected_requests_are_logged_at_a_limited_rate() {
+async fn logging_of_rejected_requests_is_rate_limited() {
     let mut server = Server::new(1);
     server.start().await;
     let mut request = describe_broker(1, None);

@@ -1,4 +1,4 @@
-//! Clean stops and crashes of a single node.
+//! Clean shutdowns and crashes of a single node.
 
 use ottla_client::{Consumer, NewTopic, Producer, Record, StartOffset};
 use rustix::process::Signal;
@@ -6,7 +6,7 @@ use rustix::process::Signal;
 use crate::harness::{Server, TIMEOUT};
 
 #[tokio::test]
-async fn acknowledged_records_survive_a_crash_and_a_clean_stop() {
+async fn acknowledged_records_survive_crash_and_clean_shutdown() {
     let mut server = Server::new(3);
     server.start().await;
     let client = server.client().await;

@@ -56,7 +56,7 @@ impl Topic {
             .collect()
     }
 
-    /// Fetches every partition from offset 0. Returns the high watermarks and whether records came.
+    /// Fetches every partition from offset 0. Returns the high watermarks and whether records were returned.
     async fn fetch(self, connection: &Connection) -> Vec<Result<(i64, bool), i16>> {
         let partition =
             |partition| FetchPartition { partition, partition_max_bytes: 1 << 20, ..Default::default() };
@@ -83,7 +83,7 @@ fn assert_no_error_was_logged(server: &Server) {
 }
 
 #[tokio::test]
-async fn recreating_a_topic_on_seven_shards_loses_no_record_of_the_new_topic() {
+async fn recreating_topic_on_seven_shards_loses_no_record_of_new_topic() {
     const PARTITIONS: i32 = 28;
     let mut server =
         Server::new(7).set("log.segment.delete.delay.ms", "0").set("log.flush.interval.messages", "1");
@@ -126,7 +126,7 @@ async fn flood(server: &Server, count: usize) -> Vec<TcpStream> {
 }
 
 #[tokio::test]
-async fn logs_and_established_connections_are_served_during_a_flood_under_a_low_descriptor_limit() {
+async fn logs_and_established_connections_are_served_during_flood_under_low_descriptor_limit() {
     // Every append but the first rolls a segment.
     let server = Server::new(3).set("log.roll.ms", "1").set("socket.listen.backlog.size", "1000");
     let mut server = with_descriptor_limit(server, 256);
@@ -144,7 +144,7 @@ async fn logs_and_established_connections_are_served_during_a_flood_under_a_low_
 }
 
 #[tokio::test]
-async fn a_follower_connects_and_stays_connected_during_a_flood_on_a_shared_listener() {
+async fn follower_connects_and_stays_connected_during_flood_on_shared_listener() {
     let mut server = with_descriptor_limit(Server::new(2).set("socket.listen.backlog.size", "1000"), 256);
     server.start().await;
     let _earlier = flood(&server, 140).await;
@@ -158,14 +158,14 @@ async fn a_follower_connects_and_stays_connected_during_a_flood_on_a_shared_list
         follower.send(&fetch).await.ok().map(|_| follower)
     };
     let follower = eventually("the follower is connected", connect).await;
-    // The reserve has room for 13 connections, so the first of these is displaced by later ones.
+    // The reserve holds 13 connections, so the first of these is displaced by later ones.
     let mut later = flood(&server, 40).await;
     assert_eq!(tokio::time::timeout(TIMEOUT, later[0].read(&mut [0])).await.unwrap().unwrap(), 0);
     follower.send(&fetch).await.unwrap();
 }
 
 #[tokio::test]
-async fn a_descriptor_limit_that_is_too_low_stops_the_start() {
+async fn too_low_descriptor_limit_fails_startup() {
     let mut server = with_descriptor_limit(Server::new(1), 64);
     server.spawn();
     assert!(!server.wait_for_exit().await.success());

@@ -1,4 +1,7 @@
-//! Holds moves to a bandwidth: by Kafka's replication throttles (KIP-73), which are there as long as the moves are.
+//! Limits the bandwidth of reassignments with replication throttles, which are removed when the reassignments
+//! end.
+//!
+//! Source: KIP-73.
 
 use std::collections::BTreeMap;
 
@@ -7,13 +10,13 @@ use ottla_protocol::error::ErrorCode;
 
 use super::plan::Move;
 
-/// What a broker may receive a second, and which replicas count.
+/// The broker configs for the throttle rates. The topic configs below select the throttled replicas.
 const RATES: [&str; 2] = ["follower.replication.throttled.rate", "leader.replication.throttled.rate"];
 const FOLLOWERS: &str = "follower.replication.throttled.replicas";
 const LEADERS: &str = "leader.replication.throttled.replicas";
 
-/// Limits the copies of these moves to so many bytes a second for each broker.
-pub async fn limit(admin: &Admin, plan: &[Move], bytes_per_second: u64) -> Result<(), Error> {
+/// Throttles the replication of `plan` to `bytes_per_second` for each broker.
+pub async fn set_throttles(admin: &Admin, plan: &[Move], bytes_per_second: u64) -> Result<(), Error> {
     for (topic, (leaders, followers)) in replicas(plan) {
         let changes = [
             ConfigChange::set(LEADERS, leaders.join(",")),
@@ -25,17 +28,17 @@ pub async fn limit(admin: &Admin, plan: &[Move], bytes_per_second: u64) -> Resul
     admin.alter_configs(&ConfigResource::BrokerDefault, &rates).await
 }
 
-/// Takes the limits away.
-pub async fn lift(admin: &Admin, plan: &[Move]) -> Result<(), Error> {
+/// Removes the throttles of `plan`.
+pub async fn remove_throttles(admin: &Admin, plan: &[Move]) -> Result<(), Error> {
     admin.alter_configs(&ConfigResource::BrokerDefault, &RATES.map(ConfigChange::delete)).await?;
-    lift_of(admin, replicas(plan).into_keys()).await
+    remove_topic_throttles(admin, replicas(plan).into_keys()).await
 }
 
-async fn lift_of(admin: &Admin, topics: impl Iterator<Item = &str>) -> Result<(), Error> {
+async fn remove_topic_throttles(admin: &Admin, topics: impl Iterator<Item = &str>) -> Result<(), Error> {
     for topic in topics {
         let changes = [LEADERS, FOLLOWERS].map(ConfigChange::delete);
         match admin.alter_configs(&ConfigResource::Topic(topic.into()), &changes).await {
-            // It was deleted meanwhile.
+            // The topic was deleted meanwhile.
             Err(error) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {}
             result => result?,
         }
@@ -43,8 +46,8 @@ async fn lift_of(admin: &Admin, topics: impl Iterator<Item = &str>) -> Result<()
     Ok(())
 }
 
-/// Takes away the limits that an earlier run has left, if it set the rates. Nothing may be on the move.
-pub async fn lift_left_over(admin: &Admin) -> Result<(), Error> {
+/// Removes the throttles of an earlier run, if the rates are still set. No reassignment may be in progress.
+pub async fn remove_stale_throttles(admin: &Admin) -> Result<(), Error> {
     let resource = ConfigResource::BrokerDefault;
     let described = admin.describe_configs(&resource).await?;
     if !described.iter().any(|config| {
@@ -52,14 +55,15 @@ pub async fn lift_left_over(admin: &Admin) -> Result<(), Error> {
     }) {
         return Ok(());
     }
-    eprintln!("taking away the replication throttles that an earlier run has left");
+    eprintln!("removing the replication throttles of an earlier run");
     let topics = admin.list_topics().await?;
-    lift_of(admin, topics.iter().map(|topic| &*topic.name)).await?;
-    // In this order: the rates say that there is something left to do.
+    remove_topic_throttles(admin, topics.iter().map(|topic| &*topic.name)).await?;
+    // The rates are removed last, because they mark an incomplete cleanup.
     admin.alter_configs(&resource, &RATES.map(ConfigChange::delete)).await
 }
 
-/// Of each topic the replicas that are copied from, and those that are copied to, as the configs name them.
+/// Returns the source and destination replicas of each topic, in the `partition:broker` format of the
+/// throttle configs.
 fn replicas(plan: &[Move]) -> BTreeMap<&str, (Vec<String>, Vec<String>)> {
     let mut topics: BTreeMap<&str, (Vec<String>, Vec<String>)> = BTreeMap::new();
     for step in plan {

@@ -1,4 +1,5 @@
-//! Carries a plan out: some partitions at a time, until all have arrived. What is stopped is gone on with by planning anew.
+//! Executes a reassignment plan, a limited number of partitions at a time. An interrupted run is resumed by
+//! computing a new plan.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -15,15 +16,15 @@ use super::bandwidth;
 use super::plan::Move;
 use crate::cli::MoveOptions;
 
-/// How often to look whether moves have come to an end.
+/// Interval between checks for completed reassignments.
 const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
-/// How long a broker may be down before moves to it are taken back: it may only be starting again.
+/// Time for which a broker may be down before reassignments to it are canceled. It may only be restarting.
 const DOWN_MAX: Duration = Duration::from_secs(30);
 
-/// Waits for moves that somebody has begun before, if anything is to be moved now: a plan would not know where they end. Those to
-/// `leaving`, a broker that is being emptied, are taken back.
-pub async fn finish_former(
+/// Waits for reassignments that are already in progress, because a new plan depends on their result. Does
+/// nothing in a dry run. Reassignments to `leaving`, a broker that is being drained, are canceled.
+pub async fn wait_for_existing(
     admin: &Admin,
     options: MoveOptions,
     leaving: Option<BrokerId>,
@@ -32,32 +33,33 @@ pub async fn finish_former(
         return Ok(());
     }
     let mut is_first = true;
-    let mut absences = Absences::default();
+    let mut down_brokers = DownBrokers::default();
     loop {
         let ongoing = admin.list_reassignments().await?;
         if ongoing.is_empty() {
-            // Whoever began them may have been killed before it could do this. Kafka's tool does it with --verify.
-            return Ok(bandwidth::lift_left_over(admin).await?);
+            // The process that started them may have been killed before it removed its throttles. Kafka's
+            // tool removes them in `--verify`.
+            return Ok(bandwidth::remove_stale_throttles(admin).await?);
         }
         if std::mem::take(&mut is_first) {
-            eprintln!("waiting for {} partitions that are on the move already", ongoing.len());
+            eprintln!("waiting for {} reassignments already in progress", ongoing.len());
         }
-        absences.take_back(admin, &ongoing, leaving).await?;
+        down_brokers.cancel_stuck(admin, &ongoing, leaving).await?;
         tokio::time::sleep(POLL_INTERVAL).await;
     }
 }
 
-/// Brokers that are down, and since when: a move to one of them does not end.
+/// Tracks since when destination brokers have been down. A reassignment to such a broker cannot complete.
 #[derive(Default)]
-struct Absences {
+struct DownBrokers {
     since: BTreeMap<BrokerId, Instant>,
-    /// Partitions that the controller does not take back: a new replica is all that they have.
-    refused: BTreeSet<TopicPartition>,
+    /// Partitions whose cancellation the controller rejected, because only a newly added replica is in sync.
+    uncancelable: BTreeSet<TopicPartition>,
 }
 
-impl Absences {
-    /// Takes back the moves that cannot end. Returns their partitions.
-    async fn take_back(
+impl DownBrokers {
+    /// Cancels the reassignments that cannot complete, and returns their partitions.
+    async fn cancel_stuck(
         &mut self,
         admin: &Admin,
         ongoing: &[Reassignment],
@@ -73,36 +75,36 @@ impl Absences {
         let is_lost = |id: &&BrokerId| {
             leaving == Some(**id) || self.since.get(id).is_some_and(|since| since.elapsed() > DOWN_MAX)
         };
-        let hopeless = ongoing.iter().filter(|moving| !self.refused.contains(&moving.partition));
-        let hopeless =
-            hopeless.filter_map(|moving| Some((&moving.partition, *moving.adding.iter().find(is_lost)?)));
-        let hopeless: BTreeMap<_, _> = hopeless.collect();
-        let wanted: Vec<_> = hopeless.keys().map(|partition| ((*partition).clone(), None)).collect();
-        if wanted.is_empty() {
+        let stuck = ongoing.iter().filter(|moving| !self.uncancelable.contains(&moving.partition));
+        let stuck =
+            stuck.filter_map(|moving| Some((&moving.partition, *moving.adding.iter().find(is_lost)?)));
+        let stuck: BTreeMap<_, _> = stuck.collect();
+        let targets: Vec<_> = stuck.keys().map(|partition| ((*partition).clone(), None)).collect();
+        if targets.is_empty() {
             return Ok(Vec::new());
         }
-        let mut taken_back = Vec::new();
-        for (partition, result) in admin.reassign_partitions(&wanted).await? {
-            let broker = hopeless.get(&partition).copied().unwrap_or(BrokerId::NONE);
-            let why = if leaving == Some(broker) { "is being emptied" } else { "is down" };
+        let mut canceled = Vec::new();
+        for (partition, result) in admin.reassign_partitions(&targets).await? {
+            let broker = stuck.get(&partition).copied().unwrap_or(BrokerId::NONE);
+            let reason = if leaving == Some(broker) { "is being drained" } else { "is down" };
             match result {
                 Ok(()) => {
-                    eprintln!("{partition}: taken back, for broker {broker} {why}");
-                    taken_back.push(partition);
+                    eprintln!("{partition}: reassignment canceled because broker {broker} {reason}");
+                    canceled.push(partition);
                 }
                 Err(error) => {
                     eprintln!(
-                        "{partition}: broker {broker} {why}, and the move cannot be taken back: {error}"
+                        "{partition}: broker {broker} {reason}, and the reassignment cannot be canceled: {error}"
                     );
-                    self.refused.insert(partition);
+                    self.uncancelable.insert(partition);
                 }
             }
         }
-        Ok(taken_back)
+        Ok(canceled)
     }
 }
 
-/// Runs the plan. Ctrl-C ends it after the moves that are under way, a second one takes them back.
+/// Executes the plan. Ctrl-C stops after the reassignments in progress, and a second Ctrl-C cancels them.
 pub async fn run(
     admin: &Admin,
     plan: Vec<Move>,
@@ -115,25 +117,25 @@ pub async fn run(
         total: plan.len(),
         done: 0,
         failed: 0,
-        taken_back: 0,
+        canceled: 0,
         bytes: 0,
         total_bytes,
-        begun: Instant::now(),
+        started: Instant::now(),
         is_json,
     };
     if let Some(bandwidth) = options.bandwidth {
-        bandwidth::limit(admin, &plan, bandwidth.0).await?;
+        bandwidth::set_throttles(admin, &plan, bandwidth.0).await?;
     }
-    let moved = carry_out(admin, &plan, usize::from(options.at_a_time), &sizes, &mut progress).await;
+    let moved = execute(admin, &plan, usize::from(options.at_a_time), &sizes, &mut progress).await;
     if options.bandwidth.is_some() {
-        bandwidth::lift(admin, &plan).await?;
+        bandwidth::remove_throttles(admin, &plan).await?;
     }
     let is_interrupted = moved?;
     progress.finish(is_interrupted)
 }
 
-/// Whether it was interrupted.
-async fn carry_out(
+/// Runs the reassignments, and returns `true` if a signal interrupted them.
+async fn execute(
     admin: &Admin,
     plan: &[Move],
     at_a_time: usize,
@@ -142,18 +144,18 @@ async fn carry_out(
 ) -> anyhow::Result<bool> {
     let mut waiting = plan.iter();
     let mut moving: Vec<&Move> = Vec::new();
-    let mut arrived = Vec::new();
+    let mut completed = Vec::new();
     let [mut interrupt, mut terminate, mut hangup] =
         [signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?, signal(SignalKind::hangup())?];
     let mut interrupts = 0;
-    let mut absences = Absences::default();
+    let mut down_brokers = DownBrokers::default();
     loop {
-        let room = if interrupts > 0 { 0 } else { at_a_time - moving.len() };
-        let next: Vec<&Move> = waiting.by_ref().take(room).collect();
+        let free_slots = if interrupts > 0 { 0 } else { at_a_time - moving.len() };
+        let next: Vec<&Move> = waiting.by_ref().take(free_slots).collect();
         if !next.is_empty() {
-            let wanted: Vec<_> =
+            let targets: Vec<_> =
                 next.iter().map(|step| (step.partition.clone(), Some(step.to.clone()))).collect();
-            for (partition, result) in admin.reassign_partitions(&wanted).await? {
+            for (partition, result) in admin.reassign_partitions(&targets).await? {
                 match result {
                     Ok(()) => moving.extend(next.iter().find(|step| step.partition == partition)),
                     Err(error) => progress.fail(&error),
@@ -170,11 +172,11 @@ async fn carry_out(
             () = stop => {
                 interrupts += 1;
                 if interrupts == 1 {
-                    eprintln!("waiting for {} partitions that are on the move; Ctrl-C takes them back", moving.len());
+                    eprintln!("waiting for {} reassignments in progress; Ctrl-C cancels them", moving.len());
                 } else {
-                    let back: Vec<_> = moving.iter().map(|step| (step.partition.clone(), None)).collect();
-                    admin.reassign_partitions(&back).await?;
-                    progress.taken_back = back.len();
+                    let cancellations: Vec<_> = moving.iter().map(|step| (step.partition.clone(), None)).collect();
+                    admin.reassign_partitions(&cancellations).await?;
+                    progress.canceled = cancellations.len();
                     moving.clear();
                 }
             }
@@ -186,21 +188,22 @@ async fn carry_out(
         moving = still;
         let is_own = |it: &Reassignment| moving.iter().any(|step| step.partition == it.partition);
         let own: Vec<_> = ongoing.into_iter().filter(is_own).collect();
-        let lost = absences.take_back(admin, &own, None).await?;
+        let lost = down_brokers.cancel_stuck(admin, &own, None).await?;
         progress.failed += moving.extract_if(.., |step| lost.contains(&step.partition)).count();
         for step in done {
-            progress.arrive(&step.partition, copied_bytes(step, sizes))?;
-            arrived.push(step.partition.clone());
+            progress.complete(&step.partition, copied_bytes(step, sizes))?;
+            completed.push(step.partition.clone());
         }
     }
-    if !arrived.is_empty() {
-        // The new preferred replicas lead at once, and not at the controller's next round.
-        admin.elect_preferred_leaders(&arrived).await?;
+    if !completed.is_empty() {
+        // Elect the new preferred leaders now, without waiting for the controller's next leader rebalance.
+        admin.elect_preferred_leaders(&completed).await?;
     }
     Ok(interrupts > 0)
 }
 
-/// Size of each partition that moves, as the largest of its replicas has it. Who does not answer is not counted.
+/// Returns the size in bytes of the largest replica of each partition in the plan. Brokers that do not
+/// respond are ignored.
 async fn sizes(admin: &Admin, plan: &[Move]) -> BTreeMap<TopicPartition, u64> {
     let mut sizes: BTreeMap<TopicPartition, u64> =
         plan.iter().map(|step| (step.partition.clone(), 0)).collect();
@@ -224,10 +227,10 @@ struct Progress {
     total: usize,
     done: usize,
     failed: usize,
-    taken_back: usize,
+    canceled: usize,
     bytes: u64,
     total_bytes: u64,
-    begun: Instant,
+    started: Instant,
     is_json: bool,
 }
 
@@ -237,14 +240,14 @@ impl Progress {
         eprintln!("error: {error}");
     }
 
-    fn arrive(&mut self, partition: &TopicPartition, size: u64) -> std::io::Result<()> {
+    fn complete(&mut self, partition: &TopicPartition, size: u64) -> std::io::Result<()> {
         self.done += 1;
         self.bytes += size;
         if self.is_json {
             return Ok(());
         }
         let (copied, all) = (bytes(self.bytes), bytes(self.total_bytes));
-        let seconds = self.begun.elapsed().as_secs();
+        let seconds = self.started.elapsed().as_secs();
         writeln!(
             std::io::stdout(),
             "{}/{} {partition}  {copied} of {all} in {seconds} s",
@@ -261,17 +264,17 @@ impl Progress {
                 "failed": self.failed,
                 "left": left,
                 "copied_bytes": self.bytes,
-                "seconds": self.begun.elapsed().as_secs_f64(),
+                "seconds": self.started.elapsed().as_secs_f64(),
             }))?;
         } else if is_interrupted && left > 0 {
-            let taken_back = if self.taken_back > 0 {
-                format!(", {} of them taken back on their way", self.taken_back)
+            let canceled = if self.canceled > 0 {
+                format!(", {} of them canceled in progress", self.canceled)
             } else {
                 String::new()
             };
             writeln!(
                 std::io::stdout(),
-                "stopped; {left} partitions are left as they were{taken_back}: run it again to go on"
+                "stopped; {left} partitions were not moved{canceled}: run it again to resume"
             )?;
         }
         Ok(if self.failed == 0 && left == 0 { ExitCode::SUCCESS } else { ExitCode::FAILURE })

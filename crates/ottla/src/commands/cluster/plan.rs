@@ -1,7 +1,7 @@
-//! Which replicas to move, so that brokers are evenly loaded or one of them is empty.
+//! Computes reassignment plans that balance the brokers or drain one of them.
 //!
-//! Load is counted in replicas. As few of them move as will do; no partition loses a rack. Leaderships are evened out by
-//! the order of replicas, which costs no copy.
+//! Load is measured in replicas. A plan moves as few replicas as necessary, and never reduces the number of
+//! racks of a partition. Leaderships are balanced by reordering replicas, which copies no data.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -9,30 +9,30 @@ use anyhow::bail;
 use ottla_client::{Topic, TopicPartition};
 use ottla_protocol::types::BrokerId;
 
-/// A broker that is up.
+/// An unfenced broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Place {
-    /// Its id.
+pub struct BrokerInfo {
+    /// The broker id.
     pub id: BrokerId,
-    /// Its rack.
+    /// The rack (`broker.rack`).
     pub rack: Option<String>,
-    /// Whether it takes no new replicas.
+    /// `true` if the broker accepts no new replicas.
     pub is_cordoned: bool,
 }
 
-/// New replicas for one partition.
+/// The reassignment of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Move {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicPartition,
-    /// Its replicas today, the preferred leader first.
+    /// The current replicas, with the preferred leader first.
     pub from: Vec<BrokerId>,
-    /// Its replicas afterwards.
+    /// The target replicas.
     pub to: Vec<BrokerId>,
 }
 
 impl Move {
-    /// How many replicas must be copied.
+    /// Returns the number of replicas that must be copied.
     #[must_use]
     pub fn copies(&self) -> usize {
         self.to.iter().filter(|broker| !self.from.contains(broker)).count()
@@ -41,39 +41,39 @@ impl Move {
 
 struct Planner {
     racks: BTreeMap<BrokerId, Option<String>>,
-    /// Replicas of each broker that may take more.
+    /// Replica count of each broker that accepts new replicas.
     load: BTreeMap<BrokerId, usize>,
     partitions: Vec<Move>,
 }
 
-/// Spreads replicas and preferred leaders evenly. Brokers that are down or cordoned keep what they have. Partitions with
-/// fewer than `replicas` get more.
+/// Balances replicas and preferred leaders. Brokers that are down or cordoned keep their replicas. Partitions
+/// with fewer than `replicas` replicas get additional ones.
 ///
-/// Errors: there are not as many brokers.
+/// Errors: fewer than `replicas` brokers accept new replicas.
 pub fn rebalance<'a>(
-    places: &[Place],
+    brokers: &[BrokerInfo],
     topics: impl IntoIterator<Item = &'a Topic>,
     replicas: usize,
 ) -> anyhow::Result<Vec<Move>> {
-    let mut planner = Planner::new(places, topics);
+    let mut planner = Planner::new(brokers, topics);
     if replicas > planner.load.len() {
         bail!("{replicas} replicas need as many brokers, and {} are up and not cordoned", planner.load.len());
     }
     planner.add_replicas(replicas);
-    while planner.move_one_to_the_least_loaded() {}
-    planner.even_out_leaders();
+    while planner.move_one_replica() {}
+    planner.balance_leaders();
     Ok(planner.finish())
 }
 
-/// Leaves nothing on `node`.
+/// Moves all replicas off `node`.
 ///
-/// Errors: a partition has as many replicas as there are brokers.
+/// Errors: a partition already has a replica on every other eligible broker.
 pub fn drain<'a>(
     node: BrokerId,
-    places: &[Place],
+    brokers: &[BrokerInfo],
     topics: impl IntoIterator<Item = &'a Topic>,
 ) -> anyhow::Result<Vec<Move>> {
-    let others: Vec<Place> = places.iter().filter(|place| place.id != node).cloned().collect();
+    let others: Vec<BrokerInfo> = brokers.iter().filter(|info| info.id != node).cloned().collect();
     let mut planner = Planner::new(&others, topics);
     for index in 0..planner.partitions.len() {
         let Some(position) = planner.partitions[index].to.iter().position(|broker| *broker == node) else {
@@ -93,7 +93,7 @@ pub fn drain<'a>(
 }
 
 impl Planner {
-    fn new<'a>(places: &[Place], topics: impl IntoIterator<Item = &'a Topic>) -> Self {
+    fn new<'a>(brokers: &[BrokerInfo], topics: impl IntoIterator<Item = &'a Topic>) -> Self {
         let partitions: Vec<Move> = topics
             .into_iter()
             .flat_map(|topic| {
@@ -104,19 +104,19 @@ impl Planner {
                 })
             })
             .collect();
-        let open = places.iter().filter(|place| !place.is_cordoned);
-        let mut load: BTreeMap<BrokerId, usize> = open.map(|place| (place.id, 0)).collect();
+        let eligible = brokers.iter().filter(|info| !info.is_cordoned);
+        let mut load: BTreeMap<BrokerId, usize> = eligible.map(|info| (info.id, 0)).collect();
         for broker in partitions.iter().flat_map(|partition| &partition.to) {
             if let Some(load) = load.get_mut(broker) {
                 *load += 1;
             }
         }
-        let racks = places.iter().map(|place| (place.id, place.rack.clone())).collect();
+        let racks = brokers.iter().map(|info| (info.id, info.rack.clone())).collect();
         Self { racks, load, partitions }
     }
 
-    /// The least loaded broker that may take over this replica: one that has none of the partition, and does not leave it
-    /// in fewer racks.
+    /// Returns the best broker to take over a replica. The broker must not host the partition yet, and must
+    /// not reduce its number of racks. More racks are preferred, then lower load.
     fn best_target(&self, index: usize, position: usize) -> Option<BrokerId> {
         let replicas = &self.partitions[index].to;
         let racks_of = |replaced: BrokerId| {
@@ -125,7 +125,7 @@ impl Planner {
             after.map(|id| self.racks.get(&id)).collect::<BTreeSet<_>>().len()
         };
         let candidates = self.load.iter().filter(|(id, _)| !replicas.contains(id));
-        // A replica on a broker that is up has a rack to lose.
+        // The current rack count only has to be preserved if the replica is on an eligible broker.
         let racks_now =
             if self.load.contains_key(&replicas[position]) { racks_of(replicas[position]) } else { 0 };
         candidates
@@ -135,10 +135,11 @@ impl Planner {
             .map(|(.., id)| id)
     }
 
-    /// Gives every partition so many replicas, in as many racks as may be, on the least loaded brokers.
-    fn add_replicas(&mut self, wanted: usize) {
+    /// Adds replicas until every partition has `replication_factor` of them. Prefers new racks, then the
+    /// least loaded brokers.
+    fn add_replicas(&mut self, replication_factor: usize) {
         for index in 0..self.partitions.len() {
-            while self.partitions[index].to.len() < wanted {
+            while self.partitions[index].to.len() < replication_factor {
                 let replicas = &self.partitions[index].to;
                 let racks: BTreeSet<_> = replicas.iter().map(|id| self.racks.get(id)).collect();
                 let others = self.load.iter().filter(|(id, _)| !replicas.contains(id));
@@ -151,8 +152,8 @@ impl Planner {
     }
 
     fn replace(&mut self, index: usize, position: usize, target: BrokerId) {
-        let former = std::mem::replace(&mut self.partitions[index].to[position], target);
-        if let Some(load) = self.load.get_mut(&former) {
+        let previous = std::mem::replace(&mut self.partitions[index].to[position], target);
+        if let Some(load) = self.load.get_mut(&previous) {
             *load -= 1;
         }
         if let Some(load) = self.load.get_mut(&target) {
@@ -160,9 +161,9 @@ impl Planner {
         }
     }
 
-    /// Moves one replica from a broker to another that has at least two fewer. Each move makes the sum of the squared
-    /// loads smaller, so that it comes to an end.
-    fn move_one_to_the_least_loaded(&mut self) -> bool {
+    /// Moves one replica to a broker that has at least two fewer, and returns `true` if there was such a
+    /// move. Each move reduces the sum of the squared loads, so repeating it terminates.
+    fn move_one_replica(&mut self) -> bool {
         let mut by_load: Vec<(usize, BrokerId)> = self.load.iter().map(|(id, load)| (*load, *id)).collect();
         by_load.sort_unstable_by_key(|(load, id)| (std::cmp::Reverse(*load), *id));
         let Some((least, _)) = by_load.last().copied() else { return false };
@@ -184,8 +185,8 @@ impl Planner {
         false
     }
 
-    /// Puts another replica first wherever that evens out how often each broker comes first.
-    fn even_out_leaders(&mut self) {
+    /// Reorders replicas to balance the number of preferred leaderships per broker.
+    fn balance_leaders(&mut self) {
         let mut leaders: BTreeMap<BrokerId, usize> = self.load.keys().map(|id| (*id, 0)).collect();
         for first in self.partitions.iter().filter_map(|partition| partition.to.first()) {
             *leaders.entry(*first).or_default() += 1;
@@ -224,17 +225,17 @@ mod tests {
 
     use super::*;
 
-    /// `1 2@rack !3`, of which the last is cordoned.
-    fn places(text: &str) -> Vec<Place> {
-        let place = |item: &str| {
+    /// Parses brokers such as `1 2@rack !3`, where `!` marks a cordoned broker.
+    fn brokers(text: &str) -> Vec<BrokerInfo> {
+        let info = |item: &str| {
             let (is_cordoned, item) = (item.starts_with('!'), item.trim_start_matches('!'));
             let (id, rack) = item.split_once('@').map_or((item, None), |(id, rack)| (id, Some(rack.into())));
-            Place { id: BrokerId(id.parse().unwrap()), rack, is_cordoned }
+            BrokerInfo { id: BrokerId(id.parse().unwrap()), rack, is_cordoned }
         };
-        text.split_whitespace().map(place).collect()
+        text.split_whitespace().map(info).collect()
     }
 
-    /// `1,2 2,3`: the replicas of each partition.
+    /// Parses the replicas of each partition, such as `1,2 2,3`.
     fn topic(text: &str) -> Topic {
         let partition = |(index, replicas): (usize, &str)| {
             let replicas: Vec<_> = replicas.split(',').map(|id| BrokerId(id.parse().unwrap())).collect();
@@ -274,9 +275,9 @@ mod tests {
     }
 
     #[test]
-    fn a_new_broker_gets_its_share_and_no_more_moves_than_that() {
+    fn new_broker_gets_its_share_with_minimal_moves() {
         let topic = topic("1,2 2,1 1,2 2,1 1,2 2,1");
-        let moves = rebalance(&places("1 2 3"), [&topic], 0).unwrap();
+        let moves = rebalance(&brokers("1 2 3"), [&topic], 0).unwrap();
         let (all, first) = counts(&after(&topic, &moves));
         assert_eq!(all, BTreeMap::from([(1, 4), (2, 4), (3, 4)]));
         assert_eq!(first, BTreeMap::from([(1, 2), (2, 2), (3, 2)]));
@@ -284,34 +285,34 @@ mod tests {
     }
 
     #[test]
-    fn what_is_even_stays() {
-        assert_eq!(rebalance(&places("1 2 3"), [&topic("1,2 2,3 3,1")], 2).unwrap(), []);
-        assert_eq!(rebalance(&places(""), [&topic("1,2")], 0).unwrap(), []);
+    fn balanced_cluster_needs_no_moves() {
+        assert_eq!(rebalance(&brokers("1 2 3"), [&topic("1,2 2,3 3,1")], 2).unwrap(), []);
+        assert_eq!(rebalance(&brokers(""), [&topic("1,2")], 0).unwrap(), []);
     }
 
     #[test]
-    fn partitions_get_the_replicas_that_are_wanted() {
+    fn replication_factor_is_raised_to_target() {
         let topic = topic("1 1 1,2 1");
-        let moves = rebalance(&places("1@a 2@b 3@b"), [&topic], 2).unwrap();
+        let moves = rebalance(&brokers("1@a 2@b 3@b"), [&topic], 2).unwrap();
         let replicas = after(&topic, &moves);
         assert!(replicas.iter().all(|list| list.len() == 2 && list.contains(&1)), "{replicas:?}");
         assert_eq!(counts(&replicas).0, BTreeMap::from([(1, 4), (2, 2), (3, 2)]));
-        assert!(rebalance(&places("1 2"), [&topic], 3).is_err());
+        assert!(rebalance(&brokers("1 2"), [&topic], 3).is_err());
     }
 
     #[test]
-    fn no_partition_loses_a_rack() {
+    fn rebalance_preserves_rack_count() {
         let topic = topic("1,3 1,3 1,3 1,3");
-        let places = places("1@a 2@a 3@b 4@b");
-        let replicas = after(&topic, &rebalance(&places, [&topic], 0).unwrap());
+        let brokers = brokers("1@a 2@a 3@b 4@b");
+        let replicas = after(&topic, &rebalance(&brokers, [&topic], 0).unwrap());
         assert!(replicas.iter().all(|list| list.iter().filter(|id| **id <= 2).count() == 1), "{replicas:?}");
         assert_eq!(counts(&replicas).0, BTreeMap::from([(1, 2), (2, 2), (3, 2), (4, 2)]));
     }
 
     #[test]
-    fn a_drained_broker_has_nothing_left() {
+    fn drained_broker_has_no_replicas() {
         let topic = topic("1,2 2,3 3,1 4,3");
-        let moves = drain(BrokerId(3), &places("1 2 3 4"), [&topic]).unwrap();
+        let moves = drain(BrokerId(3), &brokers("1 2 3 4"), [&topic]).unwrap();
         assert_eq!(moves.len(), 3);
         let (all, _) = counts(&after(&topic, &moves));
         assert_eq!(all.get(&3), None);
@@ -319,24 +320,24 @@ mod tests {
     }
 
     #[test]
-    fn a_cordoned_broker_gets_nothing() {
+    fn cordoned_broker_gets_no_replicas() {
         let topic = topic("1,2 2,1 1,2 2,1");
-        assert_eq!(rebalance(&places("1 2 !3"), [&topic], 0).unwrap(), []);
-        assert!(rebalance(&places("1 2 !3"), [&topic], 3).is_err());
-        let moves = drain(BrokerId(2), &places("1 2 !3 4"), [&topic]).unwrap();
+        assert_eq!(rebalance(&brokers("1 2 !3"), [&topic], 0).unwrap(), []);
+        assert!(rebalance(&brokers("1 2 !3"), [&topic], 3).is_err());
+        let moves = drain(BrokerId(2), &brokers("1 2 !3 4"), [&topic]).unwrap();
         assert_eq!(counts(&after(&topic, &moves)).0, BTreeMap::from([(1, 4), (4, 4)]));
-        assert!(drain(BrokerId(2), &places("1 2 !3"), [&topic]).is_err());
+        assert!(drain(BrokerId(2), &brokers("1 2 !3"), [&topic]).is_err());
     }
 
     #[test]
-    fn the_rack_of_a_cordoned_broker_counts() {
-        let moves = rebalance(&places("1@a 2@b !3@a"), [&topic("2,3 2,3")], 0).unwrap();
+    fn rack_of_cordoned_broker_counts() {
+        let moves = rebalance(&brokers("1@a 2@b !3@a"), [&topic("2,3 2,3")], 0).unwrap();
         assert_eq!(moves, []);
     }
 
     #[test]
-    fn a_broker_that_is_needed_cannot_be_drained() {
-        let error = drain(BrokerId(1), &places("1 2"), [&topic("1,2")]).unwrap_err();
+    fn drain_fails_without_enough_brokers() {
+        let error = drain(BrokerId(1), &brokers("1 2"), [&topic("1,2")]).unwrap_err();
         assert_eq!(error.to_string(), "a-0 has 2 replicas, and only 1 other brokers are up and not cordoned");
     }
 }

@@ -1,6 +1,7 @@
-//! `ottla cluster remove`: the cluster forgets a node that is empty and stopped.
+//! `ottla cluster remove`: unregisters a drained and stopped node, and removes it from the quorum.
 //!
-//! It has to be stopped: a broker that runs registers again, and a controller that joins by itself votes again.
+//! The node must be stopped: a running broker registers again, and a controller with auto-join becomes a
+//! voter again.
 
 use std::process::ExitCode;
 
@@ -10,38 +11,43 @@ use ottla_protocol::types::BrokerId;
 use serde_json::json;
 
 use super::super::output::print_json;
-use super::{ClusterAdmin, cordon, survey, voters};
+use super::{ClusterAdmin, cordon, summarize, voters};
 
 impl ClusterAdmin {
-    /// Each step may have been done before, so that what was broken off is gone on with.
+    /// Removes a node. Every step is idempotent, so an interrupted removal can be repeated.
     pub(super) async fn remove(&self, node: BrokerId) -> anyhow::Result<ExitCode> {
         let (quorum, broker) = self.check_removable(node).await?;
-        let vote = quorum.voters.iter().find(|voter| voter.id == node).and_then(|voter| voter.directory_id);
+        let voter_directory =
+            quorum.voters.iter().find(|voter| voter.id == node).and_then(|voter| voter.directory_id);
         if let Some(broker) = &broker {
-            // Configs outlive a registration, and the next node to join may be given this id.
-            if let Err(error) = cordon::lift(&self.admin, broker).await {
+            // Dynamic configs outlive a registration, and the next node to join may get this id.
+            if let Err(error) = cordon::uncordon(&self.admin, broker).await {
                 eprintln!("a later node with this id may need `ottla cluster uncordon {node}`: {error}");
             }
             self.admin.unregister_broker(node).await?;
         }
-        if let Some(directory_id) = vote {
+        if let Some(directory_id) = voter_directory {
             self.admin.remove_voter(node, directory_id).await?;
         }
         if self.is_json {
             print_json(
-                &json!({ "node": node.0, "was_broker": broker.is_some(), "was_voter": vote.is_some() }),
+                &json!({ "node": node.0, "was_broker": broker.is_some(), "was_voter": voter_directory.is_some() }),
             )?;
         }
-        let outcome = if broker.is_some() || vote.is_some() { "is removed" } else { "is not in the cluster" };
-        self.say(&format!("node {node} {outcome}"))?;
-        self.say(&voters::outlook(&self.admin.describe_quorum().await?))?;
+        let outcome = if broker.is_some() || voter_directory.is_some() {
+            "is removed"
+        } else {
+            "is not in the cluster"
+        };
+        self.print_message(&format!("node {node} {outcome}"))?;
+        self.print_message(&voters::fault_tolerance(&self.admin.describe_quorum().await?))?;
         Ok(ExitCode::SUCCESS)
     }
 
-    /// What is left to do about a broker that was drained, for people.
+    /// Returns a human-readable description of the next step for a drained broker.
     pub(super) async fn next_step(&self, node: BrokerId) -> String {
         let quorum = self.admin.describe_quorum().await;
-        match quorum.map_or(Ok(()), |quorum| voters::check_dispensable(&quorum, node)) {
+        match quorum.map_or(Ok(()), |quorum| voters::check_voter_removable(&quorum, node)) {
             Ok(()) => format!("broker {node} is empty: stop it, then `ottla cluster remove {node}`"),
             Err(error) => {
                 format!("broker {node} is empty, but not ready for `ottla cluster remove {node}`: {error}")
@@ -49,7 +55,8 @@ impl ClusterAdmin {
         }
     }
 
-    /// The quorum, and the node's registration if it has one.
+    /// Checks that `node` can be removed. Returns the quorum, and the node's broker registration if it has
+    /// one.
     async fn check_removable(
         &self,
         node: BrokerId,
@@ -57,22 +64,22 @@ impl ClusterAdmin {
         let mut has_waited = false;
         loop {
             let quorum = self.admin.describe_quorum().await?;
-            voters::check_dispensable(&quorum, node)?;
-            if let Some(load) = survey(&self.admin.list_topics().await?).0.get(&node) {
+            voters::check_voter_removable(&quorum, node)?;
+            if let Some(load) = summarize(&self.admin.list_topics().await?).0.get(&node) {
                 bail!(
                     "node {node} still has {} replicas: first `ottla cluster drain {node} --run`",
                     load.replicas
                 );
             }
             let broker = self.admin.describe_cluster().await?.brokers.into_iter().find(|it| it.id == node);
-            if broker.as_ref().is_none_or(|broker| broker.is_fenced) && !voters::is_heard_of(&quorum, node) {
+            if broker.as_ref().is_none_or(|broker| broker.is_fenced) && !voters::is_fetching(&quorum, node) {
                 return Ok((quorum, broker));
             }
             if has_waited {
-                bail!("node {node} is running, and would come back by itself: stop it first");
+                bail!("node {node} is running, and would rejoin: stop it first");
             }
-            // It may have been stopped a moment ago.
-            tokio::time::sleep(voters::SILENCE_MAX * 5 / 4).await;
+            // The node may have been stopped so recently that its last fetch has not timed out yet.
+            tokio::time::sleep(voters::FETCH_TIMEOUT * 5 / 4).await;
             has_waited = true;
         }
     }

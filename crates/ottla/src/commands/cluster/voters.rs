@@ -1,4 +1,5 @@
-//! What the quorum's description means: who is missing, who can be spared, and how many failures it survives. No I/O.
+//! Evaluates a quorum description, without I/O: unavailable and lagging voters, whether a voter can be
+//! removed, and fault tolerance.
 
 use std::time::Duration;
 
@@ -6,33 +7,36 @@ use anyhow::bail;
 use ottla_client::{QuorumDescription, QuorumReplica};
 use ottla_protocol::types::BrokerId;
 
-/// A node that has not fetched for longer is away. Source: the default of Kafka's `controller.quorum.fetch.timeout.ms`.
-pub const SILENCE_MAX: Duration = Duration::from_secs(2);
-/// A voter that has not had the whole log for longer is lagging.
+/// Time without a fetch after which a node counts as unavailable.
+///
+/// Source: the default of Kafka's `controller.quorum.fetch.timeout.ms`.
+pub const FETCH_TIMEOUT: Duration = Duration::from_secs(2);
+/// Time since it was last caught up after which a voter counts as lagging.
 const LAG_MAX: Duration = Duration::from_secs(10);
-/// The fewest voters that survive a failure. Nodes that join vote until there are so many.
-const VOTERS_WANTED: usize = 3;
+/// Minimum number of voters that tolerates one failure. Joining nodes become voters until it is reached.
+const TARGET_VOTER_COUNT: usize = 3;
 
-/// Voters that do not fetch.
-pub fn away(quorum: &QuorumDescription) -> Vec<BrokerId> {
-    quorum.voters.iter().filter(|voter| !is_present(voter)).map(|voter| voter.id).collect()
+/// Returns the voters that have not fetched within [`FETCH_TIMEOUT`].
+pub fn unavailable(quorum: &QuorumDescription) -> Vec<BrokerId> {
+    quorum.voters.iter().filter(|voter| !is_available(voter)).map(|voter| voter.id).collect()
 }
 
-/// Voters that fetch, and stay far behind.
+/// Returns the voters that fetch, but have not caught up within [`LAG_MAX`].
 pub fn lagging(quorum: &QuorumDescription) -> Vec<BrokerId> {
-    let lagging = quorum.voters.iter().filter(|voter| is_present(voter) && !is_in_step(voter));
+    let lagging = quorum.voters.iter().filter(|voter| is_available(voter) && !is_caught_up(voter));
     lagging.map(|voter| voter.id).collect()
 }
 
-/// Whether `node` fetches the metadata log, with a vote or without.
-pub fn is_heard_of(quorum: &QuorumDescription, node: BrokerId) -> bool {
-    quorum.voters.iter().chain(&quorum.observers).any(|replica| replica.id == node && is_present(replica))
+/// Returns `true` if `node` fetches the metadata log, as a voter or an observer.
+pub fn is_fetching(quorum: &QuorumDescription, node: BrokerId) -> bool {
+    quorum.voters.iter().chain(&quorum.observers).any(|replica| replica.id == node && is_available(replica))
 }
 
-/// Whether `node` may be stopped, and then be taken out of the quorum.
+/// Checks that `node` can be stopped and then removed from the quorum.
 ///
-/// Errors: it is the last voter, the voters are fixed, or the others are no majority while it still counts.
-pub fn check_dispensable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::Result<()> {
+/// Errors: it is the last voter, the quorum is static, or the other caught-up voters are not a majority of
+/// the current voters.
+pub fn check_voter_removable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::Result<()> {
     let Some(voter) = quorum.voters.iter().find(|voter| voter.id == node) else { return Ok(()) };
     let count = quorum.voters.len();
     if count == 1 {
@@ -40,40 +44,40 @@ pub fn check_dispensable(quorum: &QuorumDescription, node: BrokerId) -> anyhow::
     }
     if voter.directory_id.is_none() {
         bail!(
-            "node {node} is one of the fixed controller.quorum.voters: `kafka-features.sh upgrade --feature \
-             kraft.version=1` makes them changeable"
+            "node {node} is one of the static controller.quorum.voters: `kafka-features.sh upgrade --feature \
+             kraft.version=1` makes the quorum dynamic"
         );
     }
-    let others = quorum.voters.iter().filter(|voter| voter.id != node && is_in_step(voter)).count();
+    let others = quorum.voters.iter().filter(|voter| voter.id != node && is_caught_up(voter)).count();
     if others < majority(count) {
         bail!(
-            "without node {node} only {others} of {count} voters would be in step, which is no majority: first start \
-             those that are away, or let another node --join"
+            "without node {node} only {others} of {count} voters would be caught up, which is no majority: first start \
+             the unavailable voters, or let another node --join"
         );
     }
     Ok(())
 }
 
-/// How many failures the quorum survives and, if it has too few voters, how it gets more. For people.
-pub fn outlook(quorum: &QuorumDescription) -> String {
+/// Describes how many failures the quorum tolerates and, if it has too few voters, how to add one.
+pub fn fault_tolerance(quorum: &QuorumDescription) -> String {
     let voters: Vec<BrokerId> = quorum.voters.iter().map(|voter| voter.id).collect();
-    let in_step = quorum.voters.iter().filter(|voter| is_in_step(voter)).count();
-    let survives = match in_step.saturating_sub(majority(voters.len())) {
+    let caught_up = quorum.voters.iter().filter(|voter| is_caught_up(voter)).count();
+    let survives = match caught_up.saturating_sub(majority(voters.len())) {
         0 => "no failure".to_owned(),
         1 => "1 failure".to_owned(),
         count => format!("{count} failures"),
     };
-    let outlook = format!("the quorum of {} survives {survives}", super::ids(&voters));
-    if voters.len() >= VOTERS_WANTED {
-        return outlook;
+    let summary = format!("the quorum of {} survives {survives}", super::ids(&voters));
+    if voters.len() >= TARGET_VOTER_COUNT {
+        return summary;
     }
-    match quorum.observers.iter().find(|observer| is_present(observer)) {
+    match quorum.observers.iter().find(|observer| is_available(observer)) {
         Some(QuorumReplica { id, .. }) => {
             format!(
-                "{outlook}: node {id} votes once it is started again with --join and a running node's address"
+                "{summary}: node {id} votes once it is restarted with --join and a running node's address"
             )
         }
-        None => format!("{outlook}: the next node to --join will vote"),
+        None => format!("{summary}: the next node to --join will vote"),
     }
 }
 
@@ -81,12 +85,12 @@ fn majority(voters: usize) -> usize {
     voters / 2 + 1
 }
 
-fn is_present(replica: &QuorumReplica) -> bool {
-    replica.since_fetch.is_some_and(|since| since <= SILENCE_MAX)
+fn is_available(replica: &QuorumReplica) -> bool {
+    replica.since_fetch.is_some_and(|since| since <= FETCH_TIMEOUT)
 }
 
-fn is_in_step(replica: &QuorumReplica) -> bool {
-    is_present(replica) && replica.since_caught_up.is_some_and(|since| since <= LAG_MAX)
+fn is_caught_up(replica: &QuorumReplica) -> bool {
+    is_available(replica) && replica.since_caught_up.is_some_and(|since| since <= LAG_MAX)
 }
 
 #[cfg(test)]
@@ -95,12 +99,12 @@ mod tests {
 
     use super::*;
 
-    /// `1 2:away 3:lagging 4:fixed 5:unheard`.
+    /// Parses voters and observers such as `1 2:unavailable 3:lagging 4:fixed 5:unseen`.
     fn quorum(voters: &str, observers: &str) -> QuorumDescription {
         let replica = |item: &str| {
             let (id, state) = item.split_once(':').unwrap_or((item, ""));
             let since =
-                |is_long| (state != "unheard").then_some(Duration::from_secs(if is_long { 60 } else { 0 }));
+                |is_long| (state != "unseen").then_some(Duration::from_secs(if is_long { 60 } else { 0 }));
             QuorumReplica {
                 id: BrokerId(id.parse().unwrap()),
                 log_end_offset: None,
@@ -120,16 +124,16 @@ mod tests {
     }
 
     #[test]
-    fn only_voters_are_missed() {
-        let quorum = quorum("1 2:away 3:lagging 4:unheard", "5:away 6");
-        assert_eq!(away(&quorum), [BrokerId(2), BrokerId(4)]);
+    fn only_voters_are_reported_as_unavailable() {
+        let quorum = quorum("1 2:away 3:lagging 4:unseen", "5:away 6");
+        assert_eq!(unavailable(&quorum), [BrokerId(2), BrokerId(4)]);
         assert_eq!(lagging(&quorum), [BrokerId(3)]);
-        assert_eq!((1..=7).filter(|id| is_heard_of(&quorum, BrokerId(*id))).collect::<Vec<_>>(), [1, 3, 6]);
+        assert_eq!((1..=7).filter(|id| is_fetching(&quorum, BrokerId(*id))).collect::<Vec<_>>(), [1, 3, 6]);
     }
 
     #[test]
-    fn a_voter_may_go_if_the_others_are_a_majority() {
-        for (voters, refusal) in [
+    fn voter_is_removable_if_others_form_majority() {
+        for (voters, rejection) in [
             ("1 2 3", None),
             ("1 2 3:away", None),
             ("1:fixed", None),
@@ -139,15 +143,15 @@ mod tests {
             ("1 2:lagging 3", Some("only 1 of 3 voters")),
             ("1:fixed 2:fixed 3:fixed", Some("kraft.version=1")),
         ] {
-            let said =
-                check_dispensable(&quorum(voters, ""), BrokerId(3)).err().map(|error| error.to_string());
-            assert_eq!(said.is_some(), refusal.is_some(), "{voters}: {said:?}");
-            assert!(said.unwrap_or_default().contains(refusal.unwrap_or_default()), "{voters}");
+            let message =
+                check_voter_removable(&quorum(voters, ""), BrokerId(3)).err().map(|error| error.to_string());
+            assert_eq!(message.is_some(), rejection.is_some(), "{voters}: {message:?}");
+            assert!(message.unwrap_or_default().contains(rejection.unwrap_or_default()), "{voters}");
         }
     }
 
     #[test]
-    fn the_outlook_counts_who_is_there_and_names_who_could_vote() {
+    fn fault_tolerance_counts_caught_up_voters_and_names_next_voter() {
         for (voters, observers, expected) in [
             ("1 2 3 4 5", "", "the quorum of 1,2,3,4,5 survives 2 failures"),
             ("1 2 3", "4", "the quorum of 1,2,3 survives 1 failure"),
@@ -155,8 +159,8 @@ mod tests {
             ("1 2", "3:away", "the quorum of 1,2 survives no failure: the next node"),
             ("1 2", "3:away 4", "the quorum of 1,2 survives no failure: node 4 votes once"),
         ] {
-            let said = outlook(&quorum(voters, observers));
-            assert!(said.starts_with(expected), "{said}");
+            let message = fault_tolerance(&quorum(voters, observers));
+            assert!(message.starts_with(expected), "{message}");
         }
     }
 }

@@ -1,4 +1,4 @@
-//! How `ottla consume` prints a record.
+//! Output formats of `ottla consume`.
 
 use std::io::{self, Write};
 
@@ -9,16 +9,16 @@ use crate::cli::{ConsumeOptions, Field};
 use crate::commands::json_record::to_json;
 use crate::commands::time::format_rfc3339;
 
-/// A way to print records.
+/// An output format for records.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Format {
-    /// A JSON object on each line.
+    /// One JSON object per line.
     Json,
-    /// Text and fields.
+    /// A template of literal text and record fields.
     Template {
-        /// In the order in which they are printed.
+        /// The parts, in output order.
         parts: Vec<Part>,
-        /// What stands for null.
+        /// The text that is printed for null.
         null: String,
     },
 }
@@ -26,13 +26,13 @@ pub enum Format {
 /// A part of a template.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Part {
-    /// As it is.
+    /// Literal text.
     Text(Vec<u8>),
-    /// Something of the record.
+    /// A field of the record.
     Field(Item),
 }
 
-/// What can be printed of a record.
+/// A record field that a template can print.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Item {
     Topic,
@@ -63,7 +63,7 @@ impl Item {
 }
 
 impl Format {
-    /// The format that the options ask for.
+    /// Returns the format that the options select.
     pub fn of(options: &ConsumeOptions) -> anyhow::Result<Self> {
         if options.output.json {
             return Ok(Self::Json);
@@ -104,7 +104,7 @@ fn fields_then_value(fields: &[Field]) -> Vec<Part> {
     before.chain([Part::Field(Item::Value), Part::Text(b"\n".to_vec())]).collect()
 }
 
-/// The parts of a template such as `{offset}\t{value}\n`.
+/// Parses a template such as `{offset}\t{value}\n`.
 fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
     let mut parts = Vec::new();
     let mut text = Vec::new();
@@ -113,10 +113,10 @@ fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
         rest = &rest[c.len_utf8()..];
         match c {
             '{' => {
-                let Some((name, after)) = rest.split_once('}') else { bail!("a `{{` has no `}}`") };
+                let Some((name, after)) = rest.split_once('}') else { bail!("unclosed `{{`") };
                 let Some((_, item)) = Item::NAMES.iter().find(|(known, _)| *known == name) else {
                     let known = Item::NAMES.map(|(name, _)| name).join(", ");
-                    bail!("there is no field {name}; there are {known}");
+                    bail!("unknown field {name}; the fields are {known}");
                 };
                 if !text.is_empty() {
                     parts.push(Part::Text(std::mem::take(&mut text)));
@@ -125,7 +125,7 @@ fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
                 rest = after;
             }
             '\\' => {
-                let escaped = rest.chars().next().context("it ends with a single \\")?;
+                let escaped = rest.chars().next().context("the template ends with a single \\")?;
                 rest = &rest[escaped.len_utf8()..];
                 text.push(match escaped {
                     'n' => b'\n',
@@ -134,7 +134,7 @@ fn parse(template: &str) -> anyhow::Result<Vec<Part>> {
                     '0' => 0,
                     '\\' => b'\\',
                     '{' => b'{',
-                    other => bail!("`\\{other}` is no escape"),
+                    other => bail!("invalid escape `\\{other}`"),
                 });
             }
             c => text.extend_from_slice(c.encode_utf8(&mut [0; 4]).as_bytes()),
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_template_prints_fields_and_escapes() {
+    fn template_prints_fields_and_escapes() {
         let parts =
             parse("{topic}-{partition}@{offset}\\t{key}\\{{headers}} {key_size} {value_size} {time}\\n")
                 .unwrap();
@@ -209,13 +209,13 @@ mod tests {
     }
 
     #[test]
-    fn values_are_printed_as_they_are() {
+    fn values_are_printed_verbatim() {
         let format = Format::Template { parts: fields_then_value(&[Field::Offset]), null: String::new() };
         assert_eq!(printed(&format), b"17\t\xff apples\n");
     }
 
     #[test]
-    fn a_wrong_template_is_refused_with_the_reason() {
+    fn invalid_template_is_rejected() {
         for template in ["{", "{nope}", "\\", "\\q", "{value"] {
             assert!(parse(template).is_err(), "{template}");
         }

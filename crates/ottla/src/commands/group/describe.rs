@@ -1,4 +1,4 @@
-//! `ottla group describe`.
+//! `ottla group describe`: prints the members, offsets and lag of groups.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,7 +13,11 @@ use super::{Groups, error_json};
 use crate::commands::output::{align_right, print_json, print_table, table};
 
 impl Groups {
-    pub(super) async fn describe(&self, groups: Vec<String>, reads_time: bool) -> anyhow::Result<ExitCode> {
+    pub(super) async fn describe(
+        &self,
+        groups: Vec<String>,
+        with_time_lag: bool,
+    ) -> anyhow::Result<ExitCode> {
         let groups = if groups.is_empty() {
             self.admin.list_groups().await?.into_iter().map(|group| group.id).collect()
         } else {
@@ -22,7 +26,7 @@ impl Groups {
         let mut exit = ExitCode::SUCCESS;
         let mut list = Vec::new();
         for (index, id) in groups.iter().enumerate() {
-            match self.describe_one(id, reads_time).await {
+            match self.describe_one(id, with_time_lag).await {
                 Ok((group, lags)) if self.is_json => list.push(describe_json(&group, &lags)),
                 Ok((group, lags)) => {
                     if index > 0 {
@@ -46,22 +50,22 @@ impl Groups {
     async fn describe_one(
         &self,
         id: &str,
-        reads_time: bool,
+        with_time_lag: bool,
     ) -> Result<(GroupDescription, BTreeMap<TopicPartition, Lag>), Error> {
         let group = self.admin.describe_group(id).await?;
-        let lags = lag::find(&self.admin, &group, reads_time).await?;
+        let lags = lag::find(&self.admin, &group, with_time_lag).await?;
         Ok((group, lags))
     }
 }
 
-/// Who reads each partition.
-fn readers(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> {
+/// Returns the member that each partition is assigned to.
+fn owners(group: &GroupDescription) -> BTreeMap<&TopicPartition, &GroupMember> {
     let members = group.members.iter();
     members.flat_map(|member| member.assignment.iter().map(move |partition| (partition, member))).collect()
 }
 
 fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>) -> Value {
-    let readers = readers(group);
+    let owners = owners(group);
     let partitions: Vec<Value> = lags
         .iter()
         .map(|(partition, lag)| {
@@ -71,8 +75,8 @@ fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
                 "committed_offset": lag.committed.map(|offset| offset.0),
                 "end_offset": lag.end.map(|offset| offset.0),
                 "lag": lag.records(),
-                "behind_seconds": lag.behind.map(|behind| behind.as_secs_f64()),
-                "member_id": readers.get(partition).map(|member| &member.id),
+                "behind_seconds": lag.time_lag.map(|time_lag| time_lag.as_secs_f64()),
+                "member_id": owners.get(partition).map(|member| &member.id),
             })
         })
         .collect();
@@ -102,15 +106,15 @@ fn describe_json(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
         "assignor": group.assignor,
         "coordinator": group.coordinator.0,
         "lag": lags.values().filter_map(Lag::records).sum::<i64>(),
-        "behind_seconds": latest(lags).map(|behind| behind.as_secs_f64()),
+        "behind_seconds": max_time_lag(lags).map(|time_lag| time_lag.as_secs_f64()),
         "members": members,
         "partitions": partitions,
     })
 }
 
-/// How late the group is where it is latest.
-fn latest(lags: &BTreeMap<TopicPartition, Lag>) -> Option<Duration> {
-    lags.values().filter_map(|lag| lag.behind).max()
+/// Returns the maximum time lag over all partitions.
+fn max_time_lag(lags: &BTreeMap<TopicPartition, Lag>) -> Option<Duration> {
+    lags.values().filter_map(|lag| lag.time_lag).max()
 }
 
 fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>) -> std::io::Result<()> {
@@ -120,16 +124,17 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
     let details =
         [Some(group.group_type.as_str()), assignor].into_iter().flatten().collect::<Vec<_>>().join(", ");
     let records: i64 = lags.values().filter_map(Lag::records).sum();
-    let behind = latest(lags).map(|behind| format!(", {}", seconds(behind))).unwrap_or_default();
+    let time_lag =
+        max_time_lag(lags).map(|time_lag| format!(", {}", format_duration(time_lag))).unwrap_or_default();
     writeln!(
         std::io::stdout(),
-        "{} ({}, {details}, {members}, coordinator {}), {records} records{behind} behind",
+        "{} ({}, {details}, {members}, coordinator {}), {records} records{time_lag} behind",
         group.id,
         group.state,
         group.coordinator
     )?;
     if !lags.is_empty() {
-        let readers = readers(group);
+        let owners = owners(group);
         let mut table = table(&["TOPIC", "PARTITION", "COMMITTED", "END", "LAG", "BEHIND", "MEMBER"]);
         let number = |number: Option<i64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
         for (partition, lag) in lags {
@@ -139,8 +144,8 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
                 number(lag.committed.map(|offset| offset.0)),
                 number(lag.end.map(|offset| offset.0)),
                 number(lag.records()),
-                lag.behind.map_or_else(|| "-".to_owned(), seconds),
-                readers.get(partition).map_or_else(|| "-".to_owned(), |member| member.id.clone()),
+                lag.time_lag.map_or_else(|| "-".to_owned(), format_duration),
+                owners.get(partition).map_or_else(|| "-".to_owned(), |member| member.id.clone()),
             ]);
         }
         align_right(&mut table, &[1, 2, 3, 4, 5]);
@@ -163,8 +168,8 @@ fn describe_text(group: &GroupDescription, lags: &BTreeMap<TopicPartition, Lag>)
     Ok(())
 }
 
-/// `0.4 s`, `12 s`, `3 min 5 s`, `2 h 10 min`, `4 d 3 h`.
-fn seconds(duration: Duration) -> String {
+/// Formats a duration with at most two units: `0.4 s`, `12 s`, `3 min 5 s`, `2 h 10 min`, `4 d 3 h`.
+fn format_duration(duration: Duration) -> String {
     let whole = duration.as_secs();
     match whole {
         0..10 => format!("{:.1} s", duration.as_secs_f64()),
@@ -180,7 +185,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_written_in_two_units_at_most() {
+    fn durations_are_formatted_with_at_most_two_units() {
         let cases = [
             (400, "0.4 s"),
             (12_900, "12 s"),
@@ -189,7 +194,7 @@ mod tests {
             (356_400_000, "4 d 3 h"),
         ];
         for (millis, text) in cases {
-            assert_eq!(seconds(Duration::from_millis(millis)), text);
+            assert_eq!(format_duration(Duration::from_millis(millis)), text);
         }
     }
 }

@@ -1,7 +1,7 @@
-//! How far a group is behind: in records, and in time.
+//! Computes the lag of a group, in records and in time.
 //!
-//! The number of records is what is between two offsets. For the time the next record of each partition is read, which
-//! costs one batch of it.
+//! The lag in records is the difference of two offsets. The time lag needs the timestamp of the next record,
+//! which costs one fetched batch per partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,28 +13,31 @@ use ottla_client::{
 };
 use ottla_protocol::types::Offset;
 
-/// How long to read for the times of all partitions together. What is not known then stays unknown.
-const READING_TIME_MAX: Duration = Duration::from_secs(10);
-/// Most bytes of each partition in a response: one batch is enough, and comes whole if it is the first.
+/// Timeout for fetching the timestamps of all partitions. The time lag of the remaining partitions stays
+/// unknown.
+const READ_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum number of bytes per partition in a fetch response. One batch is enough, and the first batch is
+/// returned whole even if it is larger.
 const PARTITION_BYTES_MAX: i32 = 16 << 10;
 
-/// Where a group stands in a partition.
+/// The position and lag of a group in one partition.
 #[derive(Clone, Copy, Debug, Default, PartialEq)]
 pub struct Lag {
     /// The next offset that the group reads.
     pub committed: Option<Offset>,
-    /// The end of the partition; unknown if nobody leads it.
+    /// The end offset of the partition, or `None` if it has no leader.
     pub end: Option<Offset>,
-    /// What is left, if the group does not read in order: some records behind the next one may be done with.
-    pub left: Option<i64>,
-    /// Age of the next record that the group reads; nothing if there is none.
-    pub behind: Option<Duration>,
+    /// The lag that a share group reports. Such a group consumes out of order, so records after `committed`
+    /// may already be acknowledged.
+    pub share_lag: Option<i64>,
+    /// Age of the next record that the group reads, or `None` if there is no such record.
+    pub time_lag: Option<Duration>,
 }
 
 impl Lag {
-    /// Offsets from where the group stands to the end, without those that are done with.
+    /// Returns the number of offsets from the group's position to the end, excluding acknowledged records.
     pub fn records(&self) -> Option<i64> {
-        self.left.or_else(|| Some((self.end?.0 - self.committed?.0).max(0)))
+        self.share_lag.or_else(|| Some((self.end?.0 - self.committed?.0).max(0)))
     }
 }
 
@@ -46,15 +49,15 @@ impl From<&CommittedOffset> for Lag {
 
 impl From<&ShareGroupOffset> for Lag {
     fn from(offset: &ShareGroupOffset) -> Self {
-        Self { committed: Some(offset.start), left: offset.lag, ..Self::default() }
+        Self { committed: Some(offset.start), share_lag: offset.lag, ..Self::default() }
     }
 }
 
-/// Where a group of any kind stands in the partitions that its members have, and in those of which it has an offset.
+/// Returns the lag of a group of any type, for each partition that is assigned to a member or has an offset.
 pub async fn find(
     admin: &Admin,
     group: &GroupDescription,
-    reads_time: bool,
+    with_time_lag: bool,
 ) -> Result<BTreeMap<TopicPartition, Lag>, Error> {
     let assigned = group.members.iter().flat_map(|member| &member.assignment);
     let mut lags: BTreeMap<TopicPartition, Lag> =
@@ -66,36 +69,36 @@ pub async fn find(
         let offsets = admin.list_group_offsets(&group.id).await?;
         lags.extend(offsets.iter().map(|(partition, offset)| (partition.clone(), offset.into())));
     }
-    let questions: Vec<_> = lags.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
-    for (partition, answer) in admin.list_offsets(&questions, IsolationLevel::ReadUncommitted).await {
-        if let (Some(lag), Ok(listed)) = (lags.get_mut(&partition), answer) {
+    let queries: Vec<_> = lags.keys().map(|partition| (partition.clone(), OffsetSpec::Latest)).collect();
+    for (partition, result) in admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await {
+        if let (Some(lag), Ok(listed)) = (lags.get_mut(&partition), result) {
             lag.end = listed.offset;
         }
     }
-    if reads_time {
-        read_times(admin, &mut lags).await;
+    if with_time_lag {
+        read_time_lags(admin, &mut lags).await;
     }
     Ok(lags)
 }
 
-async fn read_times(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>) {
+async fn read_time_lags(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>) {
     let mut consumer = Consumer::builder(admin.client())
         .offset_reset(OffsetReset::Earliest)
         .fetch_wait_max(Duration::from_millis(50))
         .fetch_partition_bytes_max(PARTITION_BYTES_MAX)
         .poll_records_max(1)
         .build();
-    let late = lags.iter().filter(|(_, lag)| lag.records().is_some_and(|records| records > 0));
+    let lagging = lags.iter().filter(|(_, lag)| lag.records().is_some_and(|records| records > 0));
     let mut ends: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
-    for (partition, lag) in late {
+    for (partition, lag) in lagging {
         if let (Some(committed), Some(end)) = (lag.committed, lag.end) {
             consumer.assign(partition.clone(), StartOffset::At(committed));
             ends.insert(partition.clone(), end);
         }
     }
-    let deadline = tokio::time::Instant::now() + READING_TIME_MAX;
+    let deadline = tokio::time::Instant::now() + READ_TIMEOUT;
     while !ends.is_empty() && tokio::time::Instant::now() < deadline {
-        // A partition that cannot be read is reported by its command, not here.
+        // Fetch errors are not reported: the time lag of such a partition stays unknown.
         let records = consumer.poll(Duration::from_millis(100)).await.unwrap_or_default();
         let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         for record in records {
@@ -104,11 +107,11 @@ async fn read_times(admin: &Admin, lags: &mut BTreeMap<TopicPartition, Lag>) {
                 && let Some(lag) = lags.get_mut(&partition)
             {
                 let written = Duration::from_millis(u64::try_from(record.timestamp.0).unwrap_or(0));
-                lag.behind = Some(now.saturating_sub(written));
+                lag.time_lag = Some(now.saturating_sub(written));
             }
             consumer.unassign(&partition);
         }
-        // There may be nothing but the ends of transactions.
+        // The remaining offsets may contain only transaction markers, for which no record is returned.
         let read = |partition: &TopicPartition, end: Offset| {
             consumer.position(partition).is_some_and(|position| position >= end)
         };

@@ -1,4 +1,6 @@
-//! `ottla group reset`. Source of the rules: Kafka `ConsumerGroupCommand.resetOffsets`.
+//! `ottla group reset`: resets the committed offsets of a group.
+//!
+//! Source: Kafka `ConsumerGroupCommand.resetOffsets`.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -17,8 +19,8 @@ use super::{Groups, error_json};
 use crate::cli::{ResetOptions, ResetScope, ResetTarget, TopicPartitions};
 use crate::commands::output::{align_right, print_json, print_table, table};
 
-/// What is known of the partitions that are reset.
-struct Known {
+/// The committed, earliest and latest offsets of the partitions to reset.
+struct KnownOffsets {
     committed: BTreeMap<TopicPartition, Offset>,
     earliest: BTreeMap<TopicPartition, Offset>,
     latest: BTreeMap<TopicPartition, Offset>,
@@ -42,7 +44,7 @@ impl Groups {
             }
             None => (self.partitions_of(group, scope, &committed).await?, None),
         };
-        let known = Known {
+        let known = KnownOffsets {
             earliest: self.offsets(&partitions, OffsetSpec::Earliest).await?,
             latest: self.offsets(&partitions, OffsetSpec::Latest).await?,
             committed,
@@ -54,7 +56,7 @@ impl Groups {
         let offsets: Vec<(TopicPartition, Offset)> = wanted
             .into_iter()
             .map(|(partition, offset)| {
-                let offset = known.within(&partition, offset);
+                let offset = known.clamp(&partition, offset);
                 (partition, offset)
             })
             .collect();
@@ -73,18 +75,19 @@ impl Groups {
         self.show(options, &offsets, &results, &known)
     }
 
-    /// Members would go on from where they are, and commit over it. Returns the group's type, if there is such a group.
+    /// Checks that the group has no members, which would continue from their positions and overwrite the
+    /// reset. Returns the group's type, or an empty string if the group does not exist.
     async fn check_inactive(&self, group: &str) -> anyhow::Result<String> {
         match self.admin.describe_group(group).await {
             Ok(described) => {
                 let state = &described.state;
                 ensure!(
                     described.members.is_empty(),
-                    "group {group} has members (its state is {state}): stop them first, or they go on where they are"
+                    "group {group} has members (its state is {state}): stop them first, or they will overwrite the reset"
                 );
                 Ok(described.group_type)
             }
-            // It may be made by giving it offsets.
+            // Committing offsets creates the group.
             Err(error) if error.code() == Some(ErrorCode::GROUP_ID_NOT_FOUND) => Ok(String::new()),
             Err(error) => Err(error.into()),
         }
@@ -99,7 +102,7 @@ impl Groups {
         if scope.all_topics {
             ensure!(
                 !committed.is_empty(),
-                "group {group} has committed no offsets: name topics with --topic"
+                "group {group} has committed no offsets: select topics with --topic"
             );
             return Ok(committed.keys().cloned().collect());
         }
@@ -107,7 +110,7 @@ impl Groups {
         for TopicPartitions { topic: name, partitions: wanted } in &scope.topic {
             let topic = self.admin.client().topic(name).await?;
             if let Some(missing) = wanted.iter().find(|&&index| topic.partition(index).is_none()) {
-                bail!("topic `{name}` has partitions 0 to {}, and no {missing}", topic.partition_count() - 1);
+                bail!("topic `{name}` has no partition {missing}, only 0 to {}", topic.partition_count() - 1);
             }
             let indexes = topic.partitions.iter().map(|partition| partition.index);
             let indexes = indexes.filter(|index| wanted.is_empty() || wanted.contains(index));
@@ -121,24 +124,24 @@ impl Groups {
         partitions: &[TopicPartition],
         spec: OffsetSpec,
     ) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
-        let questions: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
-        let answers: EachResult<TopicPartition, ListedOffset> =
-            self.admin.list_offsets(&questions, IsolationLevel::ReadUncommitted).await;
+        let queries: Vec<_> = partitions.iter().map(|partition| (partition.clone(), spec)).collect();
+        let results: EachResult<TopicPartition, ListedOffset> =
+            self.admin.list_offsets(&queries, IsolationLevel::ReadUncommitted).await;
         let mut offsets = BTreeMap::new();
-        for (partition, answer) in answers {
-            if let Some(offset) = answer?.offset {
+        for (partition, result) in results {
+            if let Some(offset) = result?.offset {
                 offsets.insert(partition, offset);
             }
         }
         Ok(offsets)
     }
 
-    /// Where the group is to go on, whether or not the log reaches there.
+    /// Returns the target offsets, which may lie outside the log.
     async fn targets(
         &self,
         target: &ResetTarget,
         partitions: &[TopicPartition],
-        known: &Known,
+        known: &KnownOffsets,
     ) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
         let at_time = match (target.to_datetime, target.by_duration) {
             (Some(time), _) => Some(time.0),
@@ -169,11 +172,11 @@ impl Groups {
             } else if target.to_latest {
                 known.latest(partition)
             } else if at_time.is_some() {
-                // Nothing is as new as that: the end.
+                // If no record is that recent, use the latest offset.
                 found.get(partition).copied().unwrap_or_else(|| known.latest(partition))
             } else {
                 bail!(
-                    "say where to: --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime or --by-duration"
+                    "specify one of --to-earliest, --to-latest, --to-current, --to-offset, --shift-by, --to-datetime or --by-duration"
                 );
             };
             targets.insert(partition.clone(), offset);
@@ -186,7 +189,7 @@ impl Groups {
         options: &ResetOptions,
         offsets: &[(TopicPartition, Offset)],
         results: &EachResult<TopicPartition, ()>,
-        known: &Known,
+        known: &KnownOffsets,
     ) -> anyhow::Result<ExitCode> {
         let results: BTreeMap<_, _> = results.iter().map(|(partition, result)| (partition, result)).collect();
         let mut exit = ExitCode::SUCCESS;
@@ -223,13 +226,13 @@ impl Groups {
         align_right(&mut table, &[1, 2, 3]);
         print_table(&table)?;
         if !options.execute {
-            eprintln!("nothing was changed: add --execute to do it");
+            eprintln!("nothing was changed: add --execute to commit the offsets");
         }
         Ok(exit)
     }
 }
 
-impl Known {
+impl KnownOffsets {
     fn earliest(&self, partition: &TopicPartition) -> Offset {
         self.earliest.get(partition).copied().unwrap_or(Offset::ZERO)
     }
@@ -238,17 +241,17 @@ impl Known {
         self.latest.get(partition).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// The offset, or the nearest that the log has; says so if it is another.
-    fn within(&self, partition: &TopicPartition, offset: Offset) -> Offset {
-        let near = offset.max(self.earliest(partition)).min(self.latest(partition));
-        if near != offset {
-            eprintln!("warning: offset {offset} of {partition} is not in the log: {near} is taken");
+    /// Clamps `offset` to the range of the log, and prints a warning if that changes it.
+    fn clamp(&self, partition: &TopicPartition, offset: Offset) -> Offset {
+        let clamped = offset.max(self.earliest(partition)).min(self.latest(partition));
+        if clamped != offset {
+            eprintln!("warning: offset {offset} of {partition} is out of range: using {clamped}");
         }
-        near
+        clamped
     }
 }
 
-/// Reads lines of `topic,partition,offset`, as `--export` and kafka-consumer-groups.sh write them.
+/// Reads lines of `topic,partition,offset`, as written by `--export` and by `kafka-consumer-groups.sh`.
 fn read_file(file: &Path) -> anyhow::Result<BTreeMap<TopicPartition, Offset>> {
     let bytes = std::fs::read(file).with_context(|| format!("cannot read {}", file.display()))?;
     let text = String::from_utf8_lossy(&bytes);
@@ -268,11 +271,11 @@ fn parse_line(line: &str) -> Option<(TopicPartition, Offset)> {
     let mut parts = line.split(',').map(|part| part.trim().trim_matches('"'));
     let (topic, partition, offset) =
         (parts.next()?, parts.next()?.parse().ok()?, parts.next()?.parse().ok()?);
-    let is_whole = parts.next().is_none() && !topic.is_empty() && partition >= 0 && offset >= 0;
-    is_whole.then(|| (TopicPartition::new(topic, partition), Offset(offset)))
+    let is_valid = parts.next().is_none() && !topic.is_empty() && partition >= 0 && offset >= 0;
+    is_valid.then(|| (TopicPartition::new(topic, partition), Offset(offset)))
 }
 
-/// Names of topics have no characters that would need more than this.
+/// Quotes a topic name for CSV. Topic names contain no characters that need escaping.
 fn csv(topic: &str) -> String {
     format!("\"{topic}\"")
 }
@@ -282,7 +285,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_of_kafka_and_of_ours_are_read() {
+    fn csv_lines_are_parsed_with_and_without_quotes() {
         let expected = Some((TopicPartition::new("orders", 3), Offset(42)));
         assert_eq!(parse_line("orders,3,42"), expected);
         assert_eq!(parse_line("\"orders\",3,42"), expected);

@@ -1,5 +1,5 @@
-//! Load that reads: each connection fetches its partitions from the first offset to the end. Batches are counted by their
-//! headers.
+//! The fetch workload: each connection fetches its partitions from the first offset to the end. Records are
+//! counted from the batch headers.
 
 use std::future::Future;
 use std::io;
@@ -30,12 +30,12 @@ use super::wire::Wire;
 use super::{Bench, leader_of, wait_for_leaders};
 use crate::cli::PerfConsumeOptions;
 
-/// How long the broker waits for the bytes that are asked for.
+/// Maximum time in milliseconds that the broker waits for `min_bytes`.
 const WAIT_MS: i32 = 500;
 /// Epoch of a fetch without a session.
 const SESSIONLESS: i32 = -1;
 
-/// A part of the topic to read.
+/// An offset range of one partition.
 #[derive(Clone, Copy, Debug)]
 struct Span {
     partition: i32,
@@ -43,7 +43,7 @@ struct Span {
     end: Offset,
 }
 
-/// Runs the load.
+/// Runs the workload.
 pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Result<Report> {
     let topic = bench.client.topic(&options.topic).await?;
     let topic = wait_for_leaders(bench.client, &topic).await?;
@@ -52,20 +52,24 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
     let versions = bench.client.connection(leader_of(&topic, 0)?).await?.versions().clone();
     let version_max = if topic.id.0.is_zero() { 12 } else { i16::MAX };
     let version = versions.pick_within::<FetchRequest>(i16::MIN, version_max)?;
-    let question =
-        Question { topic: Arc::clone(&topic.name), topic_id: topic.id.0, version, options: options.clone() };
-    let question = Rc::new(question);
+    let encoder = FetchEncoder {
+        topic: Arc::clone(&topic.name),
+        topic_id: topic.id.0,
+        version,
+        options: options.clone(),
+    };
+    let encoder = Rc::new(encoder);
     let cluster = bench.client.cluster();
     let mut fetches = Vec::new();
     for index in 0..count as usize {
         // With more connections than partitions, several read the same one.
         let of_connection = |i: usize| i % count as usize == index || (i == index % spans.len());
-        let mine: Vec<Span> = (0..spans.len()).filter(|&i| of_connection(i)).map(|i| spans[i]).collect();
+        let assigned: Vec<Span> = (0..spans.len()).filter(|&i| of_connection(i)).map(|i| spans[i]).collect();
         let leader =
             |span: &Span| cluster.leader(&topic.name, span.partition).map(|broker| broker.address.clone());
         let mut work: Vec<(Address, Span)> = Vec::new();
         for _ in 0..options.passes {
-            for span in &mine {
+            for span in &assigned {
                 work.push((leader(span).context("a partition has no leader")?, *span));
             }
         }
@@ -75,7 +79,7 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
         fetches.push(Fetch {
             address: address.clone(),
             wire,
-            question: Rc::clone(&question),
+            encoder: Rc::clone(&encoder),
             work,
             offset: None,
             state: State::Idle,
@@ -83,7 +87,7 @@ pub async fn run(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Res
         });
     }
     let request_bytes =
-        question.frame(spans.first().map_or(0, |span| span.partition), Offset::ZERO)?.len() as u64;
+        encoder.frame(spans.first().map_or(0, |span| span.partition), Offset::ZERO)?.len() as u64;
     drive(bench, options, fetches).await?;
     Report::of("consume", count, 1, request_bytes, &bench.meter)
 }
@@ -117,15 +121,15 @@ async fn drive(bench: &Bench<'_>, options: &PerfConsumeOptions, fetches: Vec<Fet
 
 async fn spans(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Result<Vec<Span>> {
     let topic = bench.client.topic(&options.topic).await?;
-    let ask = |spec| {
+    let queries = |spec| {
         let partitions = topic.partitions.iter().map(|partition| partition.index);
         partitions
             .map(|index| (TopicPartition::new(Arc::clone(&topic.name), index), spec))
             .collect::<Vec<_>>()
     };
     let admin = bench.client.admin();
-    let starts = admin.list_offsets(&ask(OffsetSpec::Earliest), IsolationLevel::ReadUncommitted).await;
-    let ends = admin.list_offsets(&ask(OffsetSpec::Latest), IsolationLevel::ReadUncommitted).await;
+    let starts = admin.list_offsets(&queries(OffsetSpec::Earliest), IsolationLevel::ReadUncommitted).await;
+    let ends = admin.list_offsets(&queries(OffsetSpec::Latest), IsolationLevel::ReadUncommitted).await;
     let mut spans = Vec::new();
     for ((partition, start), (_, end)) in starts.into_iter().zip(ends) {
         let (start, end) = (start?.offset.unwrap_or(Offset::ZERO), end?.offset.unwrap_or(Offset::ZERO));
@@ -137,16 +141,16 @@ async fn spans(bench: &Bench<'_>, options: &PerfConsumeOptions) -> anyhow::Resul
     Ok(spans)
 }
 
-/// Makes fetch requests.
+/// An encoder of Fetch requests.
 #[derive(Debug)]
-struct Question {
+struct FetchEncoder {
     topic: Arc<str>,
     topic_id: Uuid,
     version: i16,
     options: PerfConsumeOptions,
 }
 
-impl Question {
+impl FetchEncoder {
     fn frame(&self, partition: i32, offset: Offset) -> anyhow::Result<Bytes> {
         let request = FetchRequest {
             max_wait_ms: WAIT_MS,
@@ -171,33 +175,33 @@ impl Question {
 
 type Connecting = Pin<Box<dyn Future<Output = io::Result<Wire>>>>;
 
-/// One connection, which has one fetch under way. It ends when its work is done.
+/// A connection with one fetch in flight at a time. The future completes when all its spans have been read.
 struct Fetch {
     address: Address,
     wire: Wire,
-    question: Rc<Question>,
-    /// What is left to read, the next last.
+    encoder: Rc<FetchEncoder>,
+    /// The remaining spans, in reverse order.
     work: Vec<(Address, Span)>,
-    /// Where the current span goes on; `None` at its start.
+    /// The next offset in the current span, or `None` at its start.
     offset: Option<Offset>,
     state: State,
     meter: Rc<Meter>,
 }
 
-/// What a connection is at.
+/// The state of a connection.
 enum State {
-    /// The next request is to be made.
+    /// Ready to build the next request.
     Idle,
-    /// The next partition has another leader.
+    /// Connecting to the leader of the next partition, which is a different broker.
     Connecting(Connecting),
     /// The request is being written.
     Writing { frame: Bytes, since: Instant },
-    /// The response is on its way.
+    /// Waiting for the response.
     Waiting { since: Instant, request_size: u64 },
 }
 
 impl Fetch {
-    /// Goes one state on.
+    /// Performs one state transition.
     fn step(&mut self, context: &mut Context<'_>, address: &Address, span: Span) -> Poll<io::Result<()>> {
         self.state = match &mut self.state {
             State::Idle if *address != self.address => {
@@ -206,7 +210,7 @@ impl Fetch {
                 State::Connecting(Box::pin(async move { Wire::connect(&address).await }))
             }
             State::Idle => {
-                let frame = self.question.frame(span.partition, self.offset.unwrap_or(span.start));
+                let frame = self.encoder.frame(span.partition, self.offset.unwrap_or(span.start));
                 State::Writing { frame: frame.map_err(io::Error::other)?, since: Instant::now() }
             }
             State::Connecting(connecting) => {
@@ -233,20 +237,20 @@ impl Fetch {
         Poll::Ready(Ok(()))
     }
 
-    /// The number of records in a response to a fetch from `offset`, and the offset after them.
+    /// Returns the number of records in a response to a fetch from `offset`, and the offset after them.
     fn read(&self, response: &Bytes, mut offset: Offset) -> io::Result<(u64, Offset)> {
         let mut reader = Reader::shared(response).trusted();
-        let decoded = decode_response_head(&mut reader, ApiKey::Fetch, self.question.version)
-            .and_then(|_| FetchResponse::decode(&mut reader, self.question.version))
+        let decoded = decode_response_head(&mut reader, ApiKey::Fetch, self.encoder.version)
+            .and_then(|_| FetchResponse::decode(&mut reader, self.encoder.version))
             .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
         let partition = decoded.responses.into_iter().flat_map(|topic| topic.partitions).next();
         let code = ErrorCode(partition.as_ref().map_or(decoded.error_code, |partition| partition.error_code));
         if code.is_error() {
-            return Err(io::Error::other(format!("the broker refused a fetch: {code}")));
+            return Err(io::Error::other(format!("the broker rejected a fetch: {code}")));
         }
         let mut records = 0;
         let bytes = partition.and_then(|partition| partition.records).unwrap_or_default();
-        // A batch that is cut off at the end comes again.
+        // A partial batch at the end of the response is fetched again.
         for batch in batches(&bytes).map_while(Result::ok) {
             records += u64::try_from(batch.header().record_count).unwrap_or(0);
             offset = batch.header().next_offset();
@@ -260,7 +264,7 @@ impl Future for Fetch {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // A connection that always has work lets others and the clock have their turn now and then.
+        // Yield periodically, so that a busy connection does not starve the other connections and the timers.
         for _ in 0..64 {
             let is_idle = matches!(this.state, State::Idle);
             let next = this.work.last().cloned().filter(|_| !(is_idle && this.meter.is_stopped()));

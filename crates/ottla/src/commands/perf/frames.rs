@@ -1,4 +1,4 @@
-//! Requests, encoded before the clock starts.
+//! Request frames, encoded before the measurement starts.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -17,13 +17,14 @@ use ottla_protocol::wire::Writer;
 use super::repeat::ResponseKind;
 use crate::cli::PerfProduceOptions;
 
-/// Every request has the same: responses come in order, and nothing else is sent.
+/// The correlation id of every request. One id is enough, because responses arrive in order and nothing else
+/// is sent.
 const CORRELATION_ID: i32 = 7;
 const CLIENT_ID: &str = "ottla-perf";
-/// How long the broker may wait for replicas.
+/// Maximum time in milliseconds that the broker waits for replication.
 const TIMEOUT_MS: i32 = 30_000;
 
-/// The frame of any request.
+/// Encodes a request as a frame.
 pub fn encode<R: Request>(request: &R, version: i16) -> anyhow::Result<Bytes> {
     let mut writer = Writer::new();
     let start = begin_request(&mut writer, R::API_KEY, version, CORRELATION_ID, Some(CLIENT_ID));
@@ -32,19 +33,20 @@ pub fn encode<R: Request>(request: &R, version: i16) -> anyhow::Result<Bytes> {
     Ok(writer.into_vec().into())
 }
 
-/// The oldest and shortest form, which every broker answers.
+/// Encodes an ApiVersions request of version 0, which is the shortest and is supported by every broker.
 pub fn api_versions() -> anyhow::Result<Bytes> {
     encode(&ApiVersionsRequest::default(), 0)
 }
 
-/// The partitions of each connection's requests: `count` in a row, each connection beginning where the one before ended.
+/// Returns the partitions of each connection's requests: `count` consecutive ones, starting after those of
+/// the previous connection.
 pub fn spread(connections: u32, count: usize, topic: &Topic) -> Vec<Vec<i32>> {
     let mut indexes = topic.partitions.iter().map(|partition| partition.index).cycle();
     let count = count.clamp(1, topic.partitions.len().max(1));
     (0..connections).map(|_| indexes.by_ref().take(count).collect()).collect()
 }
 
-/// Makes Produce requests of one batch.
+/// An encoder of Produce requests that all contain the same batch.
 pub struct ProduceFrames {
     topic: Arc<str>,
     topic_id: Uuid,
@@ -55,7 +57,7 @@ pub struct ProduceFrames {
 
 impl ProduceFrames {
     pub fn new(options: &PerfProduceOptions, topic: &Topic, versions: &ApiVersions) -> anyhow::Result<Self> {
-        // Version 13 names the topic by its id alone.
+        // Version 13 identifies the topic only by its id.
         let version_max = if topic.id.0.is_zero() { 12 } else { i16::MAX };
         let version = versions.pick_within::<ProduceRequest>(i16::MIN, version_max)?;
         if options.partitions_per_request > topic.partitions.len() {
@@ -71,7 +73,7 @@ impl ProduceFrames {
         })
     }
 
-    /// The frame of a request with a batch for each of `partitions`.
+    /// Encodes a request with one batch for each of `partitions`.
     pub fn frame(&self, partitions: &[i32]) -> anyhow::Result<Bytes> {
         let data = |&index: &i32| PartitionProduceData { index, records: Some(self.batch.clone()) };
         let request = ProduceRequest {
@@ -99,7 +101,8 @@ impl ProduceFrames {
     }
 }
 
-/// A batch of `count` records without key, each with a value of `size` random capital letters: they compress to about 60 %.
+/// Builds a batch of `count` records without keys. Each value has `size` random capital letters, which
+/// compress to about 60 %.
 fn batch(count: u32, size: u32, compression: Compression) -> anyhow::Result<Vec<u8>> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let timestamp = Timestamp(i64::try_from(now.as_millis()).unwrap_or(0));

@@ -1,8 +1,10 @@
-//! `ottla perf groups`: many groups, and many members of one, while others produce and consume.
+//! `ottla perf groups`: runs many groups and one large group, and measures their impact on a producer and a
+//! consumer.
 //!
-//! Members speak the consumer protocol (KIP-848) and do what a consumer does: a heartbeat in the interval that the broker
-//! tells, one at once when they have taken or given up partitions, a commit every few seconds. They read no records. What
-//! they cost the others is measured by a [`probe`] on a thread and connections of its own.
+//! The members use the consumer protocol (KIP-848) and behave like consumers, except that they fetch no
+//! records. They heartbeat at the interval that the broker returns and immediately after an assignment
+//! change, and commit every few seconds. A [`probe`] with its own thread and connections measures the impact
+//! on other clients.
 
 mod member;
 mod probe;
@@ -19,19 +21,19 @@ use ottla_protocol::error::ErrorCode;
 use serde_json::{Value, json};
 use tokio::task::LocalSet;
 
-use self::member::{Load, Member, Wish};
+use self::member::{DesiredState, Load, Member};
 use self::probe::{Latencies, Probe};
 use super::process::ProcessTimes;
 use crate::cli::PerfGroupsOptions;
 use crate::commands::output::bytes;
 
-/// Longest time for which members are waited for.
-const PATIENCE: Duration = Duration::from_secs(300);
-/// Members that join in one go, before the next are let in: clients come over a time, not at once.
+/// Maximum time to wait for the members to reach the expected state.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(300);
+/// Number of members that join per tick. Real clients also arrive over time, not all at once.
 const JOINS_PER_TICK: usize = 25;
 const TICK: Duration = Duration::from_millis(10);
 
-/// What was measured: phase by phase.
+/// The results of all phases.
 #[derive(Debug, Default)]
 pub struct GroupsReport {
     members: usize,
@@ -46,13 +48,13 @@ struct Phase {
     heartbeats: u64,
     commits: u64,
     errors: u64,
-    /// Of heartbeats, in microseconds.
+    /// Heartbeat latency in microseconds.
     latency: Histogram<u64>,
-    others: Latencies,
+    probe_latencies: Latencies,
     broker: Option<ProcessTimes>,
 }
 
-/// Runs it on a thread of this runtime; the probe has its own.
+/// Runs all phases. The members run on the calling thread, and the probe on a separate one.
 pub async fn run(
     client: &Client,
     bootstrap: &str,
@@ -78,7 +80,7 @@ pub async fn run(
                     for index in 0..count {
                         let connection = Rc::clone(&connections[index % connections.len()]);
                         let member = Member::new(group(index), index, &topic, connection);
-                        tokio::task::spawn_local(member.live(load.clone()));
+                        tokio::task::spawn_local(member.run(load.clone()));
                         if index % JOINS_PER_TICK == 0 {
                             tokio::time::sleep(TICK).await;
                         }
@@ -91,7 +93,7 @@ pub async fn run(
                 phases
                     .run("members join one group", &load, async {
                         join(options.members, |_| "perf-one-group".to_owned(), &wide).await;
-                        load.wait(options.members, share, all, PATIENCE).await
+                        load.wait(options.members, share, all, PHASE_TIMEOUT).await
                     })
                     .await?;
                 phases.run("one group goes on", &load, sleep(options)).await?;
@@ -101,20 +103,20 @@ pub async fn run(
                 phases
                     .run("many groups begin", &load, async {
                         join(options.groups, |index| format!("perf-group-{index}"), &narrow).await;
-                        load.wait(members, 0, 0, PATIENCE).await
+                        load.wait(members, 0, 0, PHASE_TIMEOUT).await
                     })
                     .await?;
                 phases.run("all go on", &load, sleep(options)).await?;
             }
-            load.wish(Wish::Leave);
-            phases.run("all leave", &load, async { load.wait(0, 0, 0, PATIENCE).await }).await
+            load.set_desired_state(DesiredState::Leave);
+            phases.run("all leave", &load, async { load.wait(0, 0, 0, PHASE_TIMEOUT).await }).await
         })
         .await?;
     probe.stop()?;
     Ok(report)
 }
 
-/// Everybody goes on for a while.
+/// Waits for the duration of a steady-state phase.
 async fn sleep(options: &PerfGroupsOptions) -> anyhow::Result<()> {
     tokio::time::sleep(options.duration.0).await;
     Ok(())
@@ -138,7 +140,7 @@ impl Phases<'_> {
         load.take_counts();
         self.probe.take();
         let (before, started) = (times(), Instant::now());
-        work.await.with_context(|| format!("while {name}: {}", load.describe()))?;
+        work.await.with_context(|| format!("in phase `{name}`: {}", load.describe()))?;
         let counts = load.take_counts();
         let phase = Phase {
             name,
@@ -147,7 +149,7 @@ impl Phases<'_> {
             commits: counts.commits,
             errors: counts.errors,
             latency: counts.latency,
-            others: self.probe.take(),
+            probe_latencies: self.probe.take(),
             broker: times().zip(before).map(|(after, before)| after.since(before)),
         };
         if !self.quiet {
@@ -168,10 +170,10 @@ async fn topic(client: &Client, name: &str, partitions: i32) -> anyhow::Result<T
     Ok(Arc::unwrap_or_clone(topic))
 }
 
-/// Connections to the first broker, which must coordinate all groups.
+/// Opens `count` connections to the cluster's only broker, which coordinates all groups.
 async fn connect(client: &Client, count: usize) -> anyhow::Result<Vec<Rc<Connection>>> {
     let cluster = client.cluster();
-    ensure!(cluster.brokers.len() == 1, "this measures a single broker, and the cluster has more");
+    ensure!(cluster.brokers.len() == 1, "`perf groups` requires a cluster with a single broker");
     let address: &Address = &cluster.brokers.values().next().context("the cluster has no brokers")?.address;
     // Creates `__consumer_offsets` and waits for it.
     client.admin().list_group_offsets("perf-one-group").await?;
@@ -203,8 +205,8 @@ impl Phase {
             "commits": self.commits,
             "errors": self.errors,
             "heartbeat_ms": shown(&self.latency),
-            "produce_ms": shown(&self.others.produce),
-            "end_to_end_ms": shown(&self.others.end_to_end),
+            "produce_ms": shown(&self.probe_latencies.produce),
+            "end_to_end_ms": shown(&self.probe_latencies.end_to_end),
             "broker_cpu_seconds": self.broker.map(|broker| broker.cpu.as_secs_f64()),
             "broker_rss_bytes": self.broker.map(|broker| broker.rss_bytes),
         })
@@ -219,8 +221,8 @@ impl fmt::Display for Phase {
         write!(f, "  {:>6.0} req/s", requests as f64 / seconds)?;
         for (name, latency) in [
             ("heartbeat", &self.latency),
-            ("produce", &self.others.produce),
-            ("end to end", &self.others.end_to_end),
+            ("produce", &self.probe_latencies.produce),
+            ("end to end", &self.probe_latencies.end_to_end),
         ] {
             let (p50, p99) = (milliseconds(latency, 50.0), milliseconds(latency, 99.0));
             write!(f, "  {name} {p50:.1}/{p99:.1}/{:.0} ms", latency.max() as f64 / 1e3)?;
@@ -237,12 +239,12 @@ impl fmt::Display for Phase {
 }
 
 impl GroupsReport {
-    /// Requests that were answered with an error.
+    /// Returns the number of failed requests.
     pub fn errors(&self) -> u64 {
         self.phases.iter().map(|phase| phase.errors).sum()
     }
 
-    /// For programs.
+    /// Returns the report as JSON.
     pub fn to_json(&self) -> Value {
         json!({
             "mode": "groups",

@@ -1,4 +1,4 @@
-//! What was measured so far, of all connections together.
+//! Measurements, aggregated over all connections.
 
 use std::cell::{Cell, RefCell};
 use std::time::{Duration, Instant};
@@ -7,21 +7,21 @@ use hdrhistogram::Histogram;
 
 use super::process::ProcessTimes;
 
-/// Longest latency that is told from longer ones, in microseconds: ten minutes.
+/// Maximum latency that the histogram can record, in microseconds (ten minutes).
 const LATENCY_MAX_US: u64 = 600_000_000;
 
-/// Counters and latencies. One thread uses it.
+/// Counters and latencies. A meter is confined to one thread.
 #[derive(Debug)]
 pub struct Meter {
     counts: RefCell<Counts>,
-    /// Since the last progress line.
+    /// The counts since the last progress line.
     recent: RefCell<Counts>,
     started: Cell<Instant>,
     is_stopped: Cell<bool>,
     broker: Cell<Option<ProcessTimes>>,
 }
 
-/// Something counted over a time.
+/// The counters of one time interval.
 #[derive(Clone, Debug)]
 pub struct Counts {
     pub requests: u64,
@@ -29,7 +29,7 @@ pub struct Counts {
     pub records: u64,
     pub bytes_out: u64,
     pub bytes_in: u64,
-    /// In microseconds.
+    /// Request latency in microseconds.
     pub latency: Histogram<u64>,
     pub first_error: Option<String>,
 }
@@ -41,7 +41,7 @@ impl Default for Counts {
     }
 }
 
-/// What one answered request adds.
+/// The measurement of one completed request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Sample {
     pub latency: Option<Duration>,
@@ -85,7 +85,7 @@ impl Meter {
         }
     }
 
-    /// Forgets what was counted: from here on it counts.
+    /// Discards all counts and restarts the measurement.
     pub fn start(&self) {
         self.counts.take();
         self.recent.take();
@@ -102,7 +102,7 @@ impl Meter {
         recent.first_error.get_or_insert_with(error);
     }
 
-    /// Asks every connection to send nothing more.
+    /// Signals all connections to stop sending.
     pub fn stop(&self) {
         self.is_stopped.set(true);
     }
@@ -111,25 +111,25 @@ impl Meter {
         self.is_stopped.get()
     }
 
-    /// What was counted since the last call.
+    /// Returns the counts since the last call.
     pub fn take_recent(&self) -> Counts {
         let recent = self.recent.take();
         self.counts.borrow_mut().merge(&recent);
         recent
     }
 
-    /// All that was counted, and for how long.
+    /// Returns the total counts and the elapsed time.
     pub fn total(&self) -> (Counts, Duration) {
         self.take_recent();
         (self.counts.borrow().clone(), self.started.get().elapsed())
     }
 
-    /// Notes the broker's times at the start of what counts.
-    pub fn note_broker(&self, times: ProcessTimes) {
+    /// Records the broker's resource usage at the start of the measurement.
+    pub fn record_broker_times(&self, times: ProcessTimes) {
         self.broker.set(Some(times));
     }
 
-    /// The broker's times at the start of what counts.
+    /// Returns the broker's resource usage at the start of the measurement.
     pub fn broker_times(&self) -> Option<ProcessTimes> {
         self.broker.get()
     }

@@ -1,7 +1,7 @@
-//! When the next request is due, at a constant rate.
+//! Schedules requests at a constant rate.
 //!
-//! The runtime's timers tick in milliseconds, which is longer than a request takes. So a thread of its own waits, with a timer
-//! slack of a nanosecond, and wakes the runtime.
+//! The runtime's timers have millisecond resolution, which is longer than a request takes. A dedicated thread
+//! therefore sleeps with a timer slack of one nanosecond, and wakes the runtime.
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
@@ -15,12 +15,12 @@ use std::time::{Duration, Instant};
 
 use tokio::sync::Notify;
 
-/// Shortest time between two ticks. At higher rates a tick is good for several requests.
+/// Minimum time between two ticks. At higher rates, one tick schedules several requests.
 const TICK_MIN: Duration = Duration::from_micros(50);
-/// Longest time for which the thread waits without looking whether it should end.
+/// Maximum time that the thread sleeps before it checks whether to exit.
 const WAIT_MAX: Duration = Duration::from_millis(10);
 
-/// The requests of one connection that are due and not sent, with the time at which they were due.
+/// The scheduled times of one connection's requests that are due but not sent yet.
 #[derive(Clone, Debug, Default)]
 pub struct DueQueue(Rc<RefCell<Due>>);
 
@@ -32,7 +32,7 @@ struct Due {
 }
 
 impl DueQueue {
-    /// The time at which the oldest unsent request was due; `None` if there will be no more.
+    /// Returns the scheduled time of the oldest unsent request, or `None` if the queue has ended.
     pub fn poll_due(&self, context: &Context<'_>) -> Poll<Option<Instant>> {
         let mut due = self.0.borrow_mut();
         match due.times.pop_front() {
@@ -53,7 +53,7 @@ impl DueQueue {
         }
     }
 
-    /// No further request will be due, and those that are do not matter.
+    /// Ends the queue, and discards the requests that are due.
     pub fn end(&self) {
         let mut due = self.0.borrow_mut();
         due.is_over = true;
@@ -64,7 +64,7 @@ impl DueQueue {
     }
 }
 
-/// Makes `rate` requests a second due, spread evenly over `queues`, until it is dropped.
+/// Schedules `rate` requests per second round-robin over `queues`, until the future is dropped.
 pub async fn run(rate: f64, queues: &[DueQueue]) -> anyhow::Result<()> {
     let started = Instant::now();
     let ticker = Ticker::start(started, Duration::from_secs_f64(1.0 / rate).max(TICK_MIN))?;
@@ -72,7 +72,7 @@ pub async fn run(rate: f64, queues: &[DueQueue]) -> anyhow::Result<()> {
     loop {
         ticker.tick.notified().await;
         let elapsed = started.elapsed().as_secs_f64();
-        // The clock decides, not the count of ticks: a late tick does not slow the load down.
+        // The schedule follows the clock and not the number of ticks, so a late tick does not lower the rate.
         while (count as f64) < elapsed * rate {
             let due = started + Duration::from_secs_f64(count as f64 / rate);
             let index = usize::try_from(count % queues.len() as u64)?;
@@ -82,7 +82,7 @@ pub async fn run(rate: f64, queues: &[DueQueue]) -> anyhow::Result<()> {
     }
 }
 
-/// A thread that ticks. It ends, and is joined, with this.
+/// A timer thread. Dropping the `Ticker` stops and joins it.
 struct Ticker {
     tick: Arc<Notify>,
     is_over: Arc<AtomicBool>,
@@ -94,7 +94,7 @@ impl Ticker {
         let (tick, is_over) = (Arc::new(Notify::new()), Arc::new(AtomicBool::new(false)));
         let (thread_tick, thread_is_over) = (Arc::clone(&tick), Arc::clone(&is_over));
         let thread = std::thread::Builder::new().name("pace".to_owned()).spawn(move || {
-            // Without it, a wait ends up to 50 microseconds late; it is no more than that.
+            // If this fails, sleeps end up to 50 microseconds late, which is acceptable.
             let _ = rustix::thread::set_current_timer_slack(NonZeroU64::new(1));
             let mut next = started;
             while !thread_is_over.load(Ordering::Relaxed) {
@@ -115,7 +115,7 @@ impl Drop for Ticker {
     fn drop(&mut self) {
         self.is_over.store(true, Ordering::Relaxed);
         if let Some(thread) = self.thread.take() {
-            // It cannot panic; if it did, its load is over anyway.
+            // The thread does not panic, and the workload is over in any case.
             let _ = thread.join();
         }
     }

@@ -1,4 +1,4 @@
-//! What a process has used: read from /proc.
+//! Reads the resource usage of a process from `/proc`.
 
 use std::fs;
 use std::time::Duration;
@@ -8,13 +8,13 @@ use anyhow::Context;
 /// CPU time and memory of a process at one moment, or their difference.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ProcessTimes {
-    /// Of all its threads, in user and kernel mode.
+    /// CPU time of all threads, in user and kernel mode.
     pub cpu: Duration,
     /// Resident memory in bytes.
     pub rss_bytes: u64,
 }
 
-/// Kernel clock ticks per second in /proc: the same on every Linux that Rust runs on.
+/// Clock ticks per second in `/proc`. The value is the same on every Linux target that Rust supports.
 const TICKS_PER_SECOND: u64 = 100;
 
 impl ProcessTimes {
@@ -27,19 +27,20 @@ impl ProcessTimes {
     }
 
     fn read(process: &str) -> anyhow::Result<Self> {
-        let stat = fs::read_to_string(format!("/proc/{process}/stat")).context("no such process here")?;
-        let status = fs::read_to_string(format!("/proc/{process}/status")).context("no such process here")?;
-        parse(&stat, &status).context("/proc is not as expected")
+        let stat = fs::read_to_string(format!("/proc/{process}/stat")).context("process not found")?;
+        let status = fs::read_to_string(format!("/proc/{process}/status")).context("process not found")?;
+        parse(&stat, &status).context("unexpected format in /proc")
     }
 
-    /// The CPU time since `before`, and the memory as it is.
+    /// Returns the CPU time since `before`, and the current memory.
     pub fn since(self, before: Self) -> Self {
         Self { cpu: self.cpu.saturating_sub(before.cpu), rss_bytes: self.rss_bytes }
     }
 }
 
 fn parse(stat: &str, status: &str) -> Option<ProcessTimes> {
-    // The name, in parentheses, may hold spaces and parentheses itself. utime and stime are the 12th and 13th after it.
+    // The process name is in parentheses, and may itself contain spaces and parentheses. `utime` and `stime`
+    // are the 12th and 13th fields after it.
     let (_, fields) = stat.rsplit_once(')')?;
     let mut fields = fields.split_ascii_whitespace().skip(11);
     let mut ticks = || fields.next()?.parse::<u64>().ok();
@@ -57,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn times_are_found_behind_any_name() {
+    fn stat_is_parsed_with_any_process_name() {
         let stat = "12 (a b) c) S 1 2 3 4 5 6 7 8 9 10 150 50 0 0 20 0 1 0";
         let status = "Name:\ta b) c\nVmRSS:\t    1024 kB\nThreads:\t1\n";
         let times = ProcessTimes { cpu: Duration::from_secs(2), rss_bytes: 1 << 20 };

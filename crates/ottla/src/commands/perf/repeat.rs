@@ -1,4 +1,4 @@
-//! Load that repeats a request: each connection sends the same frame over and over.
+//! The repeating workload: each connection sends the same frame continuously.
 
 use std::collections::VecDeque;
 use std::future::Future;
@@ -25,30 +25,30 @@ use super::wire::Wire;
 use super::{Bench, Work};
 use crate::cli::LoadOptions;
 
-/// Time that a load runs for, unless it is told otherwise.
+/// Duration of a workload without `--duration` or `--requests`.
 const DURATION_DEFAULT: Duration = Duration::from_secs(10);
 
-/// What comes back.
+/// The type of the expected response.
 #[derive(Clone, Copy, Debug)]
 pub enum ResponseKind {
-    /// An error code in front, as in ApiVersions version 0.
+    /// A response that starts with an error code, as ApiVersions version 0 does.
     ApiVersions,
     /// A Produce response.
     Produce {
-        /// Its version.
+        /// The API version.
         version: i16,
     },
-    /// Nothing.
+    /// No response (acks=0).
     None,
 }
 
 impl ResponseKind {
-    /// The first error in a response.
+    /// Returns the first error code in a response.
     fn error(self, response: &[u8]) -> Result<Option<ErrorCode>, String> {
         match self {
             Self::None => Ok(None),
             Self::ApiVersions => {
-                let code = response.get(4..6).ok_or("a short response")?;
+                let code = response.get(4..6).ok_or("truncated response")?;
                 Ok(Some(ErrorCode(i16::from_be_bytes([code[0], code[1]]))).filter(|code| code.is_error()))
             }
             Self::Produce { version } => {
@@ -63,7 +63,7 @@ impl ResponseKind {
     }
 }
 
-/// Runs the load that `work` makes for so many connections.
+/// Runs the workload that `work` builds for the configured number of connections.
 pub async fn run(
     bench: &Bench<'_>,
     load: &LoadOptions,
@@ -138,26 +138,26 @@ pub async fn run(
     Report::of(mode, load.connections, load.depth, request_bytes, &bench.meter)
 }
 
-/// One connection. It ends when nothing more is to be sent and everything is answered.
+/// One connection. The future completes when nothing is left to send and all responses have arrived.
 struct Repeat {
     wire: Wire,
     frame: Bytes,
     depth: usize,
-    /// Where requests become due at a constant rate.
+    /// The schedule of this connection, if the rate is limited.
     due: Option<DueQueue>,
-    /// Since when the frame that is being written was due.
+    /// Scheduled time of the request that is being written.
     sending: Option<Instant>,
     in_flight: VecDeque<Instant>,
     response: ResponseKind,
     records: u64,
-    /// Requests that all connections together may still send.
+    /// Remaining number of requests, shared by all connections.
     budget: Rc<std::cell::Cell<u64>>,
     meter: Rc<Meter>,
     is_over: bool,
 }
 
 impl Repeat {
-    /// Begins the next request if one is due and may be sent.
+    /// Starts the next request if one is due and the limits allow it.
     fn begin(&mut self, context: &Context<'_>) {
         if self.sending.is_some() || self.is_over || self.in_flight.len() >= self.depth {
             return;
@@ -178,9 +178,9 @@ impl Repeat {
         self.budget.set(self.budget.get() - u64::from(due.is_some()));
     }
 
-    fn answered(&mut self, response: &[u8]) -> io::Result<()> {
+    fn on_response(&mut self, response: &[u8]) -> io::Result<()> {
         let Some(due) = self.in_flight.pop_front() else {
-            return Err(io::Error::new(io::ErrorKind::InvalidData, "a response to no request"));
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "unexpected response"));
         };
         match self.response.error(response) {
             Ok(None) => self.meter.add(&Sample {
@@ -217,7 +217,7 @@ impl Future for Repeat {
 
     fn poll(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
-        // A connection that always has work lets others and the clock have their turn now and then.
+        // Yield periodically, so that a busy connection does not starve the other connections and the timers.
         for _ in 0..64 {
             if let Poll::Ready(Err(error)) = this.poll_write(context) {
                 return Poll::Ready(Err(error));
@@ -226,7 +226,7 @@ impl Future for Repeat {
                 return Poll::Ready(Ok(()));
             }
             match this.wire.poll_read_frame(context) {
-                Poll::Ready(Ok(response)) => this.answered(&response)?,
+                Poll::Ready(Ok(response)) => this.on_response(&response)?,
                 Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
                 Poll::Pending => return Poll::Pending,
             }

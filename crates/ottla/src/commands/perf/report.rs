@@ -1,4 +1,4 @@
-//! Progress while it runs, and the result.
+//! Progress lines and the final report.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,7 +15,7 @@ use crate::commands::output::bytes;
 const PERCENTILES: [(&str, f64); 5] =
     [("p50", 50.0), ("p90", 90.0), ("p99", 99.0), ("p99_9", 99.9), ("p99_99", 99.99)];
 
-/// Prints a line to standard error each second. Never ends.
+/// Prints a progress line to standard error every second. Never completes.
 pub async fn progress_every_second(bench: &Bench<'_>) {
     let mut ticks = tokio::time::interval(Duration::from_secs(1));
     ticks.tick().await;
@@ -41,24 +41,24 @@ pub async fn progress_every_second(bench: &Bench<'_>) {
     }
 }
 
-/// What was measured.
+/// The result of a run.
 #[derive(Debug)]
 pub struct Report {
     /// `produce`, `consume` or `ping`.
     pub mode: &'static str,
-    /// TCP connections.
+    /// Number of TCP connections.
     pub connections: u32,
-    /// Requests that one connection may have unanswered.
+    /// Maximum number of in-flight requests per connection.
     pub depth: u32,
     /// Size of a request in bytes.
     pub request_bytes: u64,
-    /// From the first request to the last response.
+    /// Time from the first request to the last response.
     pub elapsed: Duration,
-    /// Requests that were answered without an error.
+    /// Number of successful requests.
     pub requests: u64,
-    /// Requests, or partitions of them, that were answered with an error.
+    /// Number of requests that failed for at least one partition.
     pub errors: u64,
-    /// The first of them.
+    /// The first error.
     pub first_error: Option<String>,
     /// Records sent or received.
     pub records: u64,
@@ -66,16 +66,16 @@ pub struct Report {
     pub bytes_out: u64,
     /// Bytes received.
     pub bytes_in: u64,
-    /// In microseconds.
+    /// Request latency in microseconds.
     pub latency: Histogram<u64>,
     /// CPU time of this process, since it started.
     pub client_cpu: Duration,
-    /// What the broker used, if it was watched.
+    /// The broker's resource usage, if `--pid` was given.
     pub broker: Option<ProcessTimes>,
 }
 
 impl Report {
-    /// What `meter` holds.
+    /// Builds the report from the totals of `meter`.
     pub fn of(
         mode: &'static str,
         connections: u32,
@@ -106,7 +106,7 @@ impl Report {
         count as f64 / self.elapsed.as_secs_f64().max(1e-9)
     }
 
-    /// Bytes in the direction in which the records go.
+    /// Returns the number of bytes in the direction that carries the records.
     fn bytes(&self) -> u64 {
         self.bytes_out.max(self.bytes_in)
     }
@@ -116,7 +116,7 @@ impl Report {
         (count > 0).then(|| cpu / (count as f64 / unit))
     }
 
-    /// For programs.
+    /// Returns the report as JSON.
     pub fn to_json(&self) -> Value {
         let mut latency: serde_json::Map<String, Value> = PERCENTILES
             .iter()

@@ -1,4 +1,4 @@
-//! A raw connection: one frame going out at a time, frames coming in, polled by hand.
+//! A raw, manually polled connection that writes one frame at a time and reads response frames.
 
 use std::io;
 use std::pin::Pin;
@@ -9,16 +9,16 @@ use ottla_client::{Address, ConnectionOptions, connect_tcp};
 use tokio::io::{AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 
-/// Room for the next read, in bytes.
+/// Minimum free buffer space for a read, in bytes.
 const READ_SIZE: usize = 64 << 10;
-/// Largest response that is believed, in bytes.
+/// Maximum accepted response size in bytes.
 const RESPONSE_SIZE_MAX: usize = 1 << 30;
 
 #[derive(Debug)]
 pub struct Wire {
     stream: TcpStream,
     incoming: BytesMut,
-    /// Bytes of the current frame that are written.
+    /// Number of bytes of the current frame that have been written.
     written: usize,
     pub bytes_in: u64,
     pub bytes_out: u64,
@@ -30,7 +30,7 @@ impl Wire {
         Ok(Self { stream, incoming: BytesMut::new(), written: 0, bytes_in: 0, bytes_out: 0 })
     }
 
-    /// Writes the rest of `frame`, which must be the same until this is ready.
+    /// Writes the rest of `frame`. The caller must pass the same frame until this returns `Ready`.
     pub fn poll_write_frame(&mut self, context: &mut Context<'_>, frame: &[u8]) -> Poll<io::Result<()>> {
         while self.written < frame.len() {
             let size = ready!(Pin::new(&mut self.stream).poll_write(context, &frame[self.written..]))?;
@@ -44,15 +44,17 @@ impl Wire {
         Poll::Ready(Ok(()))
     }
 
-    /// The next response, from its correlation id on.
+    /// Returns the next response, starting at its correlation id.
     pub fn poll_read_frame(&mut self, context: &mut Context<'_>) -> Poll<io::Result<Bytes>> {
         loop {
             let missing = match self.incoming.first_chunk::<4>() {
                 Some(length) => {
                     let size = usize::try_from(i32::from_be_bytes(*length)).unwrap_or(usize::MAX);
                     if size > RESPONSE_SIZE_MAX {
-                        let error =
-                            io::Error::new(io::ErrorKind::InvalidData, "the broker sent a frame of no size");
+                        let error = io::Error::new(
+                            io::ErrorKind::InvalidData,
+                            "the broker sent an invalid frame size",
+                        );
                         return Poll::Ready(Err(error));
                     }
                     if self.incoming.len() >= 4 + size {
@@ -68,11 +70,12 @@ impl Wire {
     }
 
     fn poll_read(&mut self, context: &mut Context<'_>, missing: usize) -> Poll<io::Result<()>> {
-        // The buffer of the frame before is used again if nobody holds it. Growth is bounded by what has come.
+        // The previous frame's buffer is reused if it is no longer referenced. The buffer grows by at most
+        // the number of bytes already received.
         self.incoming.reserve(missing.clamp(READ_SIZE, self.incoming.len().max(READ_SIZE)));
         let filled = self.incoming.len();
-        let room = self.incoming.capacity();
-        self.incoming.resize(room, 0);
+        let capacity = self.incoming.capacity();
+        self.incoming.resize(capacity, 0);
         let mut buffer = ReadBuf::new(&mut self.incoming[filled..]);
         let result = tokio::io::AsyncRead::poll_read(Pin::new(&mut self.stream), context, &mut buffer);
         let size = buffer.filled().len();

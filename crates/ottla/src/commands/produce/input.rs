@@ -1,4 +1,4 @@
-//! From input to records: splitting at delimiters, then taking headers, key and value apart.
+//! Converts input to records: splits it at delimiters, and then parses headers, key and value.
 
 use std::sync::Arc;
 
@@ -10,17 +10,18 @@ use super::topic_of;
 use crate::cli::{InputFormat, ProduceOptions};
 use crate::commands::json_record::from_json;
 
-/// Cuts input into records at each delimiter. What is behind the last one is a record only if it is not empty.
+/// A splitter of input into records at each delimiter. Input after the last delimiter is a record only if it
+/// is not empty.
 #[derive(Debug)]
 pub struct Splitter {
     delimiter: Vec<u8>,
     buffer: BytesMut,
-    /// No delimiter begins before this place in the buffer.
+    /// Position in `buffer` before which no delimiter starts.
     searched: usize,
 }
 
 impl Splitter {
-    /// A splitter at the delimiter of the options; JSON objects stand on lines.
+    /// Creates a splitter for the delimiter of `options`. JSON input is always split at newlines.
     pub fn new(options: &ProduceOptions) -> Self {
         let delimiter = match options.input {
             InputFormat::Lines => options.delimiter.0.clone(),
@@ -29,12 +30,12 @@ impl Splitter {
         Self { delimiter, buffer: BytesMut::new(), searched: 0 }
     }
 
-    /// Adds input.
-    pub fn add(&mut self, piece: &[u8]) {
-        self.buffer.extend_from_slice(piece);
+    /// Appends a chunk of input.
+    pub fn add(&mut self, chunk: &[u8]) {
+        self.buffer.extend_from_slice(chunk);
     }
 
-    /// The next record that is followed by a delimiter.
+    /// Returns the next record that is terminated by a delimiter.
     pub fn next_record(&mut self) -> Option<Bytes> {
         let Some(at) = find(&self.buffer[self.searched..], &self.delimiter) else {
             self.searched = self.buffer.len().saturating_sub(self.delimiter.len() - 1).max(self.searched);
@@ -46,14 +47,14 @@ impl Splitter {
         Some(record)
     }
 
-    /// What is left at the end of a file.
+    /// Returns the unterminated record at the end of a file, if any.
     pub fn finish(&mut self) -> Option<Bytes> {
         self.searched = 0;
         Some(self.buffer.split().freeze()).filter(|rest| !rest.is_empty())
     }
 }
 
-/// Where `needle`, which is not empty, begins in `bytes`.
+/// Returns the position of `needle`, which must not be empty, in `bytes`.
 fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
     if let [byte] = needle {
         return bytes.iter().position(|b| b == byte);
@@ -61,7 +62,7 @@ fn find(bytes: &[u8], needle: &[u8]) -> Option<usize> {
     bytes.windows(needle.len()).position(|window| window == needle)
 }
 
-/// Makes records of pieces of input.
+/// A parser for the text of one record.
 #[derive(Debug)]
 pub struct Parser {
     topic: Arc<str>,
@@ -75,7 +76,7 @@ pub struct Parser {
 }
 
 impl Parser {
-    /// A parser as the options say.
+    /// Creates a parser from the options.
     pub fn of(options: &ProduceOptions) -> Self {
         let header = |header: &crate::cli::KeyValue| Header::new(header.key.as_str(), header.value.clone());
         Self {
@@ -90,7 +91,7 @@ impl Parser {
         }
     }
 
-    /// The record in `text`; none if it is an empty line of JSON input.
+    /// Parses `text` as a record. Returns `None` for an empty line of JSON input.
     pub fn parse(&self, text: Bytes) -> anyhow::Result<Option<Record>> {
         let mut record = match self.input {
             InputFormat::Json if text.trim_ascii().is_empty() => return Ok(None),
@@ -127,7 +128,7 @@ impl Parser {
     }
 }
 
-/// The headers in `name=value,name=value`; none in an empty text.
+/// Parses headers of the form `name=value,name=value`. An empty text has no headers.
 fn headers(text: &Bytes) -> anyhow::Result<Vec<Header>> {
     let pairs = text.split(|&byte| byte == b',').filter(|pair| !pair.is_empty());
     pairs
@@ -153,11 +154,11 @@ mod tests {
         options
     }
 
-    fn split(arguments: &[&str], pieces: &[&str]) -> Vec<Bytes> {
+    fn split(arguments: &[&str], chunks: &[&str]) -> Vec<Bytes> {
         let mut splitter = Splitter::new(&options(arguments));
         let mut records = Vec::new();
-        for piece in pieces {
-            splitter.add(piece.as_bytes());
+        for chunk in chunks {
+            splitter.add(chunk.as_bytes());
             while let Some(record) = splitter.next_record() {
                 records.push(record);
             }
@@ -167,13 +168,13 @@ mod tests {
     }
 
     #[test]
-    fn records_end_at_delimiters_wherever_the_input_is_cut() {
+    fn records_end_at_delimiters_regardless_of_chunk_boundaries() {
         assert_eq!(split(&[], &["a\nb", "c\n", "\nd"]), ["a", "bc", "", "d"]);
         assert_eq!(split(&[], &["a\n"]), ["a"]);
         let text = "one::two:three::::four:";
-        for cut in 0..=text.len() {
-            let records = split(&["--delimiter", "::"], &[&text[..cut], &text[cut..]]);
-            assert_eq!(records, ["one", "two:three", "", "four:"], "cut at {cut}");
+        for position in 0..=text.len() {
+            let records = split(&["--delimiter", "::"], &[&text[..position], &text[position..]]);
+            assert_eq!(records, ["one", "two:three", "", "four:"], "split at {position}");
         }
     }
 
@@ -182,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_headers_and_nulls_are_taken_apart() {
+    fn keys_headers_and_nulls_are_parsed() {
         let record = |arguments: &[&str], text| parse(arguments, text).unwrap().unwrap();
         assert_eq!(record(&[], "a:b"), Record::new("t").value("a:b"));
         assert_eq!(record(&["-K", ":"], "a:b:c"), Record::new("t").key("a").value("b:c"));

@@ -16,132 +16,139 @@ impl Wake for Woken {
 }
 
 struct Connection {
-    claim: Claim,
+    allocation: Allocation,
     woken: Arc<Woken>,
 }
 
 impl Connection {
-    fn of(budget: &Arc<Budget>) -> Self {
-        Self { claim: Claim::new(budget), woken: Arc::default() }
+    fn of(budget: &Arc<MemoryBudget>) -> Self {
+        Self { allocation: Allocation::new(budget), woken: Arc::default() }
     }
 
-    fn asks(&mut self, line: Line, size: u64) -> bool {
-        self.claim.take_turn(line, size, &Waker::from(Arc::clone(&self.woken)))
+    fn acquire(&mut self, kind: QueueKind, size: u64) -> bool {
+        self.allocation.try_acquire_permit(kind, size, &Waker::from(Arc::clone(&self.woken)))
     }
 
     fn was_woken(&self) -> bool {
         self.woken.0.swap(false, Ordering::Relaxed)
     }
 
-    /// After how many seconds it is closed if it moves so many bytes in each.
-    fn closed_after(&mut self, moved: u64) -> Option<u32> {
+    /// Returns the number of seconds after which the connection is closed if it transfers `bytes_per_second`.
+    fn closed_after(&mut self, bytes_per_second: u64) -> Option<u32> {
         (1..100).find(|_| {
-            self.claim.moved(moved);
-            self.claim.is_overdue(Duration::from_secs(1))
+            self.allocation.record_transfer(bytes_per_second);
+            self.allocation.is_stalled(Duration::from_secs(1))
         })
     }
 }
 
-/// Four connections with shares of 10 MB. The first holds so much that memory is short.
-fn short() -> (Arc<Budget>, [Connection; 4]) {
-    let budget = Budget::new(80 * MB);
+/// Returns four connections with shares of 10 MB. The first holds enough to put the budget under pressure.
+fn under_pressure() -> (Arc<MemoryBudget>, [Connection; 4]) {
+    let budget = MemoryBudget::new(80 * MB);
     let mut connections = [(); 4].map(|()| Connection::of(&budget));
-    connections[0].claim.set(40 * MB, Awaited::Client);
-    assert!(!budget.is_short());
-    connections[0].claim.set(41 * MB, Awaited::Client);
-    assert!(budget.is_short());
+    connections[0].allocation.set(40 * MB, WaitingFor::Client);
+    assert!(!budget.is_under_pressure());
+    connections[0].allocation.set(41 * MB, WaitingFor::Client);
+    assert!(budget.is_under_pressure());
     (budget, connections)
 }
 
 #[test]
-fn everybody_has_a_share_whatever_the_others_hold() {
-    let (_, [mut a, mut b, _c, _d]) = short();
-    a.claim.set(500 * MB, Awaited::Client);
-    assert!(!a.claim.take_from_share(1));
-    assert!(!b.claim.take_from_share(10 * MB + 1));
-    assert!(b.claim.take_from_share(10 * MB));
+fn share_is_available_regardless_of_other_connections() {
+    let (_, [mut a, mut b, _c, _d]) = under_pressure();
+    a.allocation.set(500 * MB, WaitingFor::Client);
+    assert!(!a.allocation.try_reserve_share(1));
+    assert!(!b.allocation.try_reserve_share(10 * MB + 1));
+    assert!(b.allocation.try_reserve_share(10 * MB));
 }
 
 #[test]
-fn shares_stay_within_the_budget_while_connections_are_added() {
-    let (budget, _first) = short();
+fn shares_stay_within_budget_while_connections_are_added() {
+    let (budget, _first) = under_pressure();
     let mut later = Vec::new();
     for _ in 0..100 {
         let mut connection = Connection::of(&budget);
-        if connection.claim.take_from_share(budget.share()) {
-            connection.claim.set(budget.share(), Awaited::Client);
+        if connection.allocation.try_reserve_share(budget.share()) {
+            connection.allocation.set(budget.share(), WaitingFor::Client);
         }
         later.push(connection);
     }
     assert!((80 * MB..=81 * MB).contains(&budget.held.load(Relaxed)), "{}", budget.held.load(Relaxed));
-    assert!(Connection::of(&budget).claim.take_from_share(SHARE_MIN), "small requests always go on");
+    assert!(Connection::of(&budget).allocation.try_reserve_share(SHARE_MIN), "small requests always fit");
     drop(later);
     assert_eq!(budget.shared.load(Relaxed), 0);
 }
 
 #[test]
-fn large_requests_go_on_one_at_a_time_the_smaller_first() {
-    let (_, [_a, mut b, mut c, mut d]) = short();
-    assert!(b.asks(Line::Produce, 50 * MB));
-    assert!(!c.asks(Line::Produce, 50 * MB) && !d.asks(Line::Produce, 20 * MB));
-    b.claim.leave();
+fn large_requests_get_permit_one_at_a_time_smallest_first() {
+    let (_, [_a, mut b, mut c, mut d]) = under_pressure();
+    assert!(b.acquire(QueueKind::Produce, 50 * MB));
+    assert!(!c.acquire(QueueKind::Produce, 50 * MB) && !d.acquire(QueueKind::Produce, 20 * MB));
+    b.allocation.dequeue();
     assert_eq!([c.was_woken(), d.was_woken()], [false, true]);
-    assert!(!c.asks(Line::Produce, 50 * MB) && d.asks(Line::Produce, 20 * MB));
+    assert!(!c.acquire(QueueKind::Produce, 50 * MB) && d.acquire(QueueKind::Produce, 20 * MB));
     drop(d);
-    assert!(c.was_woken() && c.asks(Line::Produce, 50 * MB));
+    assert!(c.was_woken() && c.acquire(QueueKind::Produce, 50 * MB));
 }
 
 #[test]
-fn the_largest_request_is_not_passed_for_ever() {
-    let (_, [_a, mut large, mut small, mut next]) = short();
-    assert!(small.asks(Line::Produce, 15 * MB));
-    let turns = (0..100).find(|_| {
-        let has_turn = large.asks(Line::Produce, 60 * MB);
-        next.asks(Line::Produce, 15 * MB);
-        small.claim.leave();
+fn largest_request_is_not_starved() {
+    let (_, [_a, mut large, mut small, mut next]) = under_pressure();
+    assert!(small.acquire(QueueKind::Produce, 15 * MB));
+    let rounds = (0..100).find(|_| {
+        let has_permit = large.acquire(QueueKind::Produce, 60 * MB);
+        next.acquire(QueueKind::Produce, 15 * MB);
+        small.allocation.dequeue();
         std::mem::swap(&mut small, &mut next);
-        has_turn
+        has_permit
     });
-    assert_eq!(turns, Some(10));
+    assert_eq!(rounds, Some(10));
 }
 
 #[test]
-fn followers_do_not_stand_behind_the_producers_who_wait_for_them() {
-    let (_, [mut producer, mut follower, _c, _d]) = short();
-    assert!(producer.asks(Line::Produce, 50 * MB) && follower.asks(Line::Others, 20 * MB));
+fn follower_fetch_does_not_queue_behind_produce() {
+    let (_, [mut producer, mut follower, _c, _d]) = under_pressure();
+    assert!(producer.acquire(QueueKind::Produce, 50 * MB) && follower.acquire(QueueKind::Others, 20 * MB));
 }
 
 #[test]
-fn when_there_is_room_again_everybody_is_woken() {
-    let (budget, [a, mut b, mut c, mut d]) = short();
-    assert_eq!([&mut b, &mut c, &mut d].map(|it| it.asks(Line::Others, 20 * MB)), [true, false, false]);
+fn queued_connections_are_woken_when_pressure_ends() {
+    let (budget, [a, mut b, mut c, mut d]) = under_pressure();
+    assert_eq!(
+        [&mut b, &mut c, &mut d].map(|it| it.acquire(QueueKind::Others, 20 * MB)),
+        [true, false, false]
+    );
     drop(a);
-    assert!(c.was_woken() && d.was_woken() && !budget.is_short());
+    assert!(c.was_woken() && d.was_woken() && !budget.is_under_pressure());
 }
 
 #[test]
-fn who_holds_what_others_wait_for_has_to_move() {
-    for (held, awaited, moved, closed_after) in [
-        (12 * MB, Awaited::Client, 0, Some(3)),
-        (12 * MB, Awaited::Client, 1000, Some(3)),
-        (12 * MB, Awaited::Client, 2 * MB, None),
-        (12 * MB, Awaited::Broker, 0, Some(30)),
-        (10 * MB, Awaited::Client, 0, None),
+fn stalled_connection_is_closed_when_others_wait_for_memory() {
+    for (held, waiting_for, bytes_per_second, closed_after) in [
+        (12 * MB, WaitingFor::Client, 0, Some(3)),
+        (12 * MB, WaitingFor::Client, 1000, Some(3)),
+        (12 * MB, WaitingFor::Client, 2 * MB, None),
+        (12 * MB, WaitingFor::Broker, 0, Some(30)),
+        (10 * MB, WaitingFor::Client, 0, None),
     ] {
-        let (_, [_a, mut b, mut c, mut d]) = short();
-        assert!(c.asks(Line::Produce, 20 * MB) && !d.asks(Line::Produce, 20 * MB));
-        b.claim.set(held, awaited);
-        assert_eq!(b.closed_after(moved), closed_after, "{held} bytes, {awaited:?}, {moved} a second");
-        c.claim.set(SHARE_MIN, Awaited::Client);
-        assert_eq!(c.closed_after(1), Some(3), "it holds little, but the turn");
+        let (_, [_a, mut b, mut c, mut d]) = under_pressure();
+        assert!(c.acquire(QueueKind::Produce, 20 * MB) && !d.acquire(QueueKind::Produce, 20 * MB));
+        b.allocation.set(held, waiting_for);
+        assert_eq!(
+            b.closed_after(bytes_per_second),
+            closed_after,
+            "{held} bytes, {waiting_for:?}, {bytes_per_second} a second"
+        );
+        c.allocation.set(SHARE_MIN, WaitingFor::Client);
+        assert_eq!(c.closed_after(1), Some(3), "it holds the permit");
     }
 }
 
 #[test]
-fn a_slow_client_that_is_in_nobodys_way_is_left_alone_within_the_budget() {
-    let (_, [mut a, _b, _c, _d]) = short();
+fn slow_client_without_waiters_is_closed_only_over_budget() {
+    let (_, [mut a, _b, _c, _d]) = under_pressure();
     assert_eq!(a.closed_after(1), None);
-    let (_, [mut a, _b, _c, _d]) = short();
-    a.claim.set(81 * MB, Awaited::Client);
+    let (_, [mut a, _b, _c, _d]) = under_pressure();
+    a.allocation.set(81 * MB, WaitingFor::Client);
     assert_eq!(a.closed_after(1), Some(30));
 }

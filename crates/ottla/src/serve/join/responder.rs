@@ -32,17 +32,18 @@ const CONNECTIONS_MAX: usize = 256;
 /// Maximum lifetime of a connection.
 const CONNECTION_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Identity of a node that has not started. It travels as the error message of a DescribeCluster response.
+/// The identity of a node that has not started yet. It is sent as the error message of a DescribeCluster
+/// response.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct Greeting {
-    /// A random number, by which a process recognizes itself behind any name, wildcard address or port
+pub(super) struct JoinIdentity {
+    /// A random number with which a process recognizes itself through any name, wildcard address or port
     /// mapping.
     pub(super) token: u64,
     /// The seed that the node expects to form the cluster.
     pub(super) bootstrap_seed: Address,
 }
 
-impl Greeting {
+impl JoinIdentity {
     const PREFIX: &str = "joining ";
 
     /// Returns `None` for the response of a node that has started.
@@ -61,9 +62,9 @@ impl Greeting {
     }
 }
 
-/// The state that probes are answered from.
+/// The state from which probe responses are built.
 pub(super) struct Responder {
-    pub(super) greeting: Greeting,
+    pub(super) identity: JoinIdentity,
     /// The cluster that the node belongs to or is joining; empty while the node is new.
     pub(super) cluster_id: RefCell<String>,
 }
@@ -89,12 +90,13 @@ impl Responder {
             };
             while connections.try_join_next().is_some() {}
             if connections.len() < CONNECTIONS_MAX {
-                connections.spawn_local(timeout(CONNECTION_TIMEOUT, Rc::clone(&self).converse(stream)));
+                connections
+                    .spawn_local(timeout(CONNECTION_TIMEOUT, Rc::clone(&self).serve_connection(stream)));
             }
         }
     }
 
-    async fn converse(self: Rc<Self>, mut stream: TcpStream) -> Option<()> {
+    async fn serve_connection(self: Rc<Self>, mut stream: TcpStream) -> Option<()> {
         loop {
             let size = stream.read_u32().await.ok().filter(|size| *size <= REQUEST_SIZE_MAX)?;
             let mut frame = vec![0; size as usize];
@@ -104,7 +106,7 @@ impl Responder {
         }
     }
 
-    /// The response frame, or `None` if the request is not part of a probe.
+    /// Returns the response frame, or `None` if the request is not part of a probe.
     fn respond(&self, frame: &[u8]) -> Option<Vec<u8>> {
         let head = decode_request_head(frame).ok()?;
         let (api, version) = (head.api_key, head.api_version);
@@ -122,7 +124,7 @@ impl Responder {
                 ApiVersionsResponse { api_keys, ..Default::default() }.encode(&mut writer, version);
             }
             ApiKey::DescribeCluster => {
-                self.greeting.to_response(self.cluster_id.borrow().clone()).encode(&mut writer, version);
+                self.identity.to_response(self.cluster_id.borrow().clone()).encode(&mut writer, version);
             }
             _ => return None,
         }

@@ -1,5 +1,4 @@
-//! The seeds of `--join`: probes that find out their state, and the rule for forming a new cluster
-//! (docs/decisions/0030).
+//! Seed probing for `--join`, and the rule for forming a new cluster (docs/decisions/0030).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -17,11 +16,11 @@ use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
 
 use super::RETRY_INTERVAL;
-use super::responder::{CLIENT_ID, Greeting};
+use super::responder::{CLIENT_ID, JoinIdentity};
 
 /// A cluster with an active controller, as one of its brokers describes it.
 #[derive(Clone, Debug, PartialEq)]
-pub(super) struct Running {
+pub(super) struct RunningCluster {
     pub(super) cluster_id: String,
     /// The broker that responded.
     pub(super) source: Address,
@@ -30,7 +29,7 @@ pub(super) struct Running {
     pub(super) active_controller: Address,
     pub(super) voters: BTreeSet<BrokerId>,
     pub(super) brokers: Vec<DescribeClusterBroker>,
-    pub(super) taken: BTreeSet<BrokerId>,
+    pub(super) used_ids: BTreeSet<BrokerId>,
 }
 
 /// The result of probing one seed.
@@ -41,17 +40,17 @@ pub(super) enum SeedState {
     /// The seed is this process.
     Local,
     /// The seed has an empty disk and is waiting for a cluster.
-    New(Greeting),
+    New(JoinIdentity),
     /// The seed belongs to the cluster with this id, but is starting or has no active controller.
     Member(String),
     /// The seed is a broker of a running cluster.
-    Running(Running),
+    Running(RunningCluster),
 }
 
 impl SeedState {
     pub(super) fn cluster_id(&self) -> Option<&str> {
         match self {
-            Self::Member(cluster_id) | Self::Running(Running { cluster_id, .. }) => Some(cluster_id),
+            Self::Member(cluster_id) | Self::Running(RunningCluster { cluster_id, .. }) => Some(cluster_id),
             Self::Unknown(_) | Self::Local | Self::New(_) => None,
         }
     }
@@ -66,18 +65,18 @@ pub(super) enum Decision<'a> {
     /// Form a new cluster, which is expected to have this number of nodes.
     Bootstrap(usize),
     /// Join this cluster.
-    Join(&'a Running),
-    /// Keep probing, for this reason.
+    Join(&'a RunningCluster),
+    /// Keep probing. The string is the reason.
     Wait(String),
-    /// The seeds belong to different clusters, as described here.
+    /// The seeds belong to different clusters. The string lists them.
     Conflict(String),
 }
 
 /// Decides the next step of a node with an empty disk.
 ///
 /// Only the seed with the lowest address bootstraps, and only after every other seed has confirmed that it is
-/// new and expects the same seed to bootstrap. A timeout never leads there, because a silent seed may belong
-/// to a cluster.
+/// new and expects the same seed to bootstrap. A timeout never causes a bootstrap, because an unresponsive
+/// seed may belong to a cluster.
 pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
     let members = || states.iter().filter_map(|(seed, state)| Some((seed, state.as_ref()?.cluster_id()?)));
     if members().map(|(_, cluster_id)| cluster_id).collect::<BTreeSet<_>>().len() > 1 {
@@ -94,7 +93,7 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
     let obstacle = |(seed, state): (&Address, &Option<SeedState>)| match state {
         None => Some(format!("{seed} has not responded yet")),
         Some(SeedState::Unknown(reason)) => Some(format!("{seed} is unreachable ({reason})")),
-        Some(SeedState::New(greeting)) if greeting.bootstrap_seed != *first => {
+        Some(SeedState::New(identity)) if identity.bootstrap_seed != *first => {
             Some(format!("{seed} was started with a different seed list"))
         }
         Some(SeedState::Local | SeedState::New(_)) => None,
@@ -108,12 +107,12 @@ pub(super) fn decide(states: &SeedStates) -> Decision<'_> {
         Some(SeedState::Local) => {
             // A list may name a node twice, by different names.
             let others = states.values().filter_map(|state| match state {
-                Some(SeedState::New(greeting)) => Some(greeting.token),
+                Some(SeedState::New(identity)) => Some(identity.token),
                 _ => None,
             });
             Decision::Bootstrap(1 + others.collect::<BTreeSet<_>>().len())
         }
-        _ => Decision::Wait(format!("{first} is to form the cluster")),
+        _ => Decision::Wait(format!("{first} has not formed the cluster yet")),
     }
 }
 
@@ -126,7 +125,8 @@ pub(super) struct Prober {
 }
 
 impl Prober {
-    /// `local_token` identifies this process. `timeout` limits one probe, not counting its name lookup.
+    /// Starts the probes. `local_token` identifies this process. `timeout` limits one probe, excluding its
+    /// name lookup.
     pub(super) fn start(seeds: &[Address], local_token: u64, timeout: Duration) -> Self {
         let states: SeedStates = seeds.iter().map(|seed| (seed.clone(), None)).collect();
         let (sender, results) = mpsc::channel(states.len());
@@ -169,7 +169,7 @@ struct Probe {
 }
 
 impl Probe {
-    /// Probes every address of a seed: its name may stand for several nodes, of which this process is one.
+    /// Probes every address of a seed. Its name may resolve to several nodes, including this process.
     async fn seed(self, seed: &Address) -> SeedState {
         let addresses = match Resolver::default().resolve(seed).await {
             Ok(addresses) => addresses,
@@ -186,7 +186,7 @@ impl Probe {
         self.combine(results)
     }
 
-    /// The state of a seed, from those of its addresses.
+    /// Combines the states of a seed's addresses into the state of the seed.
     fn combine(self, results: Vec<(SocketAddr, SeedState)>) -> SeedState {
         let mut failure = "the name has no address".to_owned();
         let (mut responses, mut may_hide_a_node) = (Vec::new(), false);
@@ -194,7 +194,7 @@ impl Probe {
             match state {
                 SeedState::Member(_) | SeedState::Running(_) => return state,
                 SeedState::Unknown(reason) => {
-                    // In a list, each entry is one node. A single name may well stand for the whole cluster.
+                    // In a list, each entry is one node. A single name may resolve to the whole cluster.
                     may_hide_a_node |= self.is_only_seed && !to.ip().is_loopback();
                     failure = reason;
                 }
@@ -203,7 +203,7 @@ impl Probe {
         }
         responses.dedup();
         if responses.len() > 1 {
-            return SeedState::Unknown("the name stands for several nodes; list each one".to_owned());
+            return SeedState::Unknown("the name resolves to several nodes; list each one".to_owned());
         }
         responses.pop().filter(|_| !may_hide_a_node).unwrap_or(SeedState::Unknown(failure))
     }
@@ -217,9 +217,9 @@ impl Probe {
             Err(error) => return (to, SeedState::Unknown(format!("{error:#}"))),
         };
         let cluster_id = cluster.cluster_id.clone();
-        let state = match Greeting::from_response(&cluster) {
-            Some(greeting) if greeting.token == self.local_token => SeedState::Local,
-            Some(greeting) if cluster_id.is_empty() => SeedState::New(greeting),
+        let state = match JoinIdentity::from_response(&cluster) {
+            Some(identity) if identity.token == self.local_token => SeedState::Local,
+            Some(identity) if cluster_id.is_empty() => SeedState::New(identity),
             Some(_) => SeedState::Member(cluster_id),
             None if cluster.error_code != 0 => {
                 SeedState::Unknown(ErrorCode::from(cluster.error_code).message().to_owned())
@@ -245,7 +245,7 @@ async fn describe_quorum(
     connection: &Connection,
     source: Address,
     cluster: DescribeClusterResponse,
-) -> anyhow::Result<Running> {
+) -> anyhow::Result<RunningCluster> {
     let partitions = vec![PartitionData { partition_index: 0 }];
     let topics = vec![TopicData { topic_name: "__cluster_metadata".into(), partitions }];
     let quorum = connection.send(&DescribeQuorumRequest { topics }).await?;
@@ -265,13 +265,13 @@ async fn describe_quorum(
     }
     let replicas = partition.current_voters.iter().chain(&partition.observers).map(|it| it.replica_id);
     let brokers = cluster.brokers.iter().map(|broker| broker.broker_id);
-    Ok(Running {
+    Ok(RunningCluster {
         cluster_id: cluster.cluster_id,
         source,
         controllers,
         active_controller: active_controller.context("the active controller has no listener")?,
         voters: partition.current_voters.iter().map(|voter| BrokerId(voter.replica_id)).collect(),
-        taken: replicas.chain(brokers).map(BrokerId).collect(),
+        used_ids: replicas.chain(brokers).map(BrokerId).collect(),
         brokers: cluster.brokers,
     })
 }
@@ -282,7 +282,7 @@ mod tests {
     use super::*;
 
     fn new(token: u64, bootstrap_seed: &str) -> SeedState {
-        SeedState::New(Greeting { token, bootstrap_seed: Address::new(bootstrap_seed, 1) })
+        SeedState::New(JoinIdentity { token, bootstrap_seed: Address::new(bootstrap_seed, 1) })
     }
 
     fn down() -> SeedState {
@@ -290,19 +290,19 @@ mod tests {
     }
 
     fn running(cluster_id: &str) -> SeedState {
-        SeedState::Running(Running {
+        SeedState::Running(RunningCluster {
             cluster_id: cluster_id.into(),
             source: Address::new("b", 1),
             controllers: Vec::new(),
             active_controller: Address::new("b", 2),
             voters: BTreeSet::new(),
             brokers: Vec::new(),
-            taken: BTreeSet::new(),
+            used_ids: BTreeSet::new(),
         })
     }
 
     #[test]
-    fn only_the_lowest_seed_bootstraps_and_only_if_all_seeds_are_new() {
+    fn only_lowest_seed_bootstraps_and_only_if_all_seeds_are_new() {
         for (a, b, c, expected) in [
             (Local, new(2, "a"), Some(new(3, "a")), "Bootstrap(3)"),
             (Local, new(2, "a"), Some(new(2, "a")), "Bootstrap(2)"),
@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn name_that_may_stand_for_several_nodes_is_not_taken_for_this_node() {
+    fn name_that_may_resolve_to_several_nodes_is_not_local() {
         for (is_only_seed, other_address, other, is_local) in [
             (true, "[::1]:1", down(), true),
             (true, "10.0.0.2:1", Local, true),

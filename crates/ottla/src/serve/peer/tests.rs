@@ -16,16 +16,18 @@ use ottla_broker::peer::PeerBody;
 
 use super::*;
 
-/// A node that speaks BrokerHeartbeat v0 only: its answer repeats the broker's id as throttle time. It answers so many and
-/// closes the connection at the next one; then it serves one connection more in the same way, until all is said.
-fn node(answers: &'static [usize]) -> (u16, JoinHandle<()>) {
+/// Starts a fake node that supports only BrokerHeartbeat v0, and echoes the broker id as the throttle time.
+///
+/// It serves one connection per element of `response_counts`: it responds to that number of requests, and
+/// closes the connection at the next one.
+fn node(response_counts: &'static [usize]) -> (u16, JoinHandle<()>) {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
     let port = listener.local_addr().unwrap().port();
     let serve = move || {
-        for &answers in answers {
+        for &count in response_counts {
             let (mut stream, _) = listener.accept().unwrap();
-            for _ in 0..=answers {
-                answer_one(&mut stream);
+            for _ in 0..=count {
+                respond_once(&mut stream);
             }
             read_frame(&mut stream);
         }
@@ -41,7 +43,7 @@ fn read_frame(stream: &mut TcpStream) -> Option<Vec<u8>> {
     Some(frame)
 }
 
-fn answer_one(stream: &mut TcpStream) {
+fn respond_once(stream: &mut TcpStream) {
     let frame = read_frame(stream).unwrap();
     let head = decode_request_head(&frame).unwrap();
     let body = match head.api_key {
@@ -100,15 +102,15 @@ fn on_one_thread(test: impl Future<Output = ()>) {
     LocalSet::new().block_on(&runtime, in_time).unwrap();
 }
 
-/// The next response: its id, and what came of it.
+/// Returns the id and the result of the next response.
 async fn next(responses: &mut mpsc::UnboundedReceiver<PeerResponse>) -> (u64, Result<i32, PeerError>) {
     let response = responses.recv().await.unwrap();
-    let heartbeat = |answer: PeerAnswer| answer.decode::<BrokerHeartbeatRequest>().unwrap().throttle_time_ms;
+    let heartbeat = |body: PeerAnswer| body.decode::<BrokerHeartbeatRequest>().unwrap().throttle_time_ms;
     (response.id, response.result.map(heartbeat))
 }
 
 #[test]
-fn a_channel_keeps_its_order_and_finds_its_peer_again_when_the_connection_breaks() {
+fn channel_preserves_order_and_reconnects_after_disconnect() {
     on_one_thread(async {
         let (port, node) = node(&[3, 1]);
         let (mut peers, mut responses) = peers();
@@ -122,13 +124,13 @@ fn a_channel_keeps_its_order_and_finds_its_peer_again_when_the_connection_breaks
         peers.send(heartbeat(port, 5)).unwrap();
         assert_eq!(next(&mut responses).await, (5, Ok(5)));
         drop(peers);
-        // Connections close when the runtime gets to it.
+        // The runtime must keep running to close the dropped connections.
         tokio::task::spawn_blocking(|| node.join().unwrap()).await.unwrap();
     });
 }
 
 #[test]
-fn what_the_peer_does_not_speak_is_not_sent() {
+fn request_unsupported_by_peer_is_not_sent() {
     on_one_thread(async {
         let (port, node) = node(&[1]);
         let (mut peers, mut responses) = peers();
@@ -137,13 +139,13 @@ fn what_the_peer_does_not_speak_is_not_sent() {
         peers.send(heartbeat(port, 2)).unwrap();
         assert_eq!(next(&mut responses).await, (2, Ok(2)));
         drop(peers);
-        // Connections close when the runtime gets to it.
+        // The runtime must keep running to close the dropped connections.
         tokio::task::spawn_blocking(|| node.join().unwrap()).await.unwrap();
     });
 }
 
 #[test]
-fn everybody_who_waits_for_a_peer_that_is_down_is_told() {
+fn all_queued_requests_fail_when_peer_is_down() {
     on_one_thread(async {
         // A port that was free a moment ago.
         let port = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap().local_addr().unwrap().port();
@@ -158,30 +160,30 @@ fn everybody_who_waits_for_a_peer_that_is_down_is_told() {
 }
 
 #[test]
-fn the_first_deadline_ends_a_connection_wherever_it_stands_in_line() {
+fn timeout_of_any_in_flight_request_closes_connection() {
     on_one_thread(async {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).unwrap();
         let port = listener.local_addr().unwrap().port();
-        let falls_silent = std::thread::spawn(move || {
+        let silent_node = std::thread::spawn(move || {
             let (mut stream, _) = listener.accept().unwrap();
-            (0..2).for_each(|_| answer_one(&mut stream));
+            (0..2).for_each(|_| respond_once(&mut stream));
             while read_frame(&mut stream).is_some() {}
         });
         let (mut peers, mut responses) = peers();
         peers.send(heartbeat(port, 1)).unwrap();
         assert_eq!(next(&mut responses).await, (1, Ok(1)));
-        let began = Instant::now();
+        let started = Instant::now();
         peers.send(heartbeat(port, 2)).unwrap();
         peers.send(PeerRequest { timeout: Duration::from_millis(10), ..heartbeat(port, 3) }).unwrap();
         assert_eq!(next(&mut responses).await, (2, Err(PeerError::Disconnected)));
         assert_eq!(next(&mut responses).await, (3, Err(PeerError::TimedOut)));
-        assert!(began.elapsed() < Duration::from_secs(10));
-        falls_silent.join().unwrap();
+        assert!(started.elapsed() < Duration::from_secs(10));
+        silent_node.join().unwrap();
     });
 }
 
 #[test]
-fn a_full_queue_refuses_and_is_worked_off_in_order() {
+fn full_queue_rejects_requests_and_drains_in_order() {
     on_one_thread(async {
         let (port, _) = node(&[QUEUE_MAX]);
         let (mut peers, mut responses) = peers();
@@ -194,21 +196,21 @@ fn a_full_queue_refuses_and_is_worked_off_in_order() {
 }
 
 #[test]
-fn whoever_is_answered_or_refused_may_ask_again_at_once() {
+fn response_handler_can_send_next_request() {
     on_one_thread(async {
         let (port, _) = node(&[3]);
         let (to_test, mut responses) = mpsc::unbounded_channel();
         let peers = Rc::<RefCell<Peers>>::new_cyclic(|peers| {
             let peers = std::rc::Weak::clone(peers);
-            let ask_next = move |response: PeerResponse| {
-                let ask = |request| peers.upgrade().unwrap().borrow_mut().send(request).unwrap();
+            let send_next = move |response: PeerResponse| {
+                let send = |request| peers.upgrade().unwrap().borrow_mut().send(request).unwrap();
                 match response.id + 1 {
-                    id @ (2 | 4) => ask(heartbeat(port, id)),
-                    3 => ask(request(port, 3, PeerBody::new(VoteRequest::default()))),
+                    id @ (2 | 4) => send(heartbeat(port, id)),
+                    3 => send(request(port, 3, PeerBody::new(VoteRequest::default()))),
                     _ => to_test.send(response).unwrap(),
                 }
             };
-            RefCell::new(Peers::new(options(), Rc::new(ask_next)))
+            RefCell::new(Peers::new(options(), Rc::new(send_next)))
         });
         peers.borrow_mut().send(heartbeat(port, 1)).unwrap();
         assert_eq!(next(&mut responses).await, (4, Ok(4)));
@@ -216,7 +218,7 @@ fn whoever_is_answered_or_refused_may_ask_again_at_once() {
 }
 
 #[test]
-fn lookup_slower_than_the_request_timeout_serves_the_retry() {
+fn lookup_slower_than_request_timeout_serves_retry() {
     on_one_thread(async {
         let (port, _) = node(&[1]);
         let (finish_lookup, finished) = std::sync::mpsc::channel();
@@ -248,7 +250,7 @@ fn lookup_slower_than_the_request_timeout_serves_the_retry() {
 }
 
 #[test]
-fn setup_timeout_closes_a_connection_to_a_silent_peer() {
+fn setup_timeout_closes_connection_to_unresponsive_peer() {
     on_one_thread(async {
         let listener = tokio::net::TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
         let mut options = options();
@@ -263,7 +265,7 @@ fn setup_timeout_closes_a_connection_to_a_silent_peer() {
 }
 
 #[test]
-fn setup_timeout_doubles_up_to_its_maximum_and_only_fetchers_set_a_receive_buffer() {
+fn setup_timeout_doubles_up_to_maximum_and_only_fetchers_set_receive_buffer() {
     let timeout = |failures| options().connection(PeerChannel::Quorum, failures).connect_timeout.as_secs();
     assert_eq!([0, 1, 2, u32::MAX].map(timeout), [10, 20, 30, 30]);
     let buffer = |channel| options().connection(channel, 0).receive_buffer_bytes;

@@ -1,4 +1,4 @@
-//! A member of a group that reads nothing.
+//! A simulated group member, which heartbeats and commits but does not fetch.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -20,27 +20,27 @@ use tokio::sync::Notify;
 
 /// Time between commits of a member: `auto.commit.interval.ms` of Kafka's consumer.
 const COMMIT_INTERVAL: Duration = Duration::from_secs(5);
-/// Time between looks at whether the members are where they should be.
-const LOOK_INTERVAL: Duration = Duration::from_millis(50);
+/// Interval between checks whether the members have reached the expected state.
+const POLL_INTERVAL: Duration = Duration::from_millis(50);
 const LEAVE_EPOCH: i32 = -1;
 
-/// What members shall do.
+/// The desired state of all members.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Wish {
-    /// Stay in their groups.
+pub enum DesiredState {
+    /// The members stay in their groups.
     #[default]
     Stay,
-    /// Leave them.
+    /// The members leave their groups.
     Leave,
 }
 
-/// What was counted since the last look.
+/// The counters since the last call of [`Load::take_counts`].
 #[derive(Debug)]
 pub struct Counts {
     pub heartbeats: u64,
     pub commits: u64,
     pub errors: u64,
-    /// Of heartbeats, in microseconds.
+    /// Heartbeat latency in microseconds.
     pub latency: Histogram<u64>,
 }
 
@@ -51,20 +51,20 @@ impl Default for Counts {
     }
 }
 
-/// What all members share. One thread uses it.
+/// The state that all members share. It is confined to one thread.
 #[derive(Clone, Debug, Default)]
 pub struct Load(Rc<Shared>);
 
 #[derive(Debug, Default)]
 struct Shared {
     counts: RefCell<Counts>,
-    /// Members that were told an epoch.
+    /// Number of members that have received a member epoch.
     joined: Cell<usize>,
-    /// Members of the one group that have partitions, and how many all have.
+    /// Number of members of the large group that own partitions. `owned` is their total number of partitions.
     owners: Cell<usize>,
     owned: Cell<usize>,
-    wish: Cell<Wish>,
-    wished: Notify,
+    desired_state: Cell<DesiredState>,
+    desired_state_changed: Notify,
     first_error: RefCell<Option<String>>,
 }
 
@@ -73,9 +73,9 @@ impl Load {
         self.0.counts.take()
     }
 
-    pub fn wish(&self, wish: Wish) {
-        self.0.wish.set(wish);
-        self.0.wished.notify_waiters();
+    pub fn set_desired_state(&self, desired_state: DesiredState) {
+        self.0.desired_state.set(desired_state);
+        self.0.desired_state_changed.notify_waiters();
     }
 
     pub fn describe(&self) -> String {
@@ -85,28 +85,29 @@ impl Load {
         format!("{joined} members, {owners} of them with {owned} partitions, {error}")
     }
 
-    /// Waits until so many members have joined, and so many of them have so many partitions of the one group.
+    /// Waits until `joined` members have joined, and `owners` members of the large group own `owned`
+    /// partitions in total.
     pub async fn wait(
         &self,
         joined: usize,
         owners: usize,
         owned: usize,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<()> {
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         let has_partitions = || owned == 0 || (self.0.owners.get() == owners && self.0.owned.get() == owned);
         while self.0.joined.get() != joined || !has_partitions() {
             if Instant::now() > deadline {
-                bail!("the members do not come to rest in {patience:?}");
+                bail!("the members did not stabilize within {timeout:?}");
             }
-            tokio::time::sleep(LOOK_INTERVAL).await;
+            tokio::time::sleep(POLL_INTERVAL).await;
         }
         Ok(())
     }
 
-    fn fail(&self, what: String) {
+    fn fail(&self, error: String) {
         self.0.counts.borrow_mut().errors += 1;
-        self.0.first_error.borrow_mut().get_or_insert(what);
+        self.0.first_error.borrow_mut().get_or_insert(error);
     }
 }
 
@@ -114,12 +115,12 @@ fn add(cell: &Cell<usize>, before: usize, after: usize) {
     cell.set(cell.get() + after - before);
 }
 
-/// One member.
+/// One simulated member.
 pub struct Member {
     group: String,
     id: String,
     topic: String,
-    /// Whether its group has many members, whose partitions are counted.
+    /// `true` for members of the large group, whose partitions are counted.
     is_counted: bool,
     connection: Rc<Connection>,
     epoch: i32,
@@ -141,15 +142,15 @@ impl Member {
         }
     }
 
-    /// Joins, stays until it is wished away, and leaves.
-    pub async fn live(mut self, load: Load) {
+    /// Joins the group, stays until the desired state is `Leave`, and then leaves.
+    pub async fn run(mut self, load: Load) {
         let mut next_commit = Instant::now() + COMMIT_INTERVAL;
-        while load.0.wish.get() == Wish::Stay {
-            let has_changed = match self.beat(&load).await {
+        while load.0.desired_state.get() == DesiredState::Stay {
+            let has_changed = match self.heartbeat(&load).await {
                 Ok(has_changed) => has_changed,
                 Err(error) => {
                     load.fail(error.to_string());
-                    self.forget(&load);
+                    self.reset(&load);
                     false
                 }
             };
@@ -160,22 +161,24 @@ impl Member {
                 }
             }
             if !has_changed {
-                let _ = tokio::time::timeout(self.heartbeat_interval, load.0.wished.notified()).await;
+                let _ =
+                    tokio::time::timeout(self.heartbeat_interval, load.0.desired_state_changed.notified())
+                        .await;
             }
         }
         let request = ConsumerGroupHeartbeatRequest {
             group_id: self.group.clone(),
             member_id: self.id.clone(),
             member_epoch: LEAVE_EPOCH,
-            ..Self::nothing_new()
+            ..Self::unchanged_request()
         };
-        if let Err(error) = self.ask(&request).await {
+        if let Err(error) = self.send(&request).await {
             load.fail(error.to_string());
         }
-        self.forget(&load);
+        self.reset(&load);
     }
 
-    fn nothing_new() -> ConsumerGroupHeartbeatRequest {
+    fn unchanged_request() -> ConsumerGroupHeartbeatRequest {
         ConsumerGroupHeartbeatRequest {
             rebalance_timeout_ms: -1,
             subscribed_topic_names: None,
@@ -185,16 +188,16 @@ impl Member {
         }
     }
 
-    /// It is in no group any more, or yet.
-    fn forget(&mut self, load: &Load) {
+    /// Resets the member to the state before it joined.
+    fn reset(&mut self, load: &Load) {
         if self.epoch > 0 {
             add(&load.0.joined, 1, 0);
         }
         self.epoch = 0;
-        self.own(BTreeMap::new(), load);
+        self.set_assignment(BTreeMap::new(), load);
     }
 
-    fn own(&mut self, owned: BTreeMap<Uuid, Vec<i32>>, load: &Load) {
+    fn set_assignment(&mut self, owned: BTreeMap<Uuid, Vec<i32>>, load: &Load) {
         let count = |owned: &BTreeMap<Uuid, Vec<i32>>| owned.values().map(Vec::len).sum::<usize>();
         let (before, after) = (count(&self.owned), count(&owned));
         if self.is_counted {
@@ -204,8 +207,9 @@ impl Member {
         self.owned = owned;
     }
 
-    /// One heartbeat. Whether its answer has to be answered at once.
-    async fn beat(&mut self, load: &Load) -> anyhow::Result<bool> {
+    /// Sends one heartbeat. Returns `true` if the assignment has changed, which must be acknowledged
+    /// immediately.
+    async fn heartbeat(&mut self, load: &Load) -> anyhow::Result<bool> {
         let is_joining = self.epoch == 0;
         let owned = self.owned.iter().map(|(topic_id, partitions)| TopicPartitions {
             topic_id: *topic_id,
@@ -218,10 +222,10 @@ impl Member {
             rebalance_timeout_ms: if is_joining { 300_000 } else { -1 },
             subscribed_topic_names: is_joining.then(|| vec![self.topic.clone()]),
             topic_partitions: Some(owned.collect()),
-            ..Self::nothing_new()
+            ..Self::unchanged_request()
         };
         let started = Instant::now();
-        let response = self.ask(&request).await?;
+        let response = self.send(&request).await?;
         let micros = u64::try_from(started.elapsed().as_micros()).unwrap_or(u64::MAX);
         {
             let mut counts = load.0.counts.borrow_mut();
@@ -242,7 +246,7 @@ impl Member {
             assignment.topic_partitions.into_iter().map(|topic| (topic.topic_id, topic.partitions));
         let assigned: BTreeMap<Uuid, Vec<i32>> = assigned.collect();
         let has_changed = assigned != self.owned;
-        self.own(assigned, load);
+        self.set_assignment(assigned, load);
         Ok(has_changed)
     }
 
@@ -269,16 +273,16 @@ impl Member {
             topics: self.owned.iter().map(topic).collect(),
             ..Default::default()
         };
-        let response = self.ask(&request).await?;
+        let response = self.send(&request).await?;
         load.0.counts.borrow_mut().commits += 1;
         let codes = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
         match codes.into_iter().find(|&code| code != 0) {
             None => Ok(()),
-            Some(code) => bail!("error {code} of a commit"),
+            Some(code) => bail!("commit failed with error {code}"),
         }
     }
 
-    async fn ask<R: Request>(&self, request: &R) -> anyhow::Result<R::Response> {
+    async fn send<R: Request>(&self, request: &R) -> anyhow::Result<R::Response> {
         Ok(self.connection.send(request).await?)
     }
 }

@@ -1,4 +1,4 @@
-//! Somebody who produces and consumes a little, and measures how long that takes.
+//! A low-rate producer and consumer that measure produce and end-to-end latency.
 
 use std::sync::mpsc;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -9,7 +9,7 @@ use anyhow::anyhow;
 use hdrhistogram::Histogram;
 use ottla_client::{Acks, Client, Consumer, Producer, Record, StartOffset};
 
-/// The topic that it uses.
+/// The topic of the probe.
 pub const TOPIC: &str = "perf-groups-probe";
 /// Time between two records.
 const PERIOD: Duration = Duration::from_millis(5);
@@ -17,9 +17,9 @@ const PERIOD: Duration = Duration::from_millis(5);
 /// Latencies in microseconds.
 #[derive(Clone, Debug)]
 pub struct Latencies {
-    /// From the call until the broker acknowledged (acks=1).
+    /// Time from the send call to the acknowledgment (acks=1).
     pub produce: Histogram<u64>,
-    /// From the call until a consumer had the record.
+    /// Time from the send call until the consumer receives the record.
     pub end_to_end: Histogram<u64>,
 }
 
@@ -30,7 +30,7 @@ impl Default for Latencies {
     }
 }
 
-/// The thread of the probe. It ends with [`Probe::stop`], or when this is dropped.
+/// A handle to the probe's thread, which ends on [`Probe::stop`] or when the handle is dropped.
 pub struct Probe {
     latencies: Arc<Mutex<Latencies>>,
     stop: Option<tokio::sync::oneshot::Sender<()>>,
@@ -38,7 +38,7 @@ pub struct Probe {
 }
 
 impl Probe {
-    /// Starts it, and waits until it has sent its first record.
+    /// Starts the probe, and waits until it has sent its first record.
     pub fn start(bootstrap: &str) -> anyhow::Result<Self> {
         let latencies = Arc::new(Mutex::new(Latencies::default()));
         let (stop, stopped) = tokio::sync::oneshot::channel();
@@ -56,20 +56,20 @@ impl Probe {
         let probe = Self { latencies, stop: Some(stop), thread: Some(thread) };
         match is_ready.recv() {
             Ok(()) => Ok(probe),
-            // It ended before it began.
+            // The thread exited before its first record.
             Err(_) => Err(probe.stop().err().unwrap_or_else(|| anyhow!("the probe ended"))),
         }
     }
 
-    /// What was measured since the last call.
+    /// Returns the latencies measured since the last call.
     pub fn take(&self) -> Latencies {
         std::mem::take(&mut *self.latencies.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Ends it. Errors: it had failed.
+    /// Stops the probe. Errors: the probe has failed.
     pub fn stop(mut self) -> anyhow::Result<()> {
         if let Some(stop) = self.stop.take() {
-            // It may have ended by itself.
+            // The thread may already have exited.
             let _ = stop.send(());
         }
         match self.thread.take().map(JoinHandle::join) {
@@ -103,7 +103,7 @@ async fn measure(
             let stamp = sent.duration_since(started).as_nanos().to_string();
             producer.send(Record::new(TOPIC).value(stamp)).await?.await?;
             add(|latencies| &mut latencies.produce, sent.elapsed());
-            // Whoever waits for the first record may have gone.
+            // The receiver is dropped after the first record.
             let _ = ready.send(());
         }
     };
