@@ -198,10 +198,7 @@ fn canonical_name(name: &str, hosts: &str) -> Option<String> {
 
 /// Returns 64 random bits from the operating system, to seed one of the broker's generators.
 fn random_seed() -> anyhow::Result<u64> {
-    let mut bytes = [0; 8];
-    std::io::Read::read_exact(&mut std::fs::File::open("/dev/urandom")?, &mut bytes)
-        .context("no randomness")?;
-    Ok(u64::from_ne_bytes(bytes))
+    getrandom::u64().context("cannot get a random seed from the operating system")
 }
 
 /// Opens the listeners when the broker is ready, and stops everything when asked.

@@ -1,42 +1,22 @@
-//! Base64 (RFC 4648, with padding), for bytes in JSON that are not text.
+//! Standard base64 with padding (RFC 4648), for binary values in JSON and in command-line arguments.
 
-const ALPHABET: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+use base64::engine::{GeneralPurpose, GeneralPurposeConfig};
+use base64::{Engine, alphabet};
 
-/// The text of `bytes`.
+/// Like Java's decoder, this engine ignores the unused bits of the last symbol.
+const ENGINE: GeneralPurpose = GeneralPurpose::new(
+    &alphabet::STANDARD,
+    GeneralPurposeConfig::new().with_decode_allow_trailing_bits(true),
+);
+
+/// Encodes `bytes` as base64.
 pub fn encode(bytes: &[u8]) -> String {
-    let mut text = String::with_capacity(bytes.len().div_ceil(3) * 4);
-    for chunk in bytes.chunks(3) {
-        let word =
-            chunk.iter().fold(0u32, |word, &byte| (word << 8) | u32::from(byte)) << (8 * (3 - chunk.len()));
-        for i in 0..4 {
-            let six = (word >> (18 - 6 * i)) & 0x3f;
-            text.push(if i <= chunk.len() { char::from(ALPHABET[six as usize]) } else { '=' });
-        }
-    }
-    text
+    ENGINE.encode(bytes)
 }
 
-/// The bytes of `text`, or `None` if it is no base64.
+/// Decodes `text`, or returns `None` if it is not padded base64.
 pub fn decode(text: &str) -> Option<Vec<u8>> {
-    let (groups, rest) = text.as_bytes().as_chunks::<4>();
-    if !rest.is_empty() {
-        return None;
-    }
-    let mut bytes = Vec::with_capacity(groups.len() * 3);
-    for (index, group) in groups.iter().enumerate() {
-        let padding = group.iter().rev().take_while(|&&c| c == b'=').count();
-        if padding > 2 || (padding > 0 && index + 1 != groups.len()) {
-            return None;
-        }
-        let mut word = 0u32;
-        for &c in &group[..4 - padding] {
-            let six = ALPHABET.iter().position(|&known| known == c)?;
-            word = (word << 6) | u32::try_from(six).ok()?;
-        }
-        word <<= 6 * padding;
-        bytes.extend_from_slice(&word.to_be_bytes()[1..4 - padding]);
-    }
-    Some(bytes)
+    ENGINE.decode(text).ok()
 }
 
 #[cfg(test)]
@@ -44,7 +24,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_vectors_of_rfc_4648_hold() {
+    fn encoding_matches_rfc_4648_vectors() {
         let vectors = [
             ("", ""),
             ("f", "Zg=="),
@@ -61,9 +41,10 @@ mod tests {
     }
 
     #[test]
-    fn all_bytes_round_trip_and_other_text_is_refused() {
+    fn all_bytes_round_trip_and_invalid_text_is_rejected() {
         let bytes: Vec<u8> = (0..=255).collect();
         assert_eq!(decode(&encode(&bytes)), Some(bytes));
+        assert_eq!(decode("Zh==").as_deref(), Some(&b"f"[..]), "unused bits are ignored");
         for text in ["Zg=", "Z===", "Zg==Zg==", "Z!==", "Zg"] {
             assert_eq!(decode(text), None, "{text}");
         }

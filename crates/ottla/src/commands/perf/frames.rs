@@ -10,6 +10,7 @@ use ottla_protocol::frame::{begin_request, end_frame};
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
 use ottla_protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use ottla_protocol::random::Random;
 use ottla_protocol::record::{BatchBuilder, BatchOptions};
 use ottla_protocol::types::Uuid;
 use ottla_protocol::wire::Writer;
@@ -107,14 +108,11 @@ fn batch(count: u32, size: u32, compression: Compression) -> anyhow::Result<Vec<
     let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let timestamp = Timestamp(i64::try_from(now.as_millis()).unwrap_or(0));
     let mut builder = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
-    let mut random: u64 = 88_172_645_463_325_252;
+    let mut random = Random::new(0);
     let mut value = vec![0; usize::try_from(size)?];
     for _ in 0..count {
         for letter in &mut value {
-            random ^= random << 13;
-            random ^= random >> 7;
-            random ^= random << 17;
-            *letter = b'A' + (random % 26) as u8;
+            *letter = b'A' + random.below(26) as u8;
         }
         builder.append(timestamp, None, Some(&value), &[]).context("the batch is too large")?;
     }
