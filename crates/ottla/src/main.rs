@@ -2,8 +2,6 @@
 
 mod cli;
 mod commands;
-mod log_filter;
-mod serve;
 
 use std::process::ExitCode;
 
@@ -26,8 +24,8 @@ fn main() -> ExitCode {
 }
 
 fn serve(options: ServeOptions) -> anyhow::Result<()> {
-    log_filter::init();
-    serve::run(serve::Options {
+    ottla_server::log_filter::init();
+    ottla_server::run(ottla_server::Options {
         config: options.config,
         data_dir: options.data_dir,
         listen: options.listen,

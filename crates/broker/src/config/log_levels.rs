@@ -23,7 +23,7 @@ const LOGGERS: [(&str, &str); 11] = [
     ("ottla.broker.quorum_host", "ottla_broker::quorum_host"),
     ("ottla.broker.shard", "ottla_broker::shard"),
     ("ottla.client", "ottla_client"),
-    ("ottla.serve", "ottla::serve"),
+    ("ottla.serve", "ottla_server"),
     ("ottla.storage", "ottla_storage"),
 ];
 

@@ -22,7 +22,6 @@ use super::output::print_json;
 use crate::cli::{
     FormatOptions, InitialController, KeyValue, StorageArgs, StorageCommand, StorageInfoOptions,
 };
-use crate::serve;
 
 /// The release that determines the default feature levels of a new cluster.
 const RELEASE_DEFAULT: &str = "4.3";
@@ -54,7 +53,7 @@ fn format(options: FormatOptions) -> anyhow::Result<ExitCode> {
         joins_others: options.no_initial_controllers,
         controllers: options.initial_controllers,
     };
-    let config = resolve(serve::Options {
+    let config = resolve(ottla_server::Options {
         config: options.config,
         data_dir: options.data_dir,
         node_id: options.node_id,
@@ -139,8 +138,11 @@ fn own_endpoint(config: &BrokerConfig) -> anyhow::Result<VoterEndpoint> {
 }
 
 fn info(options: StorageInfoOptions) -> anyhow::Result<ExitCode> {
-    let config =
-        resolve(serve::Options { config: options.config, data_dir: options.data_dir, ..Default::default() })?;
+    let config = resolve(ottla_server::Options {
+        config: options.config,
+        data_dir: options.data_dir,
+        ..Default::default()
+    })?;
     let dirs = config.node.log_dirs.iter().chain([&config.node.metadata_log_dir]).map(PathBuf::from);
     let info = format::info(&PosixDisk, &dirs.collect::<Vec<_>>());
     if options.output.json {
@@ -163,7 +165,7 @@ fn info_json(info: &StorageInfo) -> serde_json::Value {
     json!({ "directories": info.directories, "metadata": metadata, "problems": info.problems })
 }
 
-fn resolve(options: serve::Options) -> anyhow::Result<BrokerConfig> {
+fn resolve(options: ottla_server::Options) -> anyhow::Result<BrokerConfig> {
     let config = Arc::new(options.into_config()?);
     Ok(BrokerConfig::resolve(&ConfigLayers::of_static(config))?)
 }

@@ -25,7 +25,7 @@ const SENDFILE_BYTES_MAX: u64 = 1 << 20;
 
 /// The unsent responses of a connection, and the position up to which they have been written.
 #[derive(Default)]
-pub(super) struct Output {
+pub(crate) struct Output {
     pub sink: ResponseSink,
     /// Total number of bytes sent on the connection.
     pub total_sent: u64,

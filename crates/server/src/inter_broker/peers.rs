@@ -31,7 +31,7 @@ use ottla_protocol::time::Monotonic;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, Sleep, sleep_until};
 
-use super::peer_transport::configure_keepalive;
+use super::transport::configure_keepalive;
 
 /// Maximum number of unsent requests per channel.
 const QUEUE_MAX: usize = 1024;
@@ -52,18 +52,18 @@ const IDLE_MAX: Duration = Duration::from_secs(240);
 
 /// The callback for responses, called once for every accepted request. It may call [`Peers::send`], and is
 /// never called from within that method.
-pub(super) type ResponseHandler = Rc<dyn Fn(PeerResponse)>;
+pub(crate) type ResponseHandler = Rc<dyn Fn(PeerResponse)>;
 
 /// Configuration of the connections to other nodes.
 #[derive(Clone, Debug)]
-pub(super) struct PeerOptions {
+pub(crate) struct PeerOptions {
     client_id: String,
     config: InterNodeConfig,
     resolver: Resolver,
 }
 
 impl PeerOptions {
-    pub(super) fn new(config: &BrokerConfig) -> Self {
+    pub(crate) fn new(config: &BrokerConfig) -> Self {
         let client_id = format!("ottla-{}", config.node.id);
         Self { client_id, config: config.inter_node, resolver: Resolver::default() }
     }
@@ -85,7 +85,7 @@ impl PeerOptions {
 }
 
 /// The connections of one thread of the broker. Dropping it closes them.
-pub(super) struct Peers {
+pub(crate) struct Peers {
     options: PeerOptions,
     on_response: ResponseHandler,
     queues: BTreeMap<(PeerChannel, PeerAddress), Rc<Queue>>,
@@ -93,7 +93,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
-    pub(super) fn new(options: PeerOptions, on_response: ResponseHandler) -> Self {
+    pub(crate) fn new(options: PeerOptions, on_response: ResponseHandler) -> Self {
         Self { options, on_response, queues: BTreeMap::new(), tasks: JoinSet::new() }
     }
 
@@ -101,7 +101,7 @@ impl Peers {
     /// tasks.
     ///
     /// Errors: the queue is full. The error is the response to the request.
-    pub(super) fn send(&mut self, request: PeerRequest) -> Result<(), PeerResponse> {
+    pub(crate) fn send(&mut self, request: PeerRequest) -> Result<(), PeerResponse> {
         let queue = self.queues.entry((request.channel, request.to.clone())).or_insert_with(|| {
             let channel = Channel::new(&request, self.options.clone(), Rc::clone(&self.on_response));
             let queue = Rc::clone(&channel.queue);

@@ -7,7 +7,7 @@ const SHARD_BYTES_MAX: usize = 8 << 20;
 const BROKER_BYTES_MAX: usize = 24 << 20;
 
 /// The pooled buffers of one shard. Each buffer is initialized over its whole length.
-pub(super) struct BufferPool {
+pub(crate) struct BufferPool {
     bytes_max: usize,
     free: RefCell<FreeList>,
 }
@@ -21,14 +21,14 @@ struct FreeList {
 impl BufferPool {
     /// Creates the pool of one of `shard_count` shards. All shards get the same limit, because connections
     /// are spread evenly.
-    pub(super) fn new(shard_count: u16) -> Self {
+    pub(crate) fn new(shard_count: u16) -> Self {
         let bytes_max = (BROKER_BYTES_MAX / usize::from(shard_count.max(1))).min(SHARD_BYTES_MAX);
         Self { bytes_max, free: RefCell::default() }
     }
 
     /// Returns a buffer of at least `size` bytes. A pooled buffer is reused only if it is less than four
     /// times as large.
-    pub(super) fn acquire(&self, size: usize) -> Vec<u8> {
+    pub(crate) fn acquire(&self, size: usize) -> Vec<u8> {
         let mut free = self.free.borrow_mut();
         let fitting = free.buffers.iter().rposition(|buffer| (size..size * 4).contains(&buffer.len()));
         match fitting {
@@ -42,7 +42,7 @@ impl BufferPool {
     }
 
     /// Returns a buffer to the pool, or drops it if the pool is full.
-    pub(super) fn release(&self, buffer: Vec<u8>) {
+    pub(crate) fn release(&self, buffer: Vec<u8>) {
         let mut free = self.free.borrow_mut();
         if !buffer.is_empty() && free.bytes + buffer.len() <= self.bytes_max {
             free.bytes += buffer.len();

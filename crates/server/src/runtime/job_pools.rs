@@ -26,7 +26,7 @@ const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 type Work = Box<dyn FnOnce() + Send>;
 
 /// All pools of the broker.
-pub(super) struct JobPools {
+pub(crate) struct JobPools {
     /// In the order of `log.dirs`.
     dirs: Vec<DirPools>,
     metadata: Arc<Pool>,
@@ -43,7 +43,7 @@ struct DirPools {
 
 /// Ages of the oldest running jobs, in calls of [`JobPools::tick`]. Jobs of unbounded duration are excluded.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct JobAges {
+pub(crate) struct JobAges {
     /// Indexed by position in `log.dirs`.
     pub log_dirs: Vec<u64>,
     pub metadata: u64,
@@ -51,7 +51,7 @@ pub(super) struct JobAges {
 
 impl JobPools {
     /// Creates the pools, without threads. Errors: a path cannot be made absolute.
-    pub(super) fn new(log_dirs: &[String]) -> io::Result<Self> {
+    pub(crate) fn new(log_dirs: &[String]) -> io::Result<Self> {
         let mut dirs = Vec::<DirPools>::new();
         for path in log_dirs.iter().map(Path::new) {
             // A path that is listed twice has one index.
@@ -69,7 +69,7 @@ impl JobPools {
     }
 
     /// Returns the pool that serves `queue`.
-    pub(super) fn pool<'a>(&'a self, queue: JobQueue<'_>) -> &'a Arc<Pool> {
+    pub(crate) fn pool<'a>(&'a self, queue: JobQueue<'_>) -> &'a Arc<Pool> {
         let pool = match queue {
             JobQueue::Sync(path) => self.dir_of(path).map(|dir| &dir.sync),
             JobQueue::Read(path) => self.dir_of(path).map(|dir| &dir.read),
@@ -81,7 +81,7 @@ impl JobPools {
     }
 
     /// Ages all running jobs by one tick, and returns the ages of the oldest.
-    pub(super) fn tick(&self) -> JobAges {
+    pub(crate) fn tick(&self) -> JobAges {
         let log_dirs = self.dirs.iter().map(|dir| dir.sync.tick().max(dir.read.tick())).collect();
         JobAges { log_dirs, metadata: self.metadata.tick() }
     }
@@ -95,7 +95,7 @@ impl JobPools {
 }
 
 /// A FIFO queue with a bounded number of threads.
-pub(super) struct Pool {
+pub(crate) struct Pool {
     name: &'static str,
     threads_max: usize,
     state: Mutex<State>,
@@ -119,7 +119,7 @@ impl Pool {
     }
 
     /// Queues work. Panics if the pool has no thread and the system cannot start one.
-    pub(super) fn run(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
+    pub(crate) fn run(self: &Arc<Self>, work: impl FnOnce() + Send + 'static) {
         let mut state = self.lock();
         state.queue.push_back(Box::new(work));
         if state.queue.len() > state.idle && state.threads < self.threads_max {

@@ -39,7 +39,7 @@ pub fn init() {
 }
 
 /// Replaces the filter. Does nothing if `directives` is invalid or [`init`] has not been called.
-pub fn set(directives: &str) {
+pub(crate) fn set(directives: &str) {
     if let (Some(reload), Ok(filter)) = (RELOAD.get(), EnvFilter::try_new(directives)) {
         reload(filter);
     }
@@ -47,6 +47,6 @@ pub fn set(directives: &str) {
 
 /// Returns `OTTLA_LOG` in upper case. It is the name of the root log level if the filter consists of a single
 /// level.
-pub fn level_at_start() -> Option<String> {
+pub(crate) fn level_at_start() -> Option<String> {
     std::env::var(VARIABLE).ok().map(|level| level.trim().to_uppercase())
 }

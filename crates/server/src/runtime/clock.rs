@@ -6,28 +6,28 @@ use ottla_protocol::time::{Monotonic, Now, Timestamp};
 
 /// The wall clock and the monotonic clock. All copies share the origin of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Clock {
+pub(crate) struct Clock {
     start: Instant,
 }
 
 impl Clock {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         Self { start: Instant::now() }
     }
 
-    pub(super) fn now(self) -> Now {
+    pub(crate) fn now(self) -> Now {
         let wall = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
         Now { wall: Timestamp(i64::try_from(wall).unwrap_or(i64::MAX)), mono: self.monotonic() }
     }
 
     /// Reads only the monotonic clock, at half the cost of [`Self::now`].
-    pub(super) fn monotonic(self) -> Monotonic {
+    pub(crate) fn monotonic(self) -> Monotonic {
         Monotonic(u64::try_from(self.start.elapsed().as_nanos()).unwrap_or(u64::MAX))
     }
 
     /// Converts a deadline to an `Instant` for the runtime's timers. The result is at most one day in the
     /// future.
-    pub(super) fn instant(self, deadline: Monotonic) -> Instant {
+    pub(crate) fn instant(self, deadline: Monotonic) -> Instant {
         let day = Duration::from_secs(86_400);
         let latest = Instant::now() + day;
         self.start.checked_add(Duration::from_nanos(deadline.0)).map_or(latest, |at| at.min(latest))

@@ -15,22 +15,22 @@ use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 
 /// Interval between two calls of [`Watchdog::check`].
-pub(super) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
+pub(crate) const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 /// Lower bound of the timeout, in checks. A shard reports progress only once a second.
 const TIMEOUT_MIN: u64 = 6;
 
 /// Number of checks since a shard's thread last ran its event loop.
 #[derive(Clone, Default)]
-pub(super) struct Progress(Arc<AtomicU64>);
+pub(crate) struct Progress(Arc<AtomicU64>);
 
 impl Progress {
-    pub(super) fn report(&self) {
+    pub(crate) fn report(&self) {
         self.0.store(0, Ordering::Relaxed);
     }
 }
 
 /// The stall detector of one node.
-pub(super) struct Watchdog {
+pub(crate) struct Watchdog {
     pools: Arc<JobPools>,
     /// The stall timeout, in checks.
     timeout: u64,
@@ -43,7 +43,7 @@ pub(super) struct Watchdog {
 impl Watchdog {
     /// Creates a watchdog. Its timeout is half of `log.dir.failure.timeout.ms`, so that leaderships have
     /// moved within that time.
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &BrokerConfig,
         pools: Arc<JobPools>,
         to_node: std::sync::mpsc::Sender<NodeInput>,
@@ -54,7 +54,7 @@ impl Watchdog {
     }
 
     /// Adds a shard, which must report its progress every second.
-    pub(super) fn watch(&mut self, shard: mpsc::UnboundedSender<ShardMessage>) -> Progress {
+    pub(crate) fn watch(&mut self, shard: mpsc::UnboundedSender<ShardMessage>) -> Progress {
         let progress = Progress::default();
         self.shards.push((shard, progress.clone()));
         progress
@@ -62,7 +62,7 @@ impl Watchdog {
 
     /// Reports stalls and recoveries. Returns `true` if a job has hung for twice the timeout, so that a
     /// shutdown should no longer wait for it.
-    pub(super) fn check(&mut self) -> bool {
+    pub(crate) fn check(&mut self) -> bool {
         let ages = self.pools.tick();
         self.stalled_dirs.resize(ages.log_dirs.len(), false);
         for (log_dir, age) in ages.log_dirs.iter().enumerate() {

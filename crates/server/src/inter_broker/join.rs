@@ -30,7 +30,8 @@ use ottla_storage::io::Disk;
 use ottla_storage::layout::{BOOTSTRAP_CHECKPOINT, CLUSTER_METADATA_DIR, META_PROPERTIES};
 use tokio::time::{Instant, sleep};
 
-use super::random_seed;
+use crate::network::endpoints::host_name;
+use crate::seed::random_seed;
 use responder::{JoinIdentity, Responder};
 use seeds::{Decision, Prober, RunningCluster, SeedState};
 
@@ -44,23 +45,23 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(200);
 const TARGET_VOTER_COUNT: usize = 3;
 
 /// The node that is started with `--join`.
-pub(super) struct LocalNode<'a> {
+pub(crate) struct LocalNode<'a> {
     /// `node.id`, if the command line sets it.
-    pub(super) node_id: Option<BrokerId>,
+    pub(crate) node_id: Option<BrokerId>,
     /// The bound sockets of the client listeners.
-    pub(super) sockets: Vec<&'a TcpListener>,
+    pub(crate) sockets: Vec<&'a TcpListener>,
     /// The client listeners, as they are advertised.
-    pub(super) listeners: Vec<Listener>,
+    pub(crate) listeners: Vec<Listener>,
     /// The controller listeners, as they are advertised.
-    pub(super) controller_listeners: &'a [Listener],
-    pub(super) disk: &'a Arc<dyn Disk>,
+    pub(crate) controller_listeners: &'a [Listener],
+    pub(crate) disk: &'a Arc<dyn Disk>,
 }
 
 /// Completes the configuration of a node that belongs to the cluster at `seeds`.
 ///
 /// A new node waits for that cluster and formats its directories. If the node forms the cluster itself,
 /// `Node::boot` formats them later.
-pub(super) fn join(
+pub(crate) fn join(
     seeds: &[Address],
     config: &mut StaticConfig,
     local: &LocalNode<'_>,
@@ -370,7 +371,7 @@ fn has_metadata(metadata_log_dir: &Path) -> bool {
 fn check_reachable(local: &LocalNode<'_>, running: &RunningCluster) -> anyhow::Result<()> {
     let own = local.listeners.iter().chain(local.controller_listeners);
     let controller_host = &running.active_controller.host;
-    match find_unreachable_host(own.map(|listener| &*listener.host), controller_host, &super::host_name()) {
+    match find_unreachable_host(own.map(|listener| &*listener.host), controller_host, &host_name()) {
         Some(host) => bail!(
             "the cluster's nodes are on other machines ({controller_host}), and cannot reach this one as {host}: use --listen HOST:PORT"
         ),

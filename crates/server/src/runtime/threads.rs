@@ -18,18 +18,19 @@ use ottla_storage::io::Disk;
 use rustix::process::{Resource, getrlimit};
 use tokio::sync::mpsc;
 
-use super::admission::Admission;
-use super::budget::MemoryBudget;
-use super::buffers::BufferPool;
 use super::clock::Clock;
-use super::connection::Limits;
-use super::descriptors::Descriptors;
 use super::job_pools::JobPools;
 use super::node_thread::{self, NodeEvent};
-use super::peer::PeerOptions;
-use super::random_seed;
 use super::shard_thread::{self, ShardMessage};
 use super::watchdog::Watchdog;
+use crate::inter_broker::peers::PeerOptions;
+use crate::network::acceptor::ShardSender;
+use crate::network::admission::Admission;
+use crate::network::buffer_pool::BufferPool;
+use crate::network::connection::Limits;
+use crate::network::descriptor_pool::DescriptorPool;
+use crate::network::memory_budget::MemoryBudget;
+use crate::seed::random_seed;
 
 /// Maximum number of in-flight requests per connection.
 const REQUESTS_IN_FLIGHT: usize = 256;
@@ -41,11 +42,11 @@ const SHARDS_MAX: u16 = 8;
 const RESPONSE_BYTES: u64 = 64 << 20;
 
 /// The broker's threads, and the supervisor's channels to them.
-pub(super) struct Threads {
-    pub(super) to_node: std::sync::mpsc::Sender<NodeInput>,
-    pub(super) admission: Arc<Admission>,
-    pub(super) peers: PeerOptions,
-    pub(super) watchdog: Watchdog,
+pub(crate) struct Threads {
+    pub(crate) to_node: std::sync::mpsc::Sender<NodeInput>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) peers: PeerOptions,
+    pub(crate) watchdog: Watchdog,
     pools: Arc<JobPools>,
     to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
     to_supervisor: mpsc::UnboundedSender<NodeEvent>,
@@ -57,7 +58,7 @@ pub(super) struct Threads {
     disk: Arc<dyn Disk>,
     static_config: Arc<StaticConfig>,
     /// The static configuration, resolved.
-    pub(super) config: BrokerConfig,
+    pub(crate) config: BrokerConfig,
     log_levels: Arc<LogLevels>,
     budgets: BrokerBudgets,
     /// The memory budget that the connections of all data shards share.
@@ -66,23 +67,23 @@ pub(super) struct Threads {
 }
 
 /// The supervisor's receivers for messages from the other threads.
-pub(super) struct Inboxes {
-    pub(super) events: mpsc::UnboundedReceiver<NodeEvent>,
+pub(crate) struct Inboxes {
+    pub(crate) events: mpsc::UnboundedReceiver<NodeEvent>,
     /// Requests of the control plane to other nodes.
-    pub(super) to_peers: mpsc::UnboundedReceiver<PeerRequest>,
+    pub(crate) to_peers: mpsc::UnboundedReceiver<PeerRequest>,
 }
 
 impl Threads {
     /// Starts the control plane and the shards. In cluster mode only the controller shard starts now, and the
     /// data shards start in [`Self::start_shards`].
-    pub(super) fn start(
+    pub(crate) fn start(
         booted: Booted,
         disk: Arc<dyn Disk>,
         static_config: Arc<StaticConfig>,
         config: BrokerConfig,
         clock: Clock,
         shard_count: u16,
-        descriptors: Descriptors,
+        descriptors: DescriptorPool,
     ) -> anyhow::Result<(Self, Inboxes)> {
         let (to_node, node_inbox) = std::sync::mpsc::channel();
         let (to_supervisor, events) = mpsc::unbounded_channel();
@@ -148,7 +149,7 @@ impl Threads {
     }
 
     /// Starts the data shards.
-    pub(super) fn start_shards(&mut self, mut start: BrokerStart) -> anyhow::Result<()> {
+    pub(crate) fn start_shards(&mut self, mut start: BrokerStart) -> anyhow::Result<()> {
         for dir in &mut start.log_dirs {
             // Log directories appear as absolute paths in responses and in client requests.
             dir.path = std::path::absolute(&dir.path)?;
@@ -206,26 +207,23 @@ impl Threads {
     }
 
     /// Returns `true` if a dedicated shard serves the controller listeners.
-    pub(super) fn has_controller_shard(&self) -> bool {
+    pub(crate) fn has_controller_shard(&self) -> bool {
         self.to_shards.len() > usize::from(self.shard_count)
     }
 
     /// Returns the shards that serve clients.
-    pub(super) fn client_shards(&self) -> &[mpsc::UnboundedSender<ShardMessage>] {
-        &self.to_shards[..usize::from(self.shard_count)]
+    pub(crate) fn client_shards(&self) -> Vec<ShardSender> {
+        listener_senders(&self.to_shards[..usize::from(self.shard_count)])
     }
 
     /// Returns the shards that serve the controller listeners.
-    pub(super) fn controller_shards(&self) -> &[mpsc::UnboundedSender<ShardMessage>] {
-        if self.has_controller_shard() {
-            &self.to_shards[usize::from(self.shard_count)..]
-        } else {
-            &self.to_shards
-        }
+    pub(crate) fn controller_shards(&self) -> Vec<ShardSender> {
+        let first = if self.has_controller_shard() { usize::from(self.shard_count) } else { 0 };
+        listener_senders(&self.to_shards[first..])
     }
 
     /// Waits for all threads to exit. Errors: a thread panicked.
-    pub(super) fn join(self) -> anyhow::Result<()> {
+    pub(crate) fn join(self) -> anyhow::Result<()> {
         for thread in self.running {
             if thread.join().is_err() {
                 bail!("a broker thread panicked; the next start recovers the logs");
@@ -235,10 +233,18 @@ impl Threads {
     }
 }
 
+fn listener_senders(shards: &[mpsc::UnboundedSender<ShardMessage>]) -> Vec<ShardSender> {
+    let sender = |shard: mpsc::UnboundedSender<ShardMessage>| -> ShardSender {
+        // The send fails only if the shard has exited, which ends the whole broker.
+        Arc::new(move |event| drop(shard.send(ShardMessage::Listener(event))))
+    };
+    shards.iter().cloned().map(sender).collect()
+}
+
 /// Returns the number of data shards. The default is one less than the number of cores, because the control
 /// plane, the kernel's network stack and the disk threads need CPU time too. On two cores, a second shard
 /// raises the cost per request without raising throughput.
-pub(super) fn shard_count(config: &BrokerConfig) -> u16 {
+pub(crate) fn shard_count(config: &BrokerConfig) -> u16 {
     let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
     config.node.shard_count.unwrap_or(default_shard_count(cores))
 }
@@ -267,7 +273,7 @@ fn spawn(
 }
 
 /// Returns the minimum of the machine's memory, the container's limit and the resource limits of the process.
-pub(super) fn process_memory() -> ProcessMemory {
+pub(crate) fn process_memory() -> ProcessMemory {
     let info = rustix::system::sysinfo();
     let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
     let of_container = std::fs::read_to_string("/sys/fs/cgroup/memory.max");

@@ -21,14 +21,15 @@ use tokio::runtime::LocalOptions;
 use tokio::sync::{Notify, mpsc};
 use tokio::task::JoinSet;
 
-use super::admission::Admitted;
-use super::budget::{Allocation, MemoryBudget};
-use super::buffers::BufferPool;
 use super::clock::Clock;
-use super::connection::{self, Limits, Mailbox};
 use super::job_pools::JobPools;
-use super::peer::{PeerOptions, Peers, ResponseHandler};
 use super::watchdog::Progress;
+use crate::inter_broker::peers::{PeerOptions, Peers, ResponseHandler};
+use crate::network::acceptor::ListenerEvent;
+use crate::network::admission::Admitted;
+use crate::network::buffer_pool::BufferPool;
+use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
+use crate::network::memory_budget::{Allocation, MemoryBudget};
 
 /// Size in bytes of the shared buffer through which a shard reads small frames.
 const READ_BUFFER: usize = 256 * 1024;
@@ -49,13 +50,11 @@ const LOOKUP_THREADS: usize = 4;
 ///
 /// The channel is unbounded, but holds at most one message per in-flight request, running job and published
 /// image.
-pub(super) enum ShardMessage {
+pub(crate) enum ShardMessage {
     /// An input for the shard's state machine.
     Input(ShardInput),
-    /// A newly accepted connection.
-    Connection(std::net::TcpStream, Admitted),
-    /// The listener of this name was removed. Its connections close after their in-flight requests complete.
-    ListenerClosed(String),
+    /// A new connection, or the removal of a listener.
+    Listener(ListenerEvent),
 }
 
 /// Maximum number of messages that are handled before the effects are performed, so that they share a sync
@@ -63,13 +62,13 @@ pub(super) enum ShardMessage {
 const MESSAGE_BATCH_MAX: usize = 64;
 
 /// The arguments of a shard's thread.
-pub(super) struct ThreadSetup {
+pub(crate) struct ThreadSetup {
     pub shard: ShardSetup,
     pub host: HostSetup,
 }
 
 /// The resources and channels of a [`ShardHost`].
-pub(super) struct HostSetup {
+pub(crate) struct HostSetup {
     pub clock: Clock,
     pub peers: PeerOptions,
     pub limits: Limits,
@@ -93,7 +92,7 @@ pub(super) struct HostSetup {
 /// Opens a shard's logs, and runs it until it has stopped. Returns when its logs are closed.
 ///
 /// Errors: the configuration is inconsistent, or the runtime cannot be created.
-pub(super) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
+pub(crate) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .max_blocking_threads(LOOKUP_THREADS)
@@ -228,11 +227,11 @@ fn open(
 ) -> std::io::Result<()> {
     stream.set_nonblocking(true)?;
     stream.set_nodelay(true)?;
-    let peer = stream.peer_addr()?;
+    let remote_addr = stream.peer_addr()?;
     let stream = TcpStream::from_std(stream)?;
     let id = ConnectionId::new(host.id, connections.opened);
     connections.opened += 1;
-    let state = ConnectionState::new(id, peer, Arc::clone(&admitted.listener));
+    let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
     host.close_excess(&admitted);
     let mailbox = Rc::new(Mailbox::new(
         Arc::clone(&admitted.listener),
@@ -261,7 +260,7 @@ fn open(
 }
 
 /// The host of a [`Shard`]: owns the state machine and performs its effects.
-pub(super) struct ShardHost {
+struct ShardHost {
     id: ShardId,
     shard: RefCell<Shard>,
     pools: Arc<JobPools>,
@@ -289,20 +288,20 @@ pub(super) struct ShardHost {
     stopped: Cell<bool>,
 }
 
-impl ShardHost {
-    pub(super) fn monotonic(&self) -> Monotonic {
+impl ConnectionHost for ShardHost {
+    fn monotonic(&self) -> Monotonic {
         self.clock.monotonic()
     }
 
-    pub(super) fn limits(&self) -> Limits {
+    fn limits(&self) -> Limits {
         self.limits
     }
 
-    pub(super) fn budget(&self) -> &MemoryBudget {
+    fn budget(&self) -> &MemoryBudget {
         &self.budget
     }
 
-    pub(super) fn response_budget(&self) -> &ottla_broker::budget::Budget {
+    fn response_budget(&self) -> &ottla_broker::budget::Budget {
         &self.response_bytes
     }
 
@@ -311,7 +310,7 @@ impl ShardHost {
     ///
     /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound the
     /// responses. The `latest` connection is exempt, because its client has not had time to read yet.
-    pub(super) fn limit_unsent_responses(&self, latest: ConnectionId) {
+    fn limit_unsent_responses(&self, latest: ConnectionId) {
         let Some(mut excess) = self.response_bytes.used().checked_sub(self.response_bytes_max) else {
             return;
         };
@@ -330,17 +329,15 @@ impl ShardHost {
         }
     }
 
-    pub(super) fn buffers(&self) -> &BufferPool {
+    fn buffers(&self) -> &BufferPool {
         &self.buffers
     }
 
-    pub(super) fn read_buffer(&self) -> &RefCell<Vec<u8>> {
+    fn read_buffer(&self) -> &RefCell<Vec<u8>> {
         &self.read_buffer
     }
 
-    /// Passes one request frame to the shard. The resulting effects are performed by
-    /// [`end_round`](Self::end_round).
-    pub(super) fn request(
+    fn request(
         &self,
         connection: &mut ConnectionState,
         request: RequestId,
@@ -351,9 +348,7 @@ impl ShardHost {
         self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
     }
 
-    /// Performs the effects of the requests since the last round. A connection calls this soon after it has
-    /// dispatched requests, once the other ready connections have run.
-    pub(super) fn end_round(&self) {
+    fn end_round(&self) {
         while let Ok(done) = self.synced.borrow_mut().try_recv() {
             self.is_round_open.set(true);
             self.shard.borrow_mut().handle(ShardInput::JobDone(done), self.clock.now());
@@ -363,11 +358,12 @@ impl ShardHost {
         }
     }
 
-    /// Notifies the shard that a client will send no more requests.
-    pub(super) fn half_closed(&self, connection: ConnectionId) {
+    fn half_closed(&self, connection: ConnectionId) {
         self.handle(ShardInput::ConnectionHalfClosed(connection));
     }
+}
 
+impl ShardHost {
     fn handle(&self, input: ShardInput) {
         self.shard.borrow_mut().handle(input, self.clock.now());
         self.run_effects();
@@ -378,14 +374,14 @@ impl ShardHost {
         for message in messages.drain(..) {
             match message {
                 ShardMessage::Input(input) => self.shard.borrow_mut().handle(input, self.clock.now()),
-                ShardMessage::ListenerClosed(name) => {
+                ShardMessage::Listener(ListenerEvent::Closed(name)) => {
                     let mailboxes = self.mailboxes.borrow();
                     mailboxes
                         .values()
                         .filter(|it| it.listener() == name)
                         .for_each(|mailbox| mailbox.finish());
                 }
-                ShardMessage::Connection(stream, admitted) => {
+                ShardMessage::Listener(ListenerEvent::Accepted(stream, admitted)) => {
                     if let Err(error) = open(self, connections, stream, admitted) {
                         tracing::debug!(%error, "failed to set up a connection");
                     }

@@ -9,13 +9,13 @@ use ottla_broker::config::{BrokerConfig, ConfigLayers};
 use ottla_broker::quota::connection::{ConnectionLimits, ConnectionQuota, ConnectionRefusal};
 use tokio::sync::Notify;
 
-use super::descriptors::{Descriptor, Descriptors};
+use super::descriptor_pool::{Descriptor, DescriptorPool};
 
 /// The broker-wide connection quota, shared by the listeners, the shards and the control plane.
-pub(super) struct Admission {
+pub(crate) struct Admission {
     quota: Mutex<ConnectionQuota>,
     slot_is_free: Notify,
-    descriptors: Descriptors,
+    descriptors: DescriptorPool,
     names: Mutex<HostNames>,
     lookup: Box<Lookup>,
 }
@@ -33,7 +33,7 @@ struct HostNames {
 }
 
 /// An admitted connection's slot in the quota. Dropping it releases the slot.
-pub(super) struct Admitted {
+pub(crate) struct Admitted {
     admission: Arc<Admission>,
     pub listener: Arc<str>,
     ip: IpAddr,
@@ -43,7 +43,11 @@ pub(super) struct Admitted {
 impl Admission {
     /// Creates the quota. Blocks while host names are resolved, so that the limits apply from the first
     /// connection on.
-    pub(super) fn new(config: &BrokerConfig, layers: &ConfigLayers, descriptors: Descriptors) -> Arc<Self> {
+    pub(crate) fn new(
+        config: &BrokerConfig,
+        layers: &ConfigLayers,
+        descriptors: DescriptorPool,
+    ) -> Arc<Self> {
         let lookup = |host: &str| Some((host, 0).to_socket_addrs().ok()?.next()?.ip());
         Self::with_lookup(config, layers, descriptors, Box::new(lookup))
     }
@@ -51,7 +55,7 @@ impl Admission {
     fn with_lookup(
         config: &BrokerConfig,
         layers: &ConfigLayers,
-        descriptors: Descriptors,
+        descriptors: DescriptorPool,
         lookup: Box<Lookup>,
     ) -> Arc<Self> {
         let (limits, resolved) = resolve_limits(config, layers, &lookup);
@@ -67,7 +71,7 @@ impl Admission {
 
     /// Applies a changed configuration without blocking: the caller is the control plane. Host names keep
     /// their previous addresses until another thread has resolved them.
-    pub(super) fn configure(self: &Arc<Self>, config: &BrokerConfig, layers: &ConfigLayers) {
+    pub(crate) fn configure(self: &Arc<Self>, config: &BrokerConfig, layers: &ConfigLayers) {
         let mut names = self.names();
         let has_names = Cell::new(false);
         self.set_limits(ConnectionLimits::new(config, layers, |host| {
@@ -114,7 +118,7 @@ impl Admission {
 
     /// Admits a connection. Waits while the broker or the listener is at its limit, and returns `None` if
     /// `ip` is at its limit.
-    pub(super) async fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Admitted> {
+    pub(crate) async fn admit(self: &Arc<Self>, listener: &Arc<str>, ip: IpAddr) -> Option<Admitted> {
         let descriptor = self.descriptors.acquire(listener).await;
         loop {
             let mut freed = std::pin::pin!(self.slot_is_free.notified());
@@ -143,13 +147,13 @@ impl Admission {
 
 impl Admitted {
     /// Returns `true` if the broker has more connections than `max.connections`.
-    pub(super) fn is_broker_over_limit(&self) -> bool {
+    pub(crate) fn is_broker_over_limit(&self) -> bool {
         self.admission.quota().is_exceeded("")
     }
 
     /// Returns `true` if inter-broker connections have taken slots of `listener`, so that one of its
     /// connections must be closed.
-    pub(super) fn is_listener_over_limit(&self, listener: &str) -> bool {
+    pub(crate) fn is_listener_over_limit(&self, listener: &str) -> bool {
         self.admission.quota().is_exceeded(listener)
     }
 }
@@ -190,7 +194,7 @@ mod tests {
 
     fn admission(extra: &[(&str, &str)]) -> Arc<Admission> {
         let (config, layers) = config(extra);
-        Admission::new(&config, &layers, Descriptors::divide(100, Default::default()))
+        Admission::new(&config, &layers, DescriptorPool::new(50, 6, Default::default()))
     }
 
     fn config(extra: &[(&str, &str)]) -> (BrokerConfig, ConfigLayers) {
@@ -233,7 +237,7 @@ mod tests {
         let admission = Admission::with_lookup(
             &initial,
             &layers,
-            Descriptors::divide(100, Default::default()),
+            DescriptorPool::new(50, 6, Default::default()),
             Box::new(lookup),
         );
         let (changed, layers) = config(&[("max.connections.per.ip.overrides", "client:0")]);

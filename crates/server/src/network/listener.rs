@@ -10,14 +10,14 @@ use ottla_broker::config::{Listener, NetworkConfig};
 use rustix::net::{AddressFamily, SocketFlags, SocketType, sockopt};
 
 /// A bound listener. `address` has the actual port, also if the configured port was 0.
-pub(super) struct BoundListener {
+pub(crate) struct BoundListener {
     pub name: Arc<str>,
     pub address: SocketAddr,
     pub sockets: Vec<TcpListener>,
 }
 
 /// Binds one listener and sets the socket options that its connections inherit.
-pub(super) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> anyhow::Result<BoundListener> {
+pub(crate) fn bind_configured(listener: &Listener, network: &NetworkConfig) -> anyhow::Result<BoundListener> {
     let bound = bind(listener, network.listen_backlog)?;
     let size = |bytes: Option<i32>| bytes.and_then(|bytes| usize::try_from(bytes).ok());
     for socket in &bound.sockets {

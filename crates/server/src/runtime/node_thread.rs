@@ -11,11 +11,11 @@ use ottla_broker::request::ShardId;
 use ottla_broker::shard::ShardInput;
 use tokio::sync::mpsc::UnboundedSender;
 
-use super::admission::Admission;
 use super::clock::Clock;
 use super::job_pools::JobPools;
 use super::shard_thread::ShardMessage;
 use crate::log_filter;
+use crate::network::admission::Admission;
 
 /// Maximum number of queued inputs that are handled before the effects are performed, so that they share a
 /// sync.
@@ -23,7 +23,7 @@ const INPUT_BATCH_MAX: usize = 256;
 
 /// A notification from the control plane to the supervisor.
 #[derive(Debug)]
-pub(super) enum NodeEvent {
+pub(crate) enum NodeEvent {
     /// The cluster metadata is known, so the shards can open their logs.
     StartShards(Box<BrokerStart>),
     /// The configuration including dynamic values. Sent at startup and after every change.
@@ -39,7 +39,7 @@ pub(super) enum NodeEvent {
 }
 
 /// The control plane and its channels to the other threads.
-pub(super) struct NodeSetup {
+pub(crate) struct NodeSetup {
     pub node: Node,
     pub clock: Clock,
     pub settings: SettingsSource,
@@ -59,7 +59,7 @@ pub(super) struct NodeSetup {
 }
 
 /// Runs the control plane until it has stopped or failed.
-pub(super) fn run(setup: NodeSetup) {
+pub(crate) fn run(setup: NodeSetup) {
     let mut host = NodeHost {
         node: setup.node,
         settings: setup.settings,

@@ -31,7 +31,7 @@ const STALL_TIMEOUT: Duration = Duration::from_secs(30);
 ///
 /// All shards share one budget, because one request per [`QueueKind`] may exceed it. The queues are locked
 /// only under pressure.
-pub(super) struct MemoryBudget {
+pub(crate) struct MemoryBudget {
     max: u64,
     held: AtomicU64,
     /// The part of `held` that was granted as shares. At most half of `max`, except for concurrent grants.
@@ -44,7 +44,7 @@ pub(super) struct MemoryBudget {
 /// The queue in which a request waits for memory. A Produce request keeps its permit until the followers have
 /// fetched its records, so their requests must not wait in the same queue.
 #[derive(Clone, Copy, Debug)]
-pub(super) enum QueueKind {
+pub(crate) enum QueueKind {
     Produce,
     Others,
 }
@@ -53,7 +53,7 @@ const QUEUE_KINDS: [QueueKind; 2] = [QueueKind::Produce, QueueKind::Others];
 
 /// The party that keeps a connection from releasing its memory.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum WaitingFor {
+pub(crate) enum WaitingFor {
     /// The client has to send the rest of a request, or read a response.
     Client,
     /// The broker has to grant memory, or complete a request.
@@ -80,19 +80,19 @@ struct Ticket {
 }
 
 impl MemoryBudget {
-    pub(super) fn new(max: u64) -> Arc<Self> {
+    pub(crate) fn new(max: u64) -> Arc<Self> {
         let [held, shared, connections] = Default::default();
         Arc::new(Self { max, held, shared, connections, queues: Default::default() })
     }
 
     /// Returns `true` if more than half of the budget is in use. Connections then need a share or a permit to
     /// read.
-    pub(super) fn is_under_pressure(&self) -> bool {
+    pub(crate) fn is_under_pressure(&self) -> bool {
         self.held.load(Relaxed) > self.max / 2
     }
 
     /// Wakes all queued connections to retry, because shares grow when other connections close.
-    pub(super) fn wake_all(&self) {
+    pub(crate) fn wake_all(&self) {
         for kind in QUEUE_KINDS {
             self.queue(kind).waiting.values().for_each(Waker::wake_by_ref);
         }
@@ -134,7 +134,7 @@ impl Queue {
 }
 
 /// The memory that one connection holds in the budget. Dropping it releases the memory and any permit.
-pub(super) struct Allocation {
+pub(crate) struct Allocation {
     budget: Arc<MemoryBudget>,
     held: u64,
     /// This connection's part of [`MemoryBudget::shared`].
@@ -153,7 +153,7 @@ struct Stall {
 }
 
 impl Allocation {
-    pub(super) fn new(budget: &Arc<MemoryBudget>) -> Self {
+    pub(crate) fn new(budget: &Arc<MemoryBudget>) -> Self {
         budget.connections.fetch_add(1, Relaxed);
         let budget = Arc::clone(budget);
         Self {
@@ -167,7 +167,7 @@ impl Allocation {
     }
 
     /// Sets the number of bytes that the connection holds, and the party that it is waiting for.
-    pub(super) fn set(&mut self, bytes: u64, waiting_for: WaitingFor) {
+    pub(crate) fn set(&mut self, bytes: u64, waiting_for: WaitingFor) {
         self.waiting_for = waiting_for;
         if bytes == self.held {
             return;
@@ -183,13 +183,13 @@ impl Allocation {
     }
 
     /// Records that `bytes` were received or sent.
-    pub(super) fn record_transfer(&mut self, bytes: u64) {
+    pub(crate) fn record_transfer(&mut self, bytes: u64) {
         self.stall.transferred += bytes;
     }
 
     /// Reserves `more` additional bytes from the connection's share. Returns `true` if they fit; the
     /// connection then leaves its queue.
-    pub(super) fn try_reserve_share(&mut self, more: u64) -> bool {
+    pub(crate) fn try_reserve_share(&mut self, more: u64) -> bool {
         let total = self.held + more;
         if total > SHARE_MIN {
             // Other connections may still hold the larger shares that were granted when there were fewer
@@ -207,13 +207,13 @@ impl Allocation {
 
     /// Returns `true` if the connection holds the permit of the queue. Otherwise its request of `size` bytes
     /// is queued, and `waker` is woken when it gets the permit.
-    pub(super) fn try_acquire_permit(&mut self, kind: QueueKind, size: u64, waker: &Waker) -> bool {
+    pub(crate) fn try_acquire_permit(&mut self, kind: QueueKind, size: u64, waker: &Waker) -> bool {
         self.queue_entry.get_or_insert_with(|| (kind, self.budget.queue(kind).enqueue(size, waker)));
         self.has_permit()
     }
 
     /// Leaves the queue, and passes the permit to the next request if this connection held it.
-    pub(super) fn dequeue(&mut self) {
+    pub(crate) fn dequeue(&mut self) {
         if let Some((kind, ticket)) = self.queue_entry.take() {
             self.budget.queue(kind).dequeue(ticket);
         }
@@ -221,7 +221,7 @@ impl Allocation {
 
     /// Accounts for `elapsed` more time under pressure. Returns `true` if the connection must be closed to
     /// free memory for other connections.
-    pub(super) fn is_stalled(&mut self, elapsed: Duration) -> bool {
+    pub(crate) fn is_stalled(&mut self, elapsed: Duration) -> bool {
         let blocks_others = self.held > self.budget.share() || self.has_permit();
         if !blocks_others || self.stall.transferred >= self.held / 2 {
             self.stall = Stall::default();

@@ -5,7 +5,7 @@ use std::path::PathBuf;
 use anyhow::{Context, bail};
 use ottla_broker::config::{StaticConfig, properties_text};
 
-use super::config_providers;
+use crate::config_providers;
 
 /// The startup options of a broker, which correspond to the flags of `ottla serve`.
 ///
@@ -80,7 +80,7 @@ impl Options {
     }
 
     /// Returns `true` if the options set the node id explicitly.
-    pub(super) fn is_node_id_set(&self) -> bool {
+    pub(crate) fn is_node_id_set(&self) -> bool {
         let mut keys = self.set.iter().filter_map(|item| item.split_once('='));
         self.node_id.is_some() || keys.any(|(key, _)| key.trim() == "node.id")
     }

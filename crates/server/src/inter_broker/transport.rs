@@ -19,7 +19,7 @@ const KEEPALIVE_IDLE: Duration = Duration::from_secs(2);
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Makes the kernel close a connection whose peer has stopped acknowledging packets.
-pub(super) fn configure_keepalive(stream: &TcpStream) -> io::Result<()> {
+pub(crate) fn configure_keepalive(stream: &TcpStream) -> io::Result<()> {
     sockopt::set_socket_keepalive(stream, true)?;
     sockopt::set_tcp_keepidle(stream, KEEPALIVE_IDLE)?;
     sockopt::set_tcp_keepintvl(stream, KEEPALIVE_INTERVAL)?;

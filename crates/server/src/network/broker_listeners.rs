@@ -10,19 +10,18 @@ use std::time::Duration;
 use ottla_broker::config::{BrokerConfig, Listener, NetworkConfig};
 use ottla_broker::image::SecurityProtocol;
 use tokio::net::TcpListener;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio::task::{AbortHandle, JoinSet};
 
-use super::Acceptor;
+use super::acceptor::{Acceptor, ListenerEvent, ShardSender};
 use super::admission::Admission;
 use super::listener::{self, BoundListener};
-use super::shard_thread::ShardMessage;
 
 /// Time between attempts to bind a listener that was added dynamically.
 const BIND_RETRY_BACKOFF: Duration = Duration::from_millis(500);
 
 /// One task for each broker listener, which binds it if necessary and accepts its connections.
-pub(super) struct BrokerListeners {
+pub(crate) struct BrokerListeners {
     running: Vec<(Listener, AbortHandle)>,
     /// The listeners that the broker registered with. Clients and other brokers depend on them.
     advertised: Vec<Listener>,
@@ -30,17 +29,17 @@ pub(super) struct BrokerListeners {
     is_ready: watch::Sender<bool>,
     is_stopped: bool,
     network: NetworkConfig,
-    to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    to_shards: Vec<ShardSender>,
     admission: Arc<Admission>,
 }
 
 impl BrokerListeners {
     /// Takes the sockets of `bound`, the listeners of the static configuration. No connection is accepted
     /// before [`start_accepting`](Self::start_accepting).
-    pub(super) fn new(
+    pub(crate) fn new(
         config: &BrokerConfig,
         bound: &mut [BoundListener],
-        to_shards: &[mpsc::UnboundedSender<ShardMessage>],
+        to_shards: &[ShardSender],
         admission: &Arc<Admission>,
     ) -> Self {
         let is_advertised = |name| config.node.advertised_listeners.iter().any(|it| it.name == name);
@@ -69,18 +68,18 @@ impl BrokerListeners {
     }
 
     /// Lets all listeners accept connections.
-    pub(super) fn start_accepting(&self) {
+    pub(crate) fn start_accepting(&self) {
         self.is_ready.send_replace(true);
     }
 
     /// Closes all listening sockets permanently. Established connections stay open.
-    pub(super) fn stop(&mut self) {
+    pub(crate) fn stop(&mut self) {
         self.is_stopped = true;
         self.tasks.abort_all();
     }
 
     /// Opens the listeners that `config` adds, and closes those that it removes, with their connections.
-    pub(super) fn configure(&mut self, config: &BrokerConfig) {
+    pub(crate) fn configure(&mut self, config: &BrokerConfig) {
         if self.is_stopped || !config.node.roles.broker {
             return;
         }
@@ -112,9 +111,8 @@ impl BrokerListeners {
         for (listener, task) in self.running.extract_if(.., |(listener, _)| !desired.contains(listener)) {
             tracing::info!(listener = listener.name, port = listener.port, "closing listener");
             task.abort();
-            for shard in &self.to_shards {
-                // A shard only ends when the broker does.
-                let _ = shard.send(ShardMessage::ListenerClosed(listener.name.clone()));
+            for send in &self.to_shards {
+                send(ListenerEvent::Closed(listener.name.clone()));
             }
         }
         desired.retain(|listener| self.running.iter().all(|(running, _)| running != listener));

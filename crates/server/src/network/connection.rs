@@ -18,11 +18,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll, Waker, ready};
 use std::time::Duration;
 
-use ottla_broker::budget::Reservation;
-use ottla_broker::request::RequestId;
+use ottla_broker::budget::{Budget, Reservation};
 use ottla_broker::request::connection::ConnectionState;
 use ottla_broker::request::ordering::RequestClass;
 use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId};
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame::FRAME_LENGTH_SIZE;
 use ottla_protocol::time::Monotonic;
@@ -30,13 +30,44 @@ use tokio::io::{AsyncRead, Interest, ReadBuf};
 use tokio::net::TcpStream;
 use tokio::net::tcp::ReadHalf;
 
-use super::budget::{Allocation, QueueKind, WaitingFor};
+use super::buffer_pool::BufferPool;
+use super::memory_budget::{Allocation, MemoryBudget, QueueKind, WaitingFor};
 use super::output::Output;
-use super::shard_thread::ShardHost;
+
+/// The interface between a connection and the thread of its shard.
+pub(crate) trait ConnectionHost {
+    /// Returns the current monotonic time.
+    fn monotonic(&self) -> Monotonic;
+    /// Returns the limits of each connection.
+    fn limits(&self) -> Limits;
+    /// Returns the memory budget of the connections.
+    fn budget(&self) -> &MemoryBudget;
+    /// Returns the broker-wide budget of unsent response bytes.
+    fn response_budget(&self) -> &Budget;
+    /// Closes slow readers other than `latest` while the response budget is exceeded.
+    fn limit_unsent_responses(&self, latest: ConnectionId);
+    /// Returns the shard's pool of per-connection read buffers.
+    fn buffers(&self) -> &BufferPool;
+    /// Returns the scratch buffer that all connections of the shard share.
+    fn read_buffer(&self) -> &RefCell<Vec<u8>>;
+    /// Passes one request frame to the shard. The resulting effects are performed by [`Self::end_round`].
+    fn request(
+        &self,
+        connection: &mut ConnectionState,
+        request: RequestId,
+        frame: &mut [u8],
+        sink: &mut ResponseSink,
+    ) -> Answer;
+    /// Performs the effects of the requests since the last round. A connection calls this soon after it has
+    /// dispatched requests, once the other ready connections have run.
+    fn end_round(&self);
+    /// Notifies the shard that a client will send no more requests.
+    fn half_closed(&self, connection: ConnectionId);
+}
 
 /// Limits of one connection.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Limits {
+pub(crate) struct Limits {
     /// Maximum size of a request frame in bytes, excluding its size field (`socket.request.max.bytes`).
     pub frame_bytes: usize,
     /// Maximum number of requests in flight.
@@ -59,7 +90,7 @@ const PARTIAL_MIN: usize = 4 * 1024;
 
 /// The connection state that the shard's host can access, to deliver deferred responses and to close the
 /// connection.
-pub(super) struct Mailbox {
+pub(crate) struct Mailbox {
     listener: Arc<str>,
     slots: RefCell<Slots>,
     waker: RefCell<Option<Waker>>,
@@ -113,7 +144,7 @@ impl Slots {
 }
 
 impl Mailbox {
-    pub(super) fn new(listener: Arc<str>, allocation: Allocation, now: Monotonic) -> Self {
+    pub(crate) fn new(listener: Arc<str>, allocation: Allocation, now: Monotonic) -> Self {
         Self {
             listener,
             slots: RefCell::default(),
@@ -128,12 +159,12 @@ impl Mailbox {
     }
 
     /// Returns the name of the listener that accepted the connection.
-    pub(super) fn listener(&self) -> &str {
+    pub(crate) fn listener(&self) -> &str {
         &self.listener
     }
 
     /// Stores the response to the deferred request with this sequence number.
-    pub(super) fn deliver(&self, sequence: u64, response: ResponseSink) {
+    pub(crate) fn deliver(&self, sequence: u64, response: ResponseSink) {
         let mut slots = self.slots.borrow_mut();
         let Some(index) = sequence.checked_sub(slots.first) else { return };
         let size = response.memory_size();
@@ -153,40 +184,40 @@ impl Mailbox {
     }
 
     /// Closes the connection the next time its task runs.
-    pub(super) fn close(&self) {
+    pub(crate) fn close(&self) {
         self.closed.set(true);
         self.wake();
     }
 
     /// Closes the connection after the responses to all started requests have been sent.
-    pub(super) fn finish(&self) {
+    pub(crate) fn finish(&self) {
         self.finishing.set(true);
         self.wake();
     }
 
     /// See [`Allocation::is_stalled`].
-    pub(super) fn is_stalled(&self, elapsed: Duration) -> bool {
+    pub(crate) fn is_stalled(&self, elapsed: Duration) -> bool {
         self.allocation.borrow_mut().is_stalled(elapsed)
     }
 
     /// Returns the time at which bytes were last received or sent.
-    pub(super) fn active_at(&self) -> Monotonic {
+    pub(crate) fn active_at(&self) -> Monotonic {
         self.active_at.get()
     }
 
     /// Returns `true` if the connection only remains open to complete the requests it has received.
-    pub(super) fn is_draining(&self) -> bool {
+    pub(crate) fn is_draining(&self) -> bool {
         self.finishing.get() || self.is_half_closed.get()
     }
 
     /// Returns the bytes of unsent responses, and whether the connection is already closing and about to
     /// release them.
-    pub(super) fn unsent(&self) -> (usize, bool) {
+    pub(crate) fn unsent(&self) -> (usize, bool) {
         (self.unsent_bytes.get(), self.closed.get())
     }
 
     /// Returns `true` if no request is in flight.
-    pub(super) fn is_idle(&self) -> bool {
+    pub(crate) fn is_idle(&self) -> bool {
         self.slots.borrow().queue.is_empty()
     }
 
@@ -198,9 +229,9 @@ impl Mailbox {
 }
 
 /// Serves one connection until either side closes it.
-pub(super) async fn serve(
+pub(crate) async fn serve<H: ConnectionHost>(
     mut stream: TcpStream,
-    host: Rc<ShardHost>,
+    host: Rc<H>,
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
 ) {
@@ -237,10 +268,10 @@ pub(super) async fn serve(
     }
 }
 
-struct Connection<'a> {
+struct Connection<'a, H> {
     stream: ReadHalf<'a>,
     limits: Limits,
-    host: Rc<ShardHost>,
+    host: Rc<H>,
     state: ConnectionState,
     mailbox: Rc<Mailbox>,
     partial: PartialFrame,
@@ -272,7 +303,7 @@ struct PartialFrame {
     last_large_size: usize,
 }
 
-impl Connection<'_> {
+impl<H: ConnectionHost> Connection<'_, H> {
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         self.slice_end = self.host.monotonic() + TIME_SLICE;
         loop {
@@ -469,7 +500,7 @@ impl Connection<'_> {
         }
         self.partial.filled -= consumed;
         self.partial.buffer = buffer;
-        self.partial.release_if_empty(&self.host);
+        self.partial.release_if_empty(self.host.buffers());
         consumed > 0
     }
 
@@ -484,13 +515,13 @@ impl Connection<'_> {
     }
 
     fn poll_fill_own(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
-        let unfilled = self.partial.reserve(&self.host);
+        let unfilled = self.partial.reserve(self.host.buffers());
         let size = unfilled.len().min(bytes_max);
         let mut into = ReadBuf::new(&mut unfilled[..size]);
         let read = match Pin::new(&mut self.stream).poll_read(cx, &mut into) {
             Poll::Ready(result) => result.map(|()| into.filled().len())?,
             Poll::Pending => {
-                self.partial.release_if_empty(&self.host);
+                self.partial.release_if_empty(self.host.buffers());
                 return Poll::Pending;
             }
         };
@@ -513,7 +544,7 @@ impl Connection<'_> {
         let consumed = self.dispatch_frames(&mut shared[..read]);
         let rest = &shared[consumed..read];
         if !rest.is_empty() {
-            self.partial.buffer = grow_buffer(rest, &host);
+            self.partial.buffer = grow_buffer(rest, host.buffers());
             self.partial.filled = rest.len();
         }
         Poll::Ready(Ok(read))
@@ -595,10 +626,10 @@ fn is_produce(request: &[u8]) -> bool {
 
 /// Copies the start of a frame into a larger buffer. The new size is twice the received bytes at most, so
 /// that a size field alone cannot reserve memory.
-fn grow_buffer(received: &[u8], host: &ShardHost) -> Vec<u8> {
+fn grow_buffer(received: &[u8], buffers: &BufferPool) -> Vec<u8> {
     let size =
         frame_end(received).unwrap_or(0).min(received.len() * 2).max(PARTIAL_MIN).max(received.len() + 1);
-    let mut buffer = host.buffers().acquire(size);
+    let mut buffer = buffers.acquire(size);
     buffer[..received.len()].copy_from_slice(received);
     buffer
 }
@@ -619,19 +650,19 @@ impl PartialFrame {
     }
 
     /// Returns the unfilled part of the buffer, which is grown if necessary to hold at least one more byte.
-    fn reserve(&mut self, host: &ShardHost) -> &mut [u8] {
+    fn reserve(&mut self, buffers: &BufferPool) -> &mut [u8] {
         if self.buffer.is_empty() {
-            self.buffer = host.buffers().acquire(self.last_large_size.max(PARTIAL_MIN));
+            self.buffer = buffers.acquire(self.last_large_size.max(PARTIAL_MIN));
         } else if self.is_full() {
-            let larger = grow_buffer(&self.buffer, host);
-            host.buffers().release(std::mem::replace(&mut self.buffer, larger));
+            let larger = grow_buffer(&self.buffer, buffers);
+            buffers.release(std::mem::replace(&mut self.buffer, larger));
         }
         &mut self.buffer[self.filled..]
     }
 
-    fn release_if_empty(&mut self, host: &ShardHost) {
+    fn release_if_empty(&mut self, buffers: &BufferPool) {
         if self.filled == 0 && !self.buffer.is_empty() {
-            host.buffers().release(std::mem::take(&mut self.buffer));
+            buffers.release(std::mem::take(&mut self.buffer));
         }
     }
 }
@@ -639,7 +670,6 @@ impl PartialFrame {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::serve::budget::MemoryBudget;
 
     fn response(size: usize) -> ResponseSink {
         ResponseSink { bytes: vec![0; size], ..ResponseSink::default() }

@@ -1,0 +1,5 @@
+//! Communication with other nodes: outbound connections, and cluster discovery for `--join`.
+
+pub(crate) mod join;
+pub(crate) mod peers;
+mod transport;

@@ -1,0 +1,31 @@
+//! The shell of an Ottla node: it runs the sans-IO core of `ottla-broker` on real threads, sockets and files.
+//!
+//! [`run`] is the entry point of `ottla serve`. [`EmbeddedBroker`] runs the same broker inside another
+//! program, such as a test.
+//!
+//! ```text
+//! supervisor      listeners, watchdog, the control plane's connections to other nodes
+//! node thread     control plane: metadata log, controller, metadata image
+//! shard threads   data plane: connections, partitions, coordinators
+//! job threads     syncs, cold reads, compaction; pools per log directory, shared by all other threads
+//! ```
+//!
+//! In cluster mode a node has an additional shard without partitions, the controller shard. It serves the
+//! controller listeners from the start, while the data shards wait for the cluster metadata and recover their
+//! logs.
+//!
+//! The modules depend on each other in one direction: `runtime` → `inter_broker` → `network`.
+
+mod config_providers;
+mod embedded;
+mod inter_broker;
+pub mod log_filter;
+mod network;
+mod options;
+mod process;
+mod runtime;
+mod seed;
+
+pub use embedded::EmbeddedBroker;
+pub use options::Options;
+pub use process::run;

@@ -1,0 +1,84 @@
+//! Accept loops, which admit new connections and distribute them over the shards.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::task::JoinSet;
+
+use super::admission::{Admission, Admitted};
+use super::listener::BoundListener;
+
+/// A notification from the listeners to a shard.
+pub(crate) enum ListenerEvent {
+    /// A newly accepted connection for the shard to serve.
+    Accepted(std::net::TcpStream, Admitted),
+    /// The listener of this name was removed. Its connections close after their in-flight requests complete.
+    Closed(String),
+}
+
+/// A function that sends a [`ListenerEvent`] to one shard without blocking.
+pub(crate) type ShardSender = Arc<dyn Fn(ListenerEvent) + Send + Sync>;
+
+/// The tasks that accept connections on the controller listeners.
+#[derive(Default)]
+pub(crate) struct Acceptors {
+    tasks: JoinSet<()>,
+}
+
+impl Acceptors {
+    /// Starts to accept the connections of `listener` for `shards`. Does nothing if it is already open.
+    pub(crate) fn open(
+        &mut self,
+        listener: &mut BoundListener,
+        shards: &[ShardSender],
+        admission: &Arc<Admission>,
+    ) -> anyhow::Result<()> {
+        for socket in std::mem::take(&mut listener.sockets) {
+            socket.set_nonblocking(true)?;
+            let socket = tokio::net::TcpListener::from_std(socket)?;
+            let acceptor = Acceptor {
+                listener: Arc::clone(&listener.name),
+                to_shards: shards.to_vec(),
+                admission: Arc::clone(admission),
+            };
+            self.tasks.spawn(acceptor.run(socket));
+        }
+        Ok(())
+    }
+
+    /// Closes all listening sockets. Established connections stay open.
+    pub(crate) fn stop(&mut self) {
+        self.tasks.abort_all();
+    }
+}
+
+/// The accept loop of one listening socket. It distributes connections over the shards round-robin.
+#[derive(Clone)]
+pub(super) struct Acceptor {
+    pub listener: Arc<str>,
+    pub to_shards: Vec<ShardSender>,
+    pub admission: Arc<Admission>,
+}
+
+impl Acceptor {
+    pub(super) async fn run(self, socket: tokio::net::TcpListener) {
+        let mut next = 0;
+        loop {
+            match socket.accept().await {
+                Ok((stream, remote_addr)) => {
+                    let Some(admitted) = self.admission.admit(&self.listener, remote_addr.ip()).await else {
+                        continue;
+                    };
+                    let Ok(stream) = stream.into_std() else { continue };
+                    next = (next + 1) % self.to_shards.len();
+                    self.to_shards[next](ListenerEvent::Accepted(stream, admitted));
+                }
+                Err(error) => {
+                    // The likely cause is that file descriptors ran out. Back off until some are released.
+                    tracing::warn!(%error, "failed to accept a connection");
+                    tokio::time::sleep(Duration::from_millis(100)).await;
+                }
+            }
+        }
+    }
+}

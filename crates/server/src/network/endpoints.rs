@@ -1,0 +1,91 @@
+//! The listeners of a node at startup, and the endpoints that it advertises for them.
+
+use ottla_broker::config::{BrokerConfig, Listener};
+
+use super::listener::{self, BoundListener};
+
+/// The bound listeners of a node.
+pub(crate) struct Listeners {
+    pub clients: Vec<BoundListener>,
+    pub controllers: Vec<BoundListener>,
+    /// The advertised endpoints of `controllers`.
+    pub advertised_controllers: Vec<Listener>,
+}
+
+impl Listeners {
+    /// Binds all listeners of the static configuration.
+    pub(crate) fn bind(config: &BrokerConfig) -> anyhow::Result<Self> {
+        let is_controller =
+            |listener: &&Listener| config.node.controller_listener_names.contains(&listener.name);
+        let (controller, clients): (Vec<_>, Vec<_>) = config.node.listeners.iter().partition(is_controller);
+        let clients = clients
+            .into_iter()
+            .map(|listener| listener::bind_configured(listener, &config.network))
+            .collect::<anyhow::Result<Vec<_>>>()?;
+        let mut controllers = Vec::new();
+        let mut advertised_controllers = Vec::new();
+        for listener in controller {
+            let bound = listener::bind_configured(listener, &config.network)?;
+            let configured =
+                config.node.advertised_controller_listeners.iter().find(|it| it.name == listener.name);
+            let configured = configured.unwrap_or(listener);
+            let port = if configured.port == 0 { bound.address.port() } else { configured.port };
+            advertised_controllers.push(advertised(configured, port));
+            controllers.push(bound);
+        }
+        Ok(Self { clients, controllers, advertised_controllers })
+    }
+
+    /// Returns the advertised client listeners, with port 0 replaced by the bound port and wildcard addresses
+    /// by the host name.
+    pub(crate) fn advertised(&self, config: &BrokerConfig) -> Vec<Listener> {
+        let listeners = config.node.advertised_listeners.iter().map(|listener| {
+            let bound = self.clients.iter().find(|bound| *bound.name == *listener.name);
+            let port = if listener.port == 0 {
+                bound.map_or(0, |bound| bound.address.port())
+            } else {
+                listener.port
+            };
+            advertised(listener, port)
+        });
+        listeners.collect()
+    }
+}
+
+fn advertised(listener: &Listener, port: u16) -> Listener {
+    let host = if listener.is_wildcard() { host_name() } else { listener.host.clone() };
+    Listener { host, port, ..listener.clone() }
+}
+
+/// Returns the host name that Kafka would advertise for a listener without a host: the canonical name if
+/// `/etc/hosts` has one.
+pub(crate) fn host_name() -> String {
+    let name = rustix::system::uname().nodename().to_string_lossy().into_owned();
+    let hosts = std::fs::read("/etc/hosts").unwrap_or_default();
+    match canonical_name(&name, &String::from_utf8_lossy(&hosts)) {
+        _ if name.is_empty() => "localhost".to_owned(),
+        Some(full) => full,
+        None => name,
+    }
+}
+
+/// Returns the canonical name of the host with the alias `name`. `hosts` is the text of `/etc/hosts`.
+fn canonical_name(name: &str, hosts: &str) -> Option<String> {
+    let lines = hosts.lines().map(|line| line.split('#').next().unwrap_or_default());
+    let mut names = lines.map(|line| line.split_whitespace().skip(1).collect::<Vec<_>>());
+    let names = names.find(|names| names.contains(&name) && names[0] != "localhost")?;
+    Some(names[0].to_owned())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn host_name_resolves_to_canonical_name_in_etc_hosts() {
+        let hosts = "127.0.0.1 localhost\n# 10.0.0.9 kafka-0\n10.0.0.5\tkafka-0.kafka.ns.svc.cluster.local kafka-0 # a pod\n";
+        assert_eq!(canonical_name("kafka-0", hosts).as_deref(), Some("kafka-0.kafka.ns.svc.cluster.local"));
+        assert_eq!(canonical_name("other", hosts), None);
+        assert_eq!(canonical_name("me", "127.0.0.1 localhost me"), None);
+    }
+}

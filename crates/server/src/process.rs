@@ -1,0 +1,38 @@
+//! A broker that owns its process: it handles signals and prints the `ready` line.
+
+use std::io::Write;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::options::Options;
+use crate::runtime::supervisor::{Ready, Supervisor};
+
+/// Runs a broker on the calling thread until SIGTERM or SIGINT has shut it down.
+///
+/// Prints `ready NAME://ADDRESS,.. after N ms` to standard output when the broker starts to accept clients.
+///
+/// Errors: the broker cannot start, or has failed. The caller should then exit the process, because some of
+/// the broker's threads may still be running.
+pub fn run(options: Options) -> anyhow::Result<()> {
+    let supervisor = Supervisor::start(options)?;
+    let (mut terminate, mut interrupt) = {
+        let _context = supervisor.enter_runtime();
+        (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?)
+    };
+    let stop_requested = async || {
+        tokio::select! {
+            _ = terminate.recv() => {}
+            _ = interrupt.recv() => {}
+        }
+    };
+    supervisor.run(stop_requested, |ready| print_ready_line(&ready))
+}
+
+/// Prints the `ready` line, which scripts wait for.
+fn print_ready_line(ready: &Ready) -> std::io::Result<()> {
+    let addresses: Vec<_> =
+        ready.listeners.iter().map(|(name, address)| format!("{name}://{address}")).collect();
+    let mut out = std::io::stdout().lock();
+    writeln!(out, "ready {} after {} ms", addresses.join(","), ready.elapsed.as_millis())?;
+    out.flush()
+}

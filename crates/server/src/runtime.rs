@@ -1,0 +1,10 @@
+//! The threads that host the sans-IO core, and the process resources that they use.
+
+mod clock;
+mod descriptors;
+mod job_pools;
+mod node_thread;
+mod shard_thread;
+pub(crate) mod supervisor;
+mod threads;
+mod watchdog;

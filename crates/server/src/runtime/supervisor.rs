@@ -1,0 +1,208 @@
+//! Startup and supervision of a node.
+//!
+//! The supervisor runs on the thread that started the node. It accepts connections, sends the control plane's
+//! requests to other nodes, runs the watchdog, and drives the shutdown.
+
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use ottla_broker::config::{BrokerConfig, ConfigLayers, StaticConfig, check_startup, support, validate};
+use ottla_broker::image::ConfigResourceType;
+use ottla_broker::node::{AutoFormat, Node, NodeInput, NodeSetup};
+use ottla_client::Address;
+use ottla_storage::io::Disk;
+use ottla_storage::io::posix::PosixDisk;
+use tokio::runtime::{EnterGuard, Runtime};
+
+use super::clock::Clock;
+use super::descriptors::Descriptors;
+use super::node_thread::NodeEvent;
+use super::threads::{self, Inboxes, Threads};
+use super::watchdog;
+use crate::inter_broker::join;
+use crate::inter_broker::peers::{Peers, ResponseHandler};
+use crate::log_filter;
+use crate::network::acceptor::Acceptors;
+use crate::network::broker_listeners::BrokerListeners;
+use crate::network::endpoints::Listeners;
+use crate::options::Options;
+use crate::seed::random_seed;
+
+/// The report that a node is ready to serve.
+pub(crate) struct Ready {
+    /// Name and bound address of each client listener, or of each controller listener if there is none.
+    pub listeners: Vec<(Arc<str>, SocketAddr)>,
+    /// Time since the start of the node.
+    pub elapsed: Duration,
+}
+
+/// A node whose threads are running, but which does not accept connections until [`Self::run`] is called.
+pub(crate) struct Supervisor {
+    runtime: Runtime,
+    threads: Threads,
+    inboxes: Inboxes,
+    listeners: Listeners,
+    clock: Clock,
+}
+
+impl Supervisor {
+    /// Validates the configuration, binds the listeners, joins the cluster if there are seeds, boots the node
+    /// and starts its threads.
+    pub(crate) fn start(options: Options) -> anyhow::Result<Self> {
+        let clock = Clock::start();
+        let is_auto = options.config.is_none();
+        let disk: Arc<dyn Disk> = Arc::new(PosixDisk);
+        let seeds = options.join.as_deref().map(Address::parse_list).transpose().context("invalid --join")?;
+        let is_node_id_set = options.is_node_id_set();
+        let mut static_config = options.into_config()?;
+        check_config(&static_config)?;
+        let mut config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+        let listeners = Listeners::bind(&config)?;
+        if let Some(seeds) = seeds {
+            let local = join::LocalNode {
+                node_id: is_node_id_set.then_some(config.node.id),
+                sockets: listeners.clients.iter().flat_map(|listener| &listener.sockets).collect(),
+                listeners: listeners.advertised(&config),
+                controller_listeners: &listeners.advertised_controllers,
+                disk: &disk,
+            };
+            join::join(&seeds, &mut static_config, &local)?;
+            config = BrokerConfig::resolve(&ConfigLayers::of_static(Arc::new(static_config.clone())))?;
+        }
+        let static_config = Arc::new(static_config);
+        let shard_count = if config.node.roles.broker { threads::shard_count(&config) } else { 0 };
+        let descriptors = Descriptors::of_process(&config, shard_count)?;
+        disk.files().set_limit(descriptors.log_files);
+        let setup = NodeSetup {
+            static_config: Arc::clone(&static_config),
+            advertised_listeners: listeners.advertised(&config),
+            controller_listeners: listeners.advertised_controllers.clone(),
+            shard_count,
+            process_memory: threads::process_memory(),
+            auto_format: if is_auto { AutoFormat::Always { cluster_id: None } } else { AutoFormat::Never },
+        };
+        let booted = Node::boot(Arc::clone(&disk), &setup, clock.now(), random_seed()?)?;
+        if let Some(level) = log_filter::level_at_start() {
+            booted.log_levels.start_with(&level);
+        }
+        let (threads, inboxes) =
+            Threads::start(booted, disk, static_config, config, clock, shard_count, descriptors.connections)?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        Ok(Self { runtime, threads, inboxes, listeners, clock })
+    }
+
+    /// Enters the context of the runtime on which [`Self::run`] will poll `stop_requested`.
+    pub(crate) fn enter_runtime(&self) -> EnterGuard<'_> {
+        self.runtime.enter()
+    }
+
+    /// Serves until the node has shut down or failed.
+    ///
+    /// A controlled shutdown begins when `stop_requested` completes; its future must be cancel-safe.
+    /// `on_ready` is called just before the first client is accepted.
+    pub(crate) fn run(
+        self,
+        stop_requested: impl AsyncFnMut(),
+        on_ready: impl FnMut(Ready) -> std::io::Result<()>,
+    ) -> anyhow::Result<()> {
+        let Self { runtime, threads, inboxes, listeners, clock } = self;
+        let supervision = supervise(threads, inboxes, listeners, clock, stop_requested, on_ready);
+        // After a failure the threads are not joined, because they may never exit. The next start recovers
+        // the logs.
+        let threads = tokio::task::LocalSet::new().block_on(&runtime, supervision)?;
+        threads.join()
+    }
+}
+
+/// Rejects configs that Ottla cannot honor before anything is created or bound, and warns about ignored ones.
+fn check_config(config: &StaticConfig) -> anyhow::Result<()> {
+    let layers = ConfigLayers::of_static(Arc::new(config.clone()));
+    check_startup(&layers)?;
+    // `Options::into_config` has already warned about unknown keys.
+    let unknown = config.check()?;
+    for (key, value) in config.iter().filter(|(key, _)| !unknown.contains(key)) {
+        if let Some(reason) = support::why_ignored(ConfigResourceType::Broker, key, value) {
+            tracing::warn!(key, reason, "configuration key has no effect");
+        }
+    }
+    for rule in validate::broker_warnings(&layers) {
+        tracing::warn!(rule, "Apache Kafka would reject this configuration");
+    }
+    Ok(())
+}
+
+/// The supervisor's event loop. Returns the threads to join after a clean shutdown.
+async fn supervise(
+    mut threads: Threads,
+    mut inboxes: Inboxes,
+    listeners: Listeners,
+    clock: Clock,
+    mut stop_requested: impl AsyncFnMut(),
+    mut on_ready: impl FnMut(Ready) -> std::io::Result<()>,
+) -> anyhow::Result<Threads> {
+    let mut acceptors = Acceptors::default();
+    let Listeners { mut clients, mut controllers, .. } = listeners;
+    let mut broker_listeners =
+        BrokerListeners::new(&threads.config, &mut clients, &threads.client_shards(), &threads.admission);
+    let mut clients = Some(clients);
+    let mut is_stopping = false;
+    let to_node = threads.to_node.clone();
+    // If the control plane has exited, it has sent an event that ends the loop.
+    let on_response: ResponseHandler =
+        Rc::new(move |response| drop(to_node.send(NodeInput::PeerResponse(response))));
+    let mut peers = Peers::new(threads.peers.clone(), Rc::clone(&on_response));
+    if threads.has_controller_shard() {
+        // The node needs the quorum's requests before it can learn the cluster metadata.
+        for listener in &mut controllers {
+            acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
+        }
+    }
+    let mut checks = tokio::time::interval(watchdog::CHECK_INTERVAL);
+    checks.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        tokio::select! {
+            // The watchdog starts when the broker is ready, because log recovery can take arbitrarily long.
+            _ = checks.tick(), if clients.is_none() => {
+                if threads.watchdog.check() && is_stopping {
+                    bail!("disk stalled during shutdown; exiting without closing the logs");
+                }
+            }
+            event = inboxes.events.recv() => match event {
+                Some(NodeEvent::StartShards(start)) => threads.start_shards(*start)?,
+                Some(NodeEvent::Ready) => {
+                    let clients = clients.take().unwrap_or_default();
+                    let bound = if clients.is_empty() { &controllers } else { &clients };
+                    on_ready(Ready {
+                        listeners: bound.iter().map(|it| (Arc::clone(&it.name), it.address)).collect(),
+                        elapsed: Duration::from_nanos(clock.monotonic().0),
+                    })?;
+                    broker_listeners.start_accepting();
+                    for listener in &mut controllers {
+                        acceptors.open(listener, &threads.controller_shards(), &threads.admission)?;
+                    }
+                }
+                Some(NodeEvent::Stopping) => is_stopping = true,
+                Some(NodeEvent::Configured(config)) => broker_listeners.configure(&config),
+                Some(NodeEvent::Stopped) => return Ok(threads),
+                Some(NodeEvent::Failed(reason)) => return Err(anyhow!(reason)),
+                None => bail!("the control plane exited unexpectedly"),
+            },
+            Some(request) = inboxes.to_peers.recv() => peers.send(request).unwrap_or_else(&*on_response),
+            () = stop_requested() => begin_shutdown(&threads, &mut acceptors, &mut broker_listeners),
+        }
+    }
+}
+
+fn begin_shutdown(threads: &Threads, acceptors: &mut Acceptors, broker_listeners: &mut BrokerListeners) {
+    tracing::info!("shutting down");
+    // In a cluster the listeners stay open until the end, because this node may be the quorum leader.
+    if !threads.has_controller_shard() {
+        acceptors.stop();
+        broker_listeners.stop();
+    }
+    // If the control plane has exited, it has already sent its final event.
+    let _ = threads.to_node.send(NodeInput::Stop);
+}
