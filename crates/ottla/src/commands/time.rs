@@ -18,7 +18,8 @@ const SYNTAX: &str = r"(?x-u)
 
 /// Formats a time in UTC, as in `2026-11-24T08:00:00.123Z`. Years after 9999 get more digits.
 pub fn format_rfc3339(millis: i64) -> String {
-    // A record can have any timestamp, but `jiff` ends at the year 9999, so whole cycles are added separately.
+    // A record can have any timestamp, but `jiff` ends at the year 9999, so whole cycles are added
+    // separately.
     let time = EPOCH.saturating_add(SignedDuration::from_millis(millis.rem_euclid(CALENDAR_CYCLE_MS)));
     let year = i64::from(time.year()) + 400 * millis.div_euclid(CALENDAR_CYCLE_MS);
     format!("{year:04}-{}Z", time.strftime("%m-%dT%H:%M:%S%.3f"))

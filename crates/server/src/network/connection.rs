@@ -624,8 +624,8 @@ fn is_produce(request: &[u8]) -> bool {
     request.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
 }
 
-/// Copies the start of a frame into a larger buffer. The new size is twice the received bytes at most, so
-/// that a size field alone cannot reserve memory.
+/// Copies the start of a frame into a larger buffer. The buffer grows with the bytes that have been received,
+/// so that a size field alone cannot reserve memory.
 fn grow_buffer(received: &[u8], buffers: &BufferPool) -> Vec<u8> {
     let size =
         frame_end(received).unwrap_or(0).min(received.len() * 2).max(PARTIAL_MIN).max(received.len() + 1);
