@@ -1,9 +1,7 @@
-//! The program: `ottla serve` and the commands.
+//! The `ottla` binary: the command line for running a broker, and for administering and using a cluster.
 
 mod cli;
 mod commands;
-mod log_filter;
-mod serve;
 
 use std::process::ExitCode;
 
@@ -26,8 +24,8 @@ fn main() -> ExitCode {
 }
 
 fn serve(options: ServeOptions) -> anyhow::Result<()> {
-    log_filter::init();
-    serve::run(serve::Options {
+    ottla_server::log_filter::init();
+    ottla_server::run(ottla_server::Options {
         config: options.config,
         data_dir: options.data_dir,
         listen: options.listen,

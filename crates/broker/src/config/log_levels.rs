@@ -23,7 +23,7 @@ const LOGGERS: [(&str, &str); 11] = [
     ("ottla.broker.shard.coordinator", "ottla_broker::shard::coordinator"),
     ("ottla.broker.shard.replica", "ottla_broker::shard::replica"),
     ("ottla.client", "ottla_client"),
-    ("ottla.serve", "ottla::serve"),
+    ("ottla.serve", "ottla_server"),
     ("ottla.storage", "ottla_storage"),
 ];
 

@@ -1,0 +1,696 @@
+//! One client connection: reads request frames, and writes the responses in request order.
+//!
+//! A request starts when its [`RequestClass`] allows it, which for most requests is after all earlier ones
+//! have completed. A connection keeps reading while requests may overlap, up to
+//! [`Limits::requests_in_flight`] requests and [`Limits::response_bytes`] of unsent responses. Beyond that it
+//! stops reading, and TCP flow control slows the client down.
+//!
+//! Small frames are read through a buffer that all connections of a shard share, so that an idle connection
+//! holds no buffer. An incomplete frame is kept in a per-connection buffer, which grows only as bytes arrive.
+
+use std::cell::{Cell, RefCell};
+use std::collections::VecDeque;
+use std::future::poll_fn;
+use std::io;
+use std::pin::{Pin, pin};
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
+
+use ottla_broker::budget::{Budget, Reservation};
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::ordering::RequestClass;
+use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId};
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::frame::FRAME_LENGTH_SIZE;
+use ottla_protocol::time::Monotonic;
+use tokio::io::{AsyncRead, Interest, ReadBuf};
+use tokio::net::TcpStream;
+use tokio::net::tcp::ReadHalf;
+
+use super::buffer_pool::BufferPool;
+use super::memory_budget::{Allocation, MemoryBudget, QueueKind, WaitingFor};
+use super::output::Output;
+
+/// The interface between a connection and the thread of its shard.
+pub(crate) trait ConnectionHost {
+    /// Returns the current monotonic time.
+    fn monotonic(&self) -> Monotonic;
+    /// Returns the limits of each connection.
+    fn limits(&self) -> Limits;
+    /// Returns the memory budget of the connections.
+    fn budget(&self) -> &MemoryBudget;
+    /// Returns the broker-wide budget of unsent response bytes.
+    fn response_budget(&self) -> &Budget;
+    /// Closes slow readers other than `latest` while the response budget is exceeded.
+    fn limit_unsent_responses(&self, latest: ConnectionId);
+    /// Returns the shard's pool of per-connection read buffers.
+    fn buffers(&self) -> &BufferPool;
+    /// Returns the scratch buffer that all connections of the shard share.
+    fn read_buffer(&self) -> &RefCell<Vec<u8>>;
+    /// Passes one request frame to the shard. The resulting effects are performed by [`Self::end_round`].
+    fn request(
+        &self,
+        connection: &mut ConnectionState,
+        request: RequestId,
+        frame: &mut [u8],
+        sink: &mut ResponseSink,
+    ) -> Answer;
+    /// Performs the effects of the requests since the last round. A connection calls this soon after it has
+    /// dispatched requests, once the other ready connections have run.
+    fn end_round(&self);
+    /// Notifies the shard that a client will send no more requests.
+    fn half_closed(&self, connection: ConnectionId);
+}
+
+/// Limits of one connection.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Limits {
+    /// Maximum size of a request frame in bytes, excluding its size field (`socket.request.max.bytes`).
+    pub frame_bytes: usize,
+    /// Maximum number of requests in flight.
+    pub requests_in_flight: usize,
+    /// Bytes of in-flight requests, and of responses queued after them, at which the connection stops
+    /// reading.
+    pub waiting_bytes: usize,
+    /// Bytes of unsent responses above which the connection stops reading.
+    pub response_bytes: u64,
+}
+
+/// Minimum size in bytes of a frame that is read directly into a per-connection buffer.
+const LARGE_FRAME: usize = 48 * 1024;
+/// Maximum number of bytes of consecutive large requests that are read before their responses are sent.
+const READ_BATCH_BYTES: usize = 256 * 1024;
+/// Time after which a connection with more requests yields to the other connections of its shard.
+const TIME_SLICE: Duration = Duration::from_millis(10);
+/// Initial size in bytes of the buffer for an incomplete frame.
+const PARTIAL_MIN: usize = 4 * 1024;
+
+/// The connection state that the shard's host can access, to deliver deferred responses and to close the
+/// connection.
+pub(crate) struct Mailbox {
+    listener: Arc<str>,
+    slots: RefCell<Slots>,
+    waker: RefCell<Option<Waker>>,
+    closed: Cell<bool>,
+    finishing: Cell<bool>,
+    /// Set when the client has shut down its sending side or closed the connection. TCP cannot distinguish
+    /// the two.
+    is_half_closed: Cell<bool>,
+    allocation: RefCell<Allocation>,
+    active_at: Cell<Monotonic>,
+    /// Bytes of in-memory responses that have not been written to the socket.
+    unsent_bytes: Cell<usize>,
+}
+
+#[derive(Default)]
+struct Slots {
+    /// Sequence number of the first slot.
+    first: u64,
+    queue: VecDeque<Slot>,
+    /// Sum of the `bytes` of all slots.
+    bytes: usize,
+}
+
+/// An in-flight request. The slot exists until its response moves to the output.
+struct Slot {
+    /// Size of the request in bytes, plus that of its response once there is one.
+    bytes: usize,
+    class: RequestClass,
+    response: Option<ResponseSink>,
+}
+
+impl Slots {
+    fn push(&mut self, class: RequestClass, bytes: usize, response: Option<ResponseSink>) {
+        self.bytes += bytes;
+        self.queue.push_back(Slot { bytes, class, response });
+    }
+
+    /// Returns `true` if a request of this class may start now.
+    fn admits(&self, class: RequestClass) -> bool {
+        self.queue.iter().all(|earlier| class.may_overlap(earlier.class))
+    }
+
+    /// Removes the first slot and returns its response, if that response is complete.
+    fn pop_completed(&mut self) -> Option<ResponseSink> {
+        let response = self.queue.front_mut()?.response.take()?;
+        let slot = self.queue.pop_front()?;
+        self.bytes -= slot.bytes;
+        self.first += 1;
+        Some(response)
+    }
+}
+
+impl Mailbox {
+    pub(crate) fn new(listener: Arc<str>, allocation: Allocation, now: Monotonic) -> Self {
+        Self {
+            listener,
+            slots: RefCell::default(),
+            waker: RefCell::default(),
+            closed: Cell::new(false),
+            finishing: Cell::new(false),
+            is_half_closed: Cell::new(false),
+            allocation: RefCell::new(allocation),
+            active_at: Cell::new(now),
+            unsent_bytes: Cell::new(0),
+        }
+    }
+
+    /// Returns the name of the listener that accepted the connection.
+    pub(crate) fn listener(&self) -> &str {
+        &self.listener
+    }
+
+    /// Stores the response to the deferred request with this sequence number.
+    pub(crate) fn deliver(&self, sequence: u64, response: ResponseSink) {
+        let mut slots = self.slots.borrow_mut();
+        let Some(index) = sequence.checked_sub(slots.first) else { return };
+        let size = response.memory_size();
+        let Some(slot) = usize::try_from(index).ok().and_then(|index| slots.queue.get_mut(index)) else {
+            return;
+        };
+        slot.bytes += size;
+        slot.response = Some(response);
+        slots.bytes += size;
+        // Wake the connection if it can send this response next, or if it must charge a large one to the
+        // memory budget.
+        let should_wake = index == 0 || size >= LARGE_FRAME;
+        drop(slots);
+        if should_wake {
+            self.wake();
+        }
+    }
+
+    /// Closes the connection the next time its task runs.
+    pub(crate) fn close(&self) {
+        self.closed.set(true);
+        self.wake();
+    }
+
+    /// Closes the connection after the responses to all started requests have been sent.
+    pub(crate) fn finish(&self) {
+        self.finishing.set(true);
+        self.wake();
+    }
+
+    /// See [`Allocation::is_stalled`].
+    pub(crate) fn is_stalled(&self, elapsed: Duration) -> bool {
+        self.allocation.borrow_mut().is_stalled(elapsed)
+    }
+
+    /// Returns the time at which bytes were last received or sent.
+    pub(crate) fn active_at(&self) -> Monotonic {
+        self.active_at.get()
+    }
+
+    /// Returns `true` if the connection only remains open to complete the requests it has received.
+    pub(crate) fn is_draining(&self) -> bool {
+        self.finishing.get() || self.is_half_closed.get()
+    }
+
+    /// Returns the bytes of unsent responses, and whether the connection is already closing and about to
+    /// release them.
+    pub(crate) fn unsent(&self) -> (usize, bool) {
+        (self.unsent_bytes.get(), self.closed.get())
+    }
+
+    /// Returns `true` if no request is in flight.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.slots.borrow().queue.is_empty()
+    }
+
+    fn wake(&self) {
+        if let Some(waker) = self.waker.borrow_mut().take() {
+            waker.wake();
+        }
+    }
+}
+
+/// Serves one connection until either side closes it.
+pub(crate) async fn serve<H: ConnectionHost>(
+    mut stream: TcpStream,
+    host: Rc<H>,
+    state: ConnectionState,
+    mailbox: Rc<Mailbox>,
+) {
+    let (stream, write_half) = stream.split();
+    // Clients send no priority data, so this completes at the client's FIN or reset. Unlike a read, it does
+    // so while requests that may not start yet are still in the socket.
+    let mut half_closed = pin!(write_half.ready(Interest::PRIORITY));
+    let mut connection = Connection {
+        stream,
+        limits: host.limits(),
+        unsent: RefCell::new(host.response_budget().reserve(0)),
+        slice_end: Monotonic::NEVER,
+        host,
+        state,
+        mailbox,
+        partial: PartialFrame::default(),
+        output: Output::default(),
+        sequence: 0,
+        queued_for_memory: None,
+        blocked: None,
+        half_close_reported_at: None,
+        close_reason: None,
+    };
+    let served = poll_fn(|cx| {
+        let is_half_closed = &connection.mailbox.is_half_closed;
+        if !is_half_closed.get() && half_closed.as_mut().poll(cx).is_ready() {
+            is_half_closed.set(true);
+        }
+        connection.poll(cx)
+    });
+    // An error means that the client disconnected or violated the protocol. It affects only this connection.
+    if let Err(reason) = served.await {
+        tracing::debug!(peer = %connection.state.peer(), %reason, "connection closed");
+    }
+}
+
+struct Connection<'a, H> {
+    stream: ReadHalf<'a>,
+    limits: Limits,
+    host: Rc<H>,
+    state: ConnectionState,
+    mailbox: Rc<Mailbox>,
+    partial: PartialFrame,
+    output: Output,
+    /// The size of `output` in the broker's budget for unsent responses.
+    unsent: RefCell<Reservation>,
+    /// End of the current [`TIME_SLICE`].
+    slice_end: Monotonic,
+    /// Sequence number of the next request.
+    sequence: u64,
+    /// Sequence number of the last request that had to queue for memory.
+    queued_for_memory: Option<u64>,
+    /// Class of the first frame in `partial`, if that frame waits for earlier requests to complete.
+    blocked: Option<RequestClass>,
+    /// Value of `sequence` when the shard was last notified that the connection is half closed.
+    half_close_reported_at: Option<u64>,
+    /// The reason for closing the connection, which takes effect once the pending responses have been sent.
+    close_reason: Option<io::Error>,
+}
+
+/// Received bytes that have not been dispatched yet. All of `buffer` is initialized; its first `filled` bytes
+/// are valid.
+#[derive(Default)]
+struct PartialFrame {
+    buffer: Vec<u8>,
+    filled: usize,
+    /// Size of the last frame including its size field if that frame was large, otherwise 0. The next frame
+    /// is probably of a similar size.
+    last_large_size: usize,
+}
+
+impl<H: ConnectionHost> Connection<'_, H> {
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.slice_end = self.host.monotonic() + TIME_SLICE;
+        loop {
+            self.host.end_round();
+            self.report_half_close();
+            if self.mailbox.closed.get() {
+                return Poll::Ready(Err(io::Error::other("closed by the broker")));
+            }
+            if self.mailbox.finishing.get() && self.close_reason.is_none() {
+                self.close_reason = Some(io::Error::other("the broker or the listener is shutting down"));
+            }
+            self.collect_responses();
+            let sent_before = self.output.total_sent;
+            let flushed = self.output.poll_flush(self.stream.as_ref(), self.host.read_buffer(), cx)?;
+            if self.output.total_sent != sent_before {
+                self.record_transfer(self.output.total_sent - sent_before);
+            }
+            if let Some(reason) = self.close_reason.take() {
+                // Requests that started before the error still get their responses.
+                if flushed.is_ready() && self.mailbox.is_idle() {
+                    return Poll::Ready(Err(reason));
+                }
+                self.close_reason = Some(reason);
+                return self.park(cx);
+            }
+            if flushed.is_pending() && self.output.sink.size() > self.limits.response_bytes {
+                return self.park(cx);
+            }
+            if !self.may_dispatch() {
+                return self.park(cx);
+            }
+            if self.partial.filled > 0 && (self.dispatch_buffered() || self.blocked.is_some()) {
+                if self.is_slice_over() {
+                    return self.yield_now(cx);
+                }
+                continue;
+            }
+            self.report_memory();
+            let read = if self.host.budget().is_under_pressure() {
+                self.poll_one_request(cx)
+            } else {
+                // A queued request keeps its queue entry until it is complete, because the pressure returns
+                // as soon as every waiting connection has read a little.
+                if self.queued_for_memory != Some(self.sequence) {
+                    self.mailbox.allocation.borrow_mut().dequeue();
+                }
+                self.poll_requests(cx)
+            };
+            match read? {
+                Poll::Ready(0) => self.close_reason = Some(io::Error::other("closed by the client")),
+                Poll::Ready(_) if self.is_slice_over() => return self.yield_now(cx),
+                Poll::Ready(_) => {
+                    // Let the other readable connections run first. The writes of all of them then share one
+                    // sync, and a client with many connections is woken only once.
+                    self.report_memory();
+                    cx.waker().wake_by_ref();
+                    return Poll::Pending;
+                }
+                Poll::Pending => return self.park(cx),
+            }
+        }
+    }
+
+    /// Notifies the shard of a half close, again after every request that has started since.
+    fn report_half_close(&mut self) {
+        if self.mailbox.is_half_closed.get() && self.half_close_reported_at != Some(self.sequence) {
+            self.half_close_reported_at = Some(self.sequence);
+            self.host.half_closed(self.state.id());
+        }
+    }
+
+    /// Reads and dispatches the available requests. Returns the number of bytes read, or 0 at the end of the
+    /// stream.
+    ///
+    /// Consecutive large requests are read together so that their responses share one send: a send that wakes
+    /// the client costs as much as the CRC of a request.
+    fn poll_requests(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let mut read = ready!(self.poll_fill(cx))?;
+        let mut is_open = read > 0;
+        while is_open
+            && read < READ_BATCH_BYTES
+            && self.partial.last_large_size > 0
+            && self.close_reason.is_none()
+            && self.output.sink.splices.is_empty()
+            && self.may_dispatch()
+            && !self.is_slice_over()
+        {
+            match self.poll_fill(cx)? {
+                Poll::Ready(more) if more > 0 => read += more,
+                // The next read sees the same end of stream or empty socket, after the responses have been
+                // sent.
+                _ => is_open = false,
+            }
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    /// Like [`Self::poll_requests`], for a budget under pressure: reads at most to the end of one request,
+    /// and only as much as the budget grants.
+    fn poll_one_request(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.partial.filled == 0 {
+            // A connection over its share keeps its permit until its responses free the memory. Those
+            // responses wake it.
+            if !self.mailbox.allocation.borrow_mut().try_reserve_share(PARTIAL_MIN as u64) {
+                return Poll::Pending;
+            }
+            return self.poll_fill_shared(PARTIAL_MIN, cx);
+        }
+        let size = frame_end(self.partial.bytes()).unwrap_or(FRAME_LENGTH_SIZE);
+        let missing = size.saturating_sub(self.partial.filled).max(1);
+        if self.partial.is_full() {
+            let mut allocation = self.mailbox.allocation.borrow_mut();
+            if !allocation.try_reserve_share(missing as u64) {
+                self.queued_for_memory = Some(self.sequence);
+                if !allocation.try_acquire_permit(self.partial.queue_kind(), size as u64, cx.waker()) {
+                    return Poll::Pending;
+                }
+            }
+        }
+        self.poll_fill_own(missing, cx)
+    }
+
+    /// Reports the connection's memory to the budget.
+    fn report_memory(&self) {
+        let waiting = self.mailbox.slots.borrow().bytes;
+        let bytes = self.partial.buffer.len() + self.output.sink.memory_size() + waiting;
+        let would_read = self.partial.filled > 0 && !self.partial.is_full() && self.may_dispatch();
+        let waiting_for =
+            if would_read || !self.output.sink.is_empty() { WaitingFor::Client } else { WaitingFor::Broker };
+        self.mailbox.allocation.borrow_mut().set(bytes as u64, waiting_for);
+        let unsent = self.output.sink.bytes.len();
+        if unsent != self.mailbox.unsent_bytes.get() {
+            self.unsent.borrow_mut().resize(unsent);
+            if unsent > self.mailbox.unsent_bytes.replace(unsent) {
+                self.host.limit_unsent_responses(self.state.id());
+            }
+        }
+    }
+
+    fn is_slice_over(&self) -> bool {
+        self.host.monotonic() >= self.slice_end
+    }
+
+    /// Yields until the runtime has polled the sockets. A task that only wakes itself would run dozens of
+    /// times before that.
+    fn yield_now(&self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        self.report_memory();
+        let _ = pin!(tokio::task::yield_now()).poll(cx);
+        Poll::Pending
+    }
+
+    /// Records that `bytes` were received or sent.
+    fn record_transfer(&self, bytes: u64) {
+        self.mailbox.active_at.set(self.host.monotonic());
+        self.mailbox.allocation.borrow_mut().record_transfer(bytes);
+    }
+
+    /// Suspends the task until a response is delivered. The socket and the budget already have the waker if
+    /// the connection is waiting for them.
+    fn park(&self, cx: &Context<'_>) -> Poll<io::Result<()>> {
+        self.report_memory();
+        let mut waker = self.mailbox.waker.borrow_mut();
+        if !waker.as_ref().is_some_and(|waker| waker.will_wake(cx.waker())) {
+            *waker = Some(cx.waker().clone());
+        }
+        Poll::Pending
+    }
+
+    fn may_dispatch(&self) -> bool {
+        let slots = self.mailbox.slots.borrow();
+        slots.queue.len() < self.limits.requests_in_flight
+            && slots.bytes < self.limits.waiting_bytes
+            && self.blocked.is_none_or(|class| slots.admits(class))
+    }
+
+    /// Moves the responses that are next in request order to the output.
+    fn collect_responses(&mut self) {
+        let mut slots = self.mailbox.slots.borrow_mut();
+        while let Some(response) = slots.pop_completed() {
+            if response.is_broken {
+                self.close_reason = Some(io::Error::other("response too large for a frame"));
+                break;
+            }
+            self.output.sink.append(response);
+        }
+    }
+
+    /// Dispatches the complete frames in the per-connection buffer. Returns `true` if there were any.
+    fn dispatch_buffered(&mut self) -> bool {
+        let mut buffer = std::mem::take(&mut self.partial.buffer);
+        let consumed = self.dispatch_frames(&mut buffer[..self.partial.filled]);
+        if consumed > 0 {
+            buffer.copy_within(consumed..self.partial.filled, 0);
+        }
+        self.partial.filled -= consumed;
+        self.partial.buffer = buffer;
+        self.partial.release_if_empty(self.host.buffers());
+        consumed > 0
+    }
+
+    /// Reads once, and dispatches the complete frames. Returns the number of bytes read, or 0 at the end of
+    /// the stream.
+    fn poll_fill(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        if self.partial.buffer.is_empty() && self.partial.last_large_size == 0 {
+            self.poll_fill_shared(usize::MAX, cx)
+        } else {
+            self.poll_fill_own(usize::MAX, cx)
+        }
+    }
+
+    fn poll_fill_own(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let unfilled = self.partial.reserve(self.host.buffers());
+        let size = unfilled.len().min(bytes_max);
+        let mut into = ReadBuf::new(&mut unfilled[..size]);
+        let read = match Pin::new(&mut self.stream).poll_read(cx, &mut into) {
+            Poll::Ready(result) => result.map(|()| into.filled().len())?,
+            Poll::Pending => {
+                self.partial.release_if_empty(self.host.buffers());
+                return Poll::Pending;
+            }
+        };
+        self.partial.filled += read;
+        self.record_transfer(read as u64);
+        if read > 0 {
+            self.dispatch_buffered();
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    fn poll_fill_shared(&mut self, bytes_max: usize, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+        let host = Rc::clone(&self.host);
+        let mut shared = host.read_buffer().borrow_mut();
+        let size = shared.len().min(bytes_max);
+        let mut into = ReadBuf::new(&mut shared[..size]);
+        ready!(Pin::new(&mut self.stream).poll_read(cx, &mut into))?;
+        let read = into.filled().len();
+        self.record_transfer(read as u64);
+        let consumed = self.dispatch_frames(&mut shared[..read]);
+        let rest = &shared[consumed..read];
+        if !rest.is_empty() {
+            self.partial.buffer = grow_buffer(rest, host.buffers());
+            self.partial.filled = rest.len();
+        }
+        Poll::Ready(Ok(read))
+    }
+
+    /// Dispatches the complete frames in `bytes`, as far as the limits allow. Returns the number of bytes
+    /// consumed.
+    fn dispatch_frames(&mut self, bytes: &mut [u8]) -> usize {
+        let mut consumed = 0;
+        self.blocked = None;
+        while let Some(size) = bytes.get(consumed..consumed + 4) {
+            let size = i32::from_be_bytes([size[0], size[1], size[2], size[3]]);
+            let size = usize::try_from(size).ok().filter(|size| *size <= self.limits.frame_bytes);
+            let Some(size) = size else {
+                self.close_reason = Some(io::Error::new(io::ErrorKind::InvalidData, "invalid frame size"));
+                consumed = bytes.len();
+                break;
+            };
+            let end = consumed + 4 + size;
+            if end > bytes.len()
+                || !self.may_dispatch()
+                || self.output.sink.size() > self.limits.response_bytes
+            {
+                break;
+            }
+            if consumed > 0 && self.is_slice_over() {
+                break;
+            }
+            let class = RequestClass::of(&bytes[end - size..end]);
+            if !self.mailbox.slots.borrow().admits(class) {
+                self.blocked = Some(class);
+                break;
+            }
+            self.partial.last_large_size = if size >= LARGE_FRAME { 4 + size } else { 0 };
+            consumed = end;
+            if let Err(reason) = self.dispatch_frame(class, &mut bytes[end - size..end]) {
+                self.close_reason = Some(reason);
+                consumed = bytes.len();
+                break;
+            }
+        }
+        consumed
+    }
+
+    fn dispatch_frame(&mut self, class: RequestClass, frame: &mut [u8]) -> io::Result<()> {
+        let request = RequestId { connection: self.state.id(), sequence: self.sequence };
+        let is_next = self.mailbox.slots.borrow().queue.is_empty();
+        let mut deferred = ResponseSink::default();
+        let sink = if is_next { &mut self.output.sink } else { &mut deferred };
+        let outcome = self.host.request(&mut self.state, request, frame, sink);
+        let sink_is_broken = sink.is_broken;
+        self.sequence += 1;
+        let mut slots = self.mailbox.slots.borrow_mut();
+        if sink_is_broken {
+            return Err(io::Error::new(io::ErrorKind::InvalidData, "response too large for a frame"));
+        }
+        match outcome {
+            Answer::Close => return Err(io::Error::new(io::ErrorKind::InvalidData, "bad request")),
+            Answer::Ready | Answer::Nothing if is_next => slots.first = self.sequence,
+            Answer::Ready | Answer::Nothing => {
+                slots.push(class, frame.len() + deferred.memory_size(), Some(deferred))
+            }
+            Answer::Later => slots.push(class, frame.len(), None),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the end position of the first frame in `bytes`, or `None` if its size field is incomplete or
+/// negative.
+fn frame_end(bytes: &[u8]) -> Option<usize> {
+    usize::try_from(i32::from_be_bytes(*bytes.first_chunk()?)).ok().map(|size| FRAME_LENGTH_SIZE + size)
+}
+
+/// Returns `true` if `request`, a frame without its size field, is a Produce request.
+fn is_produce(request: &[u8]) -> bool {
+    request.starts_with(&(ApiKey::Produce as i16).to_be_bytes())
+}
+
+/// Copies the start of a frame into a larger buffer. The buffer grows with the bytes that have been received,
+/// so that a size field alone cannot reserve memory.
+fn grow_buffer(received: &[u8], buffers: &BufferPool) -> Vec<u8> {
+    let size =
+        frame_end(received).unwrap_or(0).min(received.len() * 2).max(PARTIAL_MIN).max(received.len() + 1);
+    let mut buffer = buffers.acquire(size);
+    buffer[..received.len()].copy_from_slice(received);
+    buffer
+}
+
+impl PartialFrame {
+    fn bytes(&self) -> &[u8] {
+        &self.buffer[..self.filled]
+    }
+
+    fn is_full(&self) -> bool {
+        self.filled == self.buffer.len()
+    }
+
+    /// Returns the queue in which the incomplete request waits for memory.
+    fn queue_kind(&self) -> QueueKind {
+        let header = self.bytes().get(FRAME_LENGTH_SIZE..).unwrap_or_default();
+        if is_produce(header) { QueueKind::Produce } else { QueueKind::Others }
+    }
+
+    /// Returns the unfilled part of the buffer, which is grown if necessary to hold at least one more byte.
+    fn reserve(&mut self, buffers: &BufferPool) -> &mut [u8] {
+        if self.buffer.is_empty() {
+            self.buffer = buffers.acquire(self.last_large_size.max(PARTIAL_MIN));
+        } else if self.is_full() {
+            let larger = grow_buffer(&self.buffer, buffers);
+            buffers.release(std::mem::replace(&mut self.buffer, larger));
+        }
+        &mut self.buffer[self.filled..]
+    }
+
+    fn release_if_empty(&mut self, buffers: &BufferPool) {
+        if self.filled == 0 && !self.buffer.is_empty() {
+            buffers.release(std::mem::take(&mut self.buffer));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn response(size: usize) -> ResponseSink {
+        ResponseSink { bytes: vec![0; size], ..ResponseSink::default() }
+    }
+
+    #[test]
+    fn out_of_order_responses_are_counted_until_sent() {
+        let mailbox = Mailbox::new("PLAINTEXT".into(), Allocation::new(&MemoryBudget::new(0)), Monotonic(0));
+        for _ in 0..3 {
+            mailbox.slots.borrow_mut().push(RequestClass::WriteTxnMarkers, 10, None);
+        }
+        mailbox.deliver(1, response(1000));
+        mailbox.deliver(2, response(2000));
+        assert_eq!(mailbox.slots.borrow().bytes, 3030);
+        assert!(mailbox.slots.borrow_mut().pop_completed().is_none(), "the first response is still pending");
+        mailbox.deliver(0, response(1));
+        let sizes: Vec<_> = std::iter::from_fn(|| mailbox.slots.borrow_mut().pop_completed())
+            .map(|r| r.bytes.len())
+            .collect();
+        assert_eq!((sizes, mailbox.slots.borrow().bytes), (vec![1, 1000, 2000], 0));
+        mailbox.deliver(9, response(5));
+        assert_eq!(mailbox.slots.borrow().bytes, 0, "unknown sequence numbers are ignored");
+    }
+}

@@ -1,0 +1,189 @@
+//! The control-plane thread: feeds inputs to the [`Node`] and performs its effects.
+
+use std::sync::Arc;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+
+use ottla_broker::config::BrokerConfig;
+use ottla_broker::config::source::SettingsSource;
+use ottla_broker::node::{BrokerStart, Node, NodeEffect, NodeInput};
+use ottla_broker::peer::PeerRequest;
+use ottla_broker::request::ShardId;
+use ottla_broker::shard::ShardInput;
+use tokio::sync::mpsc::UnboundedSender;
+
+use super::clock::Clock;
+use super::job_pools::JobPools;
+use super::shard_thread::ShardMessage;
+use crate::log_filter;
+use crate::network::admission::Admission;
+
+/// Maximum number of queued inputs that are handled before the effects are performed, so that they share a
+/// sync.
+const INPUT_BATCH_MAX: usize = 256;
+
+/// A notification from the control plane to the supervisor.
+#[derive(Debug)]
+pub(crate) enum NodeEvent {
+    /// The cluster metadata is known, so the shards can open their logs.
+    StartShards(Box<BrokerStart>),
+    /// The configuration including dynamic values. Sent at startup and after every change.
+    Configured(Box<BrokerConfig>),
+    /// The broker is ready to serve clients.
+    Ready,
+    /// The broker has handed over its leaderships and is closing its logs.
+    Stopping,
+    /// The broker has shut down cleanly.
+    Stopped,
+    /// The broker has failed for this reason, and cannot continue.
+    Failed(String),
+}
+
+/// The control plane and its channels to the other threads.
+pub(crate) struct NodeSetup {
+    pub node: Node,
+    pub clock: Clock,
+    pub settings: SettingsSource,
+    pub admission: Arc<Admission>,
+    pub pools: Arc<JobPools>,
+    pub inbox: Receiver<NodeInput>,
+    pub to_self: Sender<NodeInput>,
+    /// All shards: first the data shards, then the controller shard if there is one.
+    pub shards: Vec<UnboundedSender<ShardMessage>>,
+    /// Number of data shards.
+    pub shard_count: usize,
+    /// `true` if the data shards are already running.
+    pub has_started: bool,
+    pub events: UnboundedSender<NodeEvent>,
+    /// Requests to other nodes, which the supervisor sends.
+    pub to_peers: UnboundedSender<PeerRequest>,
+}
+
+/// Runs the control plane until it has stopped or failed.
+pub(crate) fn run(setup: NodeSetup) {
+    let mut host = NodeHost {
+        node: setup.node,
+        settings: setup.settings,
+        admission: setup.admission,
+        shards: setup.shards,
+        shard_count: setup.shard_count,
+        has_started: setup.has_started,
+        events: setup.events,
+        to_peers: setup.to_peers,
+        pools: setup.pools,
+        to_self: setup.to_self,
+        is_done: false,
+    };
+    host.run_effects();
+    while !host.is_done {
+        let now = setup.clock.now();
+        let wait = host.node.poll_deadline().since(now.mono);
+        match setup.inbox.recv_timeout(wait) {
+            Ok(input) => {
+                host.node.handle(input, setup.clock.now());
+                for input in setup.inbox.try_iter().take(INPUT_BATCH_MAX) {
+                    host.node.handle(input, setup.clock.now());
+                }
+            }
+            Err(RecvTimeoutError::Timeout) => host.node.handle(NodeInput::Tick, setup.clock.now()),
+            Err(RecvTimeoutError::Disconnected) => return,
+        }
+        host.run_effects();
+    }
+}
+
+struct NodeHost {
+    node: Node,
+    settings: SettingsSource,
+    admission: Arc<Admission>,
+    shards: Vec<UnboundedSender<ShardMessage>>,
+    shard_count: usize,
+    has_started: bool,
+    events: UnboundedSender<NodeEvent>,
+    to_peers: UnboundedSender<PeerRequest>,
+    pools: Arc<JobPools>,
+    to_self: Sender<NodeInput>,
+    is_done: bool,
+}
+
+impl NodeHost {
+    fn run_effects(&mut self) {
+        while let Some(effect) = self.node.poll_effect() {
+            self.perform(effect);
+        }
+    }
+
+    fn perform(&mut self, effect: NodeEffect) {
+        match effect {
+            NodeEffect::Run(job) => {
+                let to_self = self.to_self.clone();
+                self.pools.pool(job.queue()).run(move || drop(to_self.send(NodeInput::JobDone(job.run()))));
+            }
+            // The supervisor drops its receiver only when the broker ends.
+            NodeEffect::SendToPeer(request) => drop(self.to_peers.send(request)),
+            NodeEffect::Publish { image, changes } => {
+                if changes.has_broker_configs()
+                    && let Ok(config) = self.settings.broker(&image)
+                {
+                    self.admission.configure(&config, &self.settings.layers(&image));
+                    self.report(NodeEvent::Configured(Box::new(config)));
+                }
+                // Data shards that have not started yet get their first image from `StartShards`.
+                let first = if self.has_started { 0 } else { self.shard_count };
+                for shard in first..self.shards.len() {
+                    let (image, changes) = (Arc::clone(&image), Arc::clone(&changes));
+                    self.send_to_shard(shard, ShardInput::Publish { image, changes });
+                }
+            }
+            NodeEffect::StartShards(start) => {
+                self.has_started = true;
+                self.report(NodeEvent::StartShards(start));
+            }
+            NodeEffect::Respond(response) => {
+                let ShardId(shard) = response.shard;
+                self.send_to_shard(shard.into(), ShardInput::NodeResponse(response));
+            }
+            NodeEffect::ProducerIds { shard: ShardId(shard), block } => {
+                self.send_to_shard(shard.into(), ShardInput::ProducerIds(block));
+            }
+            NodeEffect::LogDirFailed { log_dir } => {
+                for shard in 0..self.shards.len() {
+                    self.send_to_shard(shard, ShardInput::LogDirFailed { log_dir });
+                }
+            }
+            NodeEffect::SessionExpiresAt(time) => {
+                for shard in 0..self.shard_count {
+                    self.send_to_shard(shard, ShardInput::SessionExpiresAt(time));
+                }
+            }
+            NodeEffect::SetLogFilter(filter) => log_filter::set(&filter),
+            NodeEffect::Ready => self.report(NodeEvent::Ready),
+            NodeEffect::StopShards => {
+                self.report(NodeEvent::Stopping);
+                for shard in 0..self.shard_count {
+                    self.send_to_shard(shard, ShardInput::Stop);
+                }
+            }
+            NodeEffect::Stopped => {
+                self.is_done = true;
+                for shard in self.shard_count..self.shards.len() {
+                    self.send_to_shard(shard, ShardInput::Stop);
+                }
+                self.report(NodeEvent::Stopped);
+            }
+            NodeEffect::Fatal(failure) => {
+                self.is_done = true;
+                self.report(NodeEvent::Failed(failure.to_string()));
+            }
+        }
+    }
+
+    /// Sends an input to a shard. A send error is ignored: the shard has stopped, or its thread has failed
+    /// and has reported that to the supervisor.
+    fn send_to_shard(&self, shard: usize, input: ShardInput) {
+        let _ = self.shards[shard].send(ShardMessage::Input(input));
+    }
+
+    fn report(&self, event: NodeEvent) {
+        let _ = self.events.send(event);
+    }
+}

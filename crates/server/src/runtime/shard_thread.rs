@@ -1,0 +1,511 @@
+//! A data-plane thread: runs one [`Shard`], serves its connections and performs its effects.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::future::poll_fn;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::pin::pin;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_broker::node::NodeInput;
+use ottla_broker::request::connection::ConnectionState;
+use ottla_broker::request::response::{Answer, ResponseSink};
+use ottla_broker::request::{ConnectionId, RequestId, ShardId};
+use ottla_broker::shard::job::{Job, JobDone};
+use ottla_broker::shard::{Shard, ShardEffect, ShardInput, ShardSetup};
+use ottla_protocol::time::Monotonic;
+use tokio::net::TcpStream;
+use tokio::runtime::LocalOptions;
+use tokio::sync::{Notify, mpsc};
+use tokio::task::JoinSet;
+
+use super::clock::Clock;
+use super::job_pools::JobPools;
+use super::watchdog::Progress;
+use crate::inter_broker::peers::{PeerOptions, Peers, ResponseHandler};
+use crate::network::acceptor::ListenerEvent;
+use crate::network::admission::Admitted;
+use crate::network::buffer_pool::BufferPool;
+use crate::network::connection::{self, ConnectionHost, Limits, Mailbox};
+use crate::network::memory_budget::{Allocation, MemoryBudget};
+
+/// Size in bytes of the shared buffer through which a shard reads small frames.
+const READ_BUFFER: usize = 256 * 1024;
+/// Interval between checks for idle connections.
+const IDLE_SWEEP: Duration = Duration::from_secs(10);
+/// Time without traffic after which a draining connection is closed. Its client may be gone.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
+/// Interval between checks for connections that hold memory without making progress.
+const MEMORY_SWEEP: Duration = Duration::from_secs(1);
+/// Connections with fewer unsent bytes than this are never closed as slow readers.
+const UNSENT_MIN: usize = 64 * 1024;
+/// Maximum time for connections to send their remaining responses at shutdown.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
+/// Threads per shard for name lookups, started on demand.
+const LOOKUP_THREADS: usize = 4;
+
+/// A message to a shard's thread from another thread.
+///
+/// The channel is unbounded, but holds at most one message per in-flight request, running job and published
+/// image.
+pub(crate) enum ShardMessage {
+    /// An input for the shard's state machine.
+    Input(ShardInput),
+    /// A new connection, or the removal of a listener.
+    Listener(ListenerEvent),
+}
+
+/// Maximum number of messages that are handled before the effects are performed, so that they share a sync
+/// and a wakeup.
+const MESSAGE_BATCH_MAX: usize = 64;
+
+/// The arguments of a shard's thread.
+pub(crate) struct ThreadSetup {
+    pub shard: ShardSetup,
+    pub host: HostSetup,
+}
+
+/// The resources and channels of a [`ShardHost`].
+pub(crate) struct HostSetup {
+    pub clock: Clock,
+    pub peers: PeerOptions,
+    pub limits: Limits,
+    pub buffers: BufferPool,
+    /// Memory budget of the connections, shared with the other shards.
+    pub connection_memory: Arc<MemoryBudget>,
+    /// Bytes of unsent responses of all shards.
+    pub response_bytes: ottla_broker::budget::Budget,
+    /// Limit of `response_bytes`.
+    pub response_bytes_max: usize,
+    /// `connections.max.idle.ms`, or `None` if it is disabled.
+    pub idle_max: Option<Duration>,
+    pub pools: Arc<JobPools>,
+    pub progress: Progress,
+    pub inbox: mpsc::UnboundedReceiver<ShardMessage>,
+    /// All shards of the broker, by id.
+    pub to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    pub to_node: std::sync::mpsc::Sender<NodeInput>,
+}
+
+/// Opens a shard's logs, and runs it until it has stopped. Returns when its logs are closed.
+///
+/// Errors: the configuration is inconsistent, or the runtime cannot be created.
+pub(crate) fn run(setup: ThreadSetup) -> anyhow::Result<()> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .max_blocking_threads(LOOKUP_THREADS)
+        .thread_keep_alive(Duration::from_secs(60))
+        .build_local(LocalOptions::default())?;
+    let id = setup.shard.id;
+    let shard = Shard::new(setup.shard, setup.host.clock.now())?;
+    // Run the loop as a task, like the connections: the future passed to `block_on` is polled whenever any
+    // task wakes.
+    let serving = runtime.spawn_local(serve(setup.host, shard, id));
+    if let Err(error) = runtime.block_on(serving)
+        && error.is_panic()
+    {
+        std::panic::resume_unwind(error.into_panic());
+    }
+    Ok(())
+}
+
+async fn serve(setup: HostSetup, shard: Shard, id: ShardId) {
+    let (to_synced, synced) = mpsc::unbounded_channel();
+    let host = Rc::new_cyclic(|host| ShardHost {
+        id,
+        shard: RefCell::new(shard),
+        pools: setup.pools,
+        to_synced,
+        synced: RefCell::new(synced),
+        clock: setup.clock,
+        limits: setup.limits,
+        budget: setup.connection_memory,
+        response_bytes: setup.response_bytes,
+        response_bytes_max: setup.response_bytes_max,
+        buffers: setup.buffers,
+        read_buffer: RefCell::new(vec![0; READ_BUFFER]),
+        mailboxes: RefCell::default(),
+        peers: RefCell::new(Peers::new(setup.peers, response_handler(Weak::clone(host)))),
+        to_shards: setup.to_shards,
+        to_node: setup.to_node,
+        timer: Notify::new(),
+        armed: Cell::new(Monotonic::NEVER),
+        is_round_open: Cell::new(false),
+        stopped: Cell::new(false),
+    });
+    let mut inbox = setup.inbox;
+    let mut messages = Vec::new();
+    let mut connections = Connections::default();
+    let mut periodic_tasks = JoinSet::new();
+    periodic_tasks.spawn_local(sweep(Rc::clone(&host), setup.idle_max, setup.progress));
+    let mut timer = pin!(tokio::time::sleep(Duration::ZERO));
+    host.run_effects();
+    while !host.stopped.get() {
+        let deadline = host.clock.instant(host.armed.get()).into();
+        if timer.deadline() != deadline {
+            timer.as_mut().reset(deadline);
+        }
+        tokio::select! {
+            count = inbox.recv_many(&mut messages, MESSAGE_BATCH_MAX) => match count {
+                0 => return,
+                _ => host.handle_messages(&mut messages, &mut connections),
+            },
+            Some(done) = poll_fn(|cx| host.synced.borrow_mut().poll_recv(cx)) => {
+                host.handle(ShardInput::JobDone(done));
+            }
+            () = &mut timer => {
+                host.handle(ShardInput::Tick);
+                host.armed.set(host.shard.borrow().poll_deadline());
+            }
+            () = host.timer.notified() => {}
+            Some(ended) = connections.tasks.join_next() => {
+                if let Err(error) = ended
+                    && error.is_panic()
+                {
+                    // After a panic, the shard's state may be inconsistent.
+                    std::panic::resume_unwind(error.into_panic());
+                }
+            }
+        }
+    }
+    // Requests that started before the shutdown still get their responses, if the clients read them.
+    host.finish_connections();
+    let finished = async {
+        while !connections.tasks.is_empty() {
+            tokio::select! {
+                Some(message) = inbox.recv() => if let ShardMessage::Input(input) = message {
+                    host.handle(input);
+                },
+                _ = connections.tasks.join_next() => {}
+            }
+        }
+    };
+    // Responses that are still unsent at the timeout are dropped.
+    let _ = tokio::time::timeout(SHUTDOWN_TIMEOUT, finished).await;
+}
+
+/// Returns the callback that passes responses from other nodes to the shard, directly from the task that read
+/// them.
+fn response_handler(host: Weak<ShardHost>) -> ResponseHandler {
+    Rc::new(move |response| {
+        let Some(host) = host.upgrade() else { return };
+        let handle = AssertUnwindSafe(|| host.handle(ShardInput::PeerResponse(response)));
+        // If panics unwind, only the peer's task would end, and the shard would continue in an inconsistent
+        // state.
+        catch_unwind(handle).unwrap_or_else(|_| std::process::abort());
+    })
+}
+
+/// Periodically closes idle and stalled connections, and reports progress to the watchdog.
+async fn sweep(host: Rc<ShardHost>, idle_max: Option<Duration>, progress: Progress) {
+    let [mut idle, mut memory] = [IDLE_SWEEP, MEMORY_SWEEP].map(tokio::time::interval);
+    // Time in which this thread did not run must not count as a client's stall.
+    memory.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
+    loop {
+        progress.report();
+        tokio::select! {
+            _ = idle.tick() => host.close_idle(idle_max),
+            _ = memory.tick() => host.close_stalled(),
+        }
+    }
+}
+
+/// The connection tasks of a shard.
+#[derive(Default)]
+struct Connections {
+    tasks: JoinSet<()>,
+    opened: u64,
+}
+
+fn open(
+    host: &Rc<ShardHost>,
+    connections: &mut Connections,
+    stream: std::net::TcpStream,
+    admitted: Admitted,
+) -> std::io::Result<()> {
+    stream.set_nonblocking(true)?;
+    stream.set_nodelay(true)?;
+    let remote_addr = stream.peer_addr()?;
+    let stream = TcpStream::from_std(stream)?;
+    let id = ConnectionId::new(host.id, connections.opened);
+    connections.opened += 1;
+    let state = ConnectionState::new(id, remote_addr, Arc::clone(&admitted.listener));
+    host.close_excess(&admitted);
+    let mailbox = Rc::new(Mailbox::new(
+        Arc::clone(&admitted.listener),
+        Allocation::new(&host.budget),
+        host.monotonic(),
+    ));
+    host.mailboxes.borrow_mut().insert(id, Rc::clone(&mailbox));
+    let host = Rc::clone(host);
+    connections.tasks.spawn_local(async move {
+        let displaced = async {
+            admitted.descriptor.contended().await;
+            while host.shard.borrow().is_inter_broker(id) {
+                admitted.descriptor.contended().await;
+            }
+        };
+        tokio::select! {
+            biased;
+            () = connection::serve(stream, Rc::clone(&host), state, mailbox) => {}
+            () = displaced => {}
+        }
+        host.mailboxes.borrow_mut().remove(&id);
+        host.handle(ShardInput::ConnectionClosed(id));
+        drop(admitted);
+    });
+    Ok(())
+}
+
+/// The host of a [`Shard`]: owns the state machine and performs its effects.
+struct ShardHost {
+    id: ShardId,
+    shard: RefCell<Shard>,
+    pools: Arc<JobPools>,
+    /// Completed syncs. They bypass the inbox, which is read only after all ready connections have run; the
+    /// disk would be idle meanwhile.
+    to_synced: mpsc::UnboundedSender<JobDone>,
+    synced: RefCell<mpsc::UnboundedReceiver<JobDone>>,
+    clock: Clock,
+    limits: Limits,
+    budget: Arc<MemoryBudget>,
+    response_bytes: ottla_broker::budget::Budget,
+    response_bytes_max: usize,
+    buffers: BufferPool,
+    read_buffer: RefCell<Vec<u8>>,
+    mailboxes: RefCell<HashMap<ConnectionId, Rc<Mailbox>>>,
+    peers: RefCell<Peers>,
+    to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    to_node: std::sync::mpsc::Sender<NodeInput>,
+    /// Notified when `armed` moves to an earlier time, and when the shard has stopped.
+    timer: Notify,
+    /// The deadline that the thread's timer waits for.
+    armed: Cell<Monotonic>,
+    /// `true` if the shard has handled requests since its effects were last performed.
+    is_round_open: Cell<bool>,
+    stopped: Cell<bool>,
+}
+
+impl ConnectionHost for ShardHost {
+    fn monotonic(&self) -> Monotonic {
+        self.clock.monotonic()
+    }
+
+    fn limits(&self) -> Limits {
+        self.limits
+    }
+
+    fn budget(&self) -> &MemoryBudget {
+        &self.budget
+    }
+
+    fn response_budget(&self) -> &ottla_broker::budget::Budget {
+        &self.response_bytes
+    }
+
+    /// Closes connections with large unsent responses, the longest stalled first, until the broker is within
+    /// its limit.
+    ///
+    /// A request of a few bytes can have a response of megabytes, so pausing reads does not bound the
+    /// responses. The `latest` connection is exempt, because its client has not had time to read yet.
+    fn limit_unsent_responses(&self, latest: ConnectionId) {
+        let Some(mut excess) = self.response_bytes.used().checked_sub(self.response_bytes_max) else {
+            return;
+        };
+        let mailboxes = self.mailboxes.borrow();
+        let others =
+            mailboxes.iter().filter(|(id, mailbox)| **id != latest && mailbox.unsent().0 >= UNSENT_MIN);
+        let mut others: Vec<_> = others.map(|(_, mailbox)| mailbox).collect();
+        others.sort_by_key(|mailbox| (!mailbox.unsent().1, mailbox.active_at()));
+        for mailbox in others {
+            let (bytes, is_closing) = mailbox.unsent();
+            if excess > 0 && !is_closing {
+                tracing::warn!(bytes, "too many unsent responses; closing the connection of a slow reader");
+                mailbox.close();
+            }
+            excess = excess.saturating_sub(bytes);
+        }
+    }
+
+    fn buffers(&self) -> &BufferPool {
+        &self.buffers
+    }
+
+    fn read_buffer(&self) -> &RefCell<Vec<u8>> {
+        &self.read_buffer
+    }
+
+    fn request(
+        &self,
+        connection: &mut ConnectionState,
+        request: RequestId,
+        frame: &mut [u8],
+        sink: &mut ResponseSink,
+    ) -> Answer {
+        self.is_round_open.set(true);
+        self.shard.borrow_mut().request(connection, request, frame, sink, self.clock.now())
+    }
+
+    fn end_round(&self) {
+        while let Ok(done) = self.synced.borrow_mut().try_recv() {
+            self.is_round_open.set(true);
+            self.shard.borrow_mut().handle(ShardInput::JobDone(done), self.clock.now());
+        }
+        if self.is_round_open.get() {
+            self.run_effects();
+        }
+    }
+
+    fn half_closed(&self, connection: ConnectionId) {
+        self.handle(ShardInput::ConnectionHalfClosed(connection));
+    }
+}
+
+impl ShardHost {
+    fn handle(&self, input: ShardInput) {
+        self.shard.borrow_mut().handle(input, self.clock.now());
+        self.run_effects();
+    }
+
+    /// Handles a batch of messages from other threads, and then performs their effects together.
+    fn handle_messages(self: &Rc<Self>, messages: &mut Vec<ShardMessage>, connections: &mut Connections) {
+        for message in messages.drain(..) {
+            match message {
+                ShardMessage::Input(input) => self.shard.borrow_mut().handle(input, self.clock.now()),
+                ShardMessage::Listener(ListenerEvent::Closed(name)) => {
+                    let mailboxes = self.mailboxes.borrow();
+                    mailboxes
+                        .values()
+                        .filter(|it| it.listener() == name)
+                        .for_each(|mailbox| mailbox.finish());
+                }
+                ShardMessage::Listener(ListenerEvent::Accepted(stream, admitted)) => {
+                    if let Err(error) = open(self, connections, stream, admitted) {
+                        tracing::debug!(%error, "failed to set up a connection");
+                    }
+                }
+            }
+        }
+        self.run_effects();
+    }
+
+    fn to_shard(&self, shard: ShardId) -> &mpsc::UnboundedSender<ShardMessage> {
+        &self.to_shards[usize::from(shard.0)]
+    }
+
+    /// Performs the shard's effects in order, and arms the timer.
+    fn run_effects(&self) {
+        self.is_round_open.set(false);
+        let now = self.clock.now();
+        self.shard.borrow_mut().end_round(now);
+        loop {
+            let effect = self.shard.borrow_mut().poll_effect();
+            match effect {
+                Some(effect) => self.perform(effect),
+                None => break,
+            }
+        }
+        let deadline = self.shard.borrow().poll_deadline();
+        // The timer is only moved to an earlier time. Most operations complete before their deadline, so
+        // postponing it each time would be wasted work.
+        if deadline < self.armed.get() {
+            self.armed.set(deadline);
+            self.timer.notify_one();
+        }
+    }
+
+    fn perform(&self, effect: ShardEffect) {
+        match effect {
+            ShardEffect::Respond { request, response } => {
+                if let Some(mailbox) = self.mailboxes.borrow().get(&request.connection) {
+                    mailbox.deliver(request.sequence, response);
+                }
+            }
+            ShardEffect::Close(connection) => {
+                if let Some(mailbox) = self.mailboxes.borrow().get(&connection) {
+                    mailbox.close();
+                }
+            }
+            // The node outlives the shards. If it has exited, the broker is ending and the message is not
+            // needed.
+            ShardEffect::ToNode(message) => drop(self.to_node.send(NodeInput::FromShard(message))),
+            // If the other shard has exited, the broker is shutting down or has failed.
+            ShardEffect::ToShard { shard, message } => {
+                let _ = self.to_shard(shard).send(ShardMessage::Input(ShardInput::FromShard(message)));
+            }
+            ShardEffect::Run(job) => self.run_job(job),
+            ShardEffect::SendToPeer(request) => {
+                if let Err(rejection) = self.peers.borrow_mut().send(request) {
+                    let _ =
+                        self.to_shard(self.id).send(ShardMessage::Input(ShardInput::PeerResponse(rejection)));
+                }
+            }
+            ShardEffect::Stopped => {
+                self.stopped.set(true);
+                self.timer.notify_one();
+            }
+        }
+    }
+
+    /// Runs a job on a pool thread. The result returns through the inbox, or through `to_synced` for a sync.
+    fn run_job(&self, job: Job) {
+        let pool = self.pools.pool(job.queue());
+        if job.is_waited_for() {
+            let to_synced = self.to_synced.clone();
+            return pool.run(move || drop(to_synced.send(job.run())));
+        }
+        let to_self = self.to_shard(self.id).clone();
+        pool.run(move || {
+            let _ = to_self.send(ShardMessage::Input(ShardInput::JobDone(job.run())));
+        });
+    }
+
+    fn finish_connections(&self) {
+        self.mailboxes.borrow().values().for_each(|mailbox| mailbox.finish());
+    }
+
+    /// Closes the least recently active client connection if inter-broker connections have pushed the broker
+    /// over `max.connections`.
+    fn close_excess(&self, admitted: &Admitted) {
+        if !admitted.is_broker_over_limit() {
+            return;
+        }
+        let mailboxes = self.mailboxes.borrow();
+        let excess = mailboxes.values().filter(|mailbox| admitted.is_listener_over_limit(mailbox.listener()));
+        if let Some(least_active) = excess.min_by_key(|mailbox| mailbox.active_at()) {
+            least_active.close();
+        }
+    }
+
+    /// Closes connections that have been idle for too long.
+    fn close_idle(&self, idle_max: Option<Duration>) {
+        let now = self.monotonic();
+        for mailbox in self.mailboxes.borrow().values() {
+            let timeout = match mailbox.is_draining() {
+                true => Some(DRAIN_TIMEOUT),
+                false => idle_max.filter(|_| mailbox.is_idle()),
+            };
+            if timeout.is_some_and(|timeout| now.since(mailbox.active_at()) > timeout) {
+                mailbox.close();
+            }
+        }
+    }
+
+    /// Closes stalled connections that hold memory which other connections need.
+    fn close_stalled(&self) {
+        if !self.budget.is_under_pressure() {
+            return;
+        }
+        let mut closed = 0;
+        for mailbox in self.mailboxes.borrow().values().filter(|mailbox| mailbox.is_stalled(MEMORY_SWEEP)) {
+            mailbox.close();
+            closed += 1;
+        }
+        if closed > 0 {
+            tracing::warn!(closed, "queued.max.request.bytes reached; closed stalled connections");
+        }
+        self.budget.wake_all();
+    }
+}

@@ -1,0 +1,309 @@
+//! Starts and joins the broker's threads: one for the control plane, and one for each shard.
+
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use anyhow::bail;
+use ottla_broker::budget::{BrokerBudgets, ProcessMemory};
+use ottla_broker::config::log_levels::LogLevels;
+use ottla_broker::config::source::SettingsSource;
+use ottla_broker::config::{BrokerConfig, StaticConfig};
+use ottla_broker::node::{Booted, BrokerStart, NodeInput};
+use ottla_broker::peer::PeerRequest;
+use ottla_broker::request::ShardId;
+use ottla_broker::shard::{Identity, LogDirs, ShardSetup};
+use ottla_storage::io::Disk;
+use rustix::process::{Resource, getrlimit};
+use tokio::sync::mpsc;
+
+use super::clock::Clock;
+use super::job_pools::JobPools;
+use super::node_thread::{self, NodeEvent};
+use super::shard_thread::{self, ShardMessage};
+use super::watchdog::Watchdog;
+use crate::inter_broker::peers::PeerOptions;
+use crate::network::acceptor::ShardSender;
+use crate::network::admission::Admission;
+use crate::network::buffer_pool::BufferPool;
+use crate::network::connection::Limits;
+use crate::network::descriptor_pool::DescriptorPool;
+use crate::network::memory_budget::MemoryBudget;
+use crate::seed::random_seed;
+
+/// Maximum number of in-flight requests per connection.
+const REQUESTS_IN_FLIGHT: usize = 256;
+/// Bytes of in-flight requests at which a connection stops reading.
+const WAITING_BYTES: usize = 64 << 20;
+/// Maximum default number of shards. Higher counts have not been benchmarked.
+const SHARDS_MAX: u16 = 8;
+/// Bytes of unsent responses above which a connection stops reading.
+const RESPONSE_BYTES: u64 = 64 << 20;
+
+/// The broker's threads, and the supervisor's channels to them.
+pub(crate) struct Threads {
+    pub(crate) to_node: std::sync::mpsc::Sender<NodeInput>,
+    pub(crate) admission: Arc<Admission>,
+    pub(crate) peers: PeerOptions,
+    pub(crate) watchdog: Watchdog,
+    pools: Arc<JobPools>,
+    to_shards: Vec<mpsc::UnboundedSender<ShardMessage>>,
+    to_supervisor: mpsc::UnboundedSender<NodeEvent>,
+    running: Vec<thread::JoinHandle<()>>,
+    /// The inboxes of the data shards that have not started yet, indexed by shard id.
+    unstarted: Vec<mpsc::UnboundedReceiver<ShardMessage>>,
+    shard_count: u16,
+    identity: Identity,
+    disk: Arc<dyn Disk>,
+    static_config: Arc<StaticConfig>,
+    /// The static configuration, resolved.
+    pub(crate) config: BrokerConfig,
+    log_levels: Arc<LogLevels>,
+    budgets: BrokerBudgets,
+    /// The memory budget that the connections of all data shards share.
+    connection_memory: Arc<MemoryBudget>,
+    clock: Clock,
+}
+
+/// The supervisor's receivers for messages from the other threads.
+pub(crate) struct Inboxes {
+    pub(crate) events: mpsc::UnboundedReceiver<NodeEvent>,
+    /// Requests of the control plane to other nodes.
+    pub(crate) to_peers: mpsc::UnboundedReceiver<PeerRequest>,
+}
+
+impl Threads {
+    /// Starts the control plane and the shards. In cluster mode only the controller shard starts now, and the
+    /// data shards start in [`Self::start_shards`].
+    pub(crate) fn start(
+        booted: Booted,
+        disk: Arc<dyn Disk>,
+        static_config: Arc<StaticConfig>,
+        config: BrokerConfig,
+        clock: Clock,
+        shard_count: u16,
+        descriptors: DescriptorPool,
+    ) -> anyhow::Result<(Self, Inboxes)> {
+        let (to_node, node_inbox) = std::sync::mpsc::channel();
+        let (to_supervisor, events) = mpsc::unbounded_channel();
+        let (node_to_peers, to_peers) = mpsc::unbounded_channel();
+        let total_count = shard_count + u16::from(booted.is_member);
+        let (to_shards, mut unstarted): (Vec<_>, Vec<_>) =
+            (0..total_count).map(|_| mpsc::unbounded_channel()).unzip();
+        let settings = SettingsSource::new(Arc::clone(&static_config), config.node.id);
+        let dynamic_config = settings.broker_at_start(&booted.image)?;
+        let admission = Admission::new(&dynamic_config, &settings.layers(&booted.image), descriptors);
+        to_supervisor.send(NodeEvent::Configured(Box::new(dynamic_config)))?;
+        let pools = Arc::new(JobPools::new(&config.node.log_dirs)?);
+        let node = node_thread::NodeSetup {
+            node: booted.node,
+            clock,
+            settings,
+            admission: Arc::clone(&admission),
+            pools: Arc::clone(&pools),
+            inbox: node_inbox,
+            to_self: to_node.clone(),
+            shards: to_shards.clone(),
+            shard_count: shard_count.into(),
+            has_started: !booted.is_member,
+            events: to_supervisor.clone(),
+            to_peers: node_to_peers,
+        };
+        let controller_inbox = if booted.is_member { unstarted.pop() } else { None };
+        let budgets = BrokerBudgets::new(process_memory());
+        let mut threads = Self {
+            connection_memory: connection_memory(&budgets, &config),
+            watchdog: Watchdog::new(&config, Arc::clone(&pools), to_node.clone()),
+            pools,
+            to_node,
+            admission,
+            peers: PeerOptions::new(&config),
+            to_shards,
+            to_supervisor,
+            running: Vec::new(),
+            unstarted,
+            shard_count,
+            identity: Identity {
+                cluster_id: booted.cluster_id,
+                node_id: config.node.id,
+                kraft_version: booted.kraft_version,
+            },
+            disk,
+            static_config,
+            config,
+            log_levels: booted.log_levels,
+            budgets,
+            clock,
+        };
+        let start = BrokerStart { image: booted.image, log_dirs: booted.log_dirs };
+        match controller_inbox {
+            Some(inbox) => threads.start_shard(shard_count, inbox, &start)?,
+            None => threads.start_shards(start)?,
+        }
+        threads.running.push(spawn("node".to_owned(), threads.to_supervisor.clone(), move || {
+            node_thread::run(node);
+            Ok(())
+        })?);
+        Ok((threads, Inboxes { events, to_peers }))
+    }
+
+    /// Starts the data shards.
+    pub(crate) fn start_shards(&mut self, mut start: BrokerStart) -> anyhow::Result<()> {
+        for dir in &mut start.log_dirs {
+            // Log directories appear as absolute paths in responses and in client requests.
+            dir.path = std::path::absolute(&dir.path)?;
+        }
+        for (id, inbox) in (0..).zip(std::mem::take(&mut self.unstarted)) {
+            self.start_shard(id, inbox, &start)?;
+        }
+        Ok(())
+    }
+
+    fn start_shard(
+        &mut self,
+        id: u16,
+        inbox: mpsc::UnboundedReceiver<ShardMessage>,
+        start: &BrokerStart,
+    ) -> anyhow::Result<()> {
+        let config = &self.config;
+        let shard = ShardSetup {
+            secret_seed: [random_seed()?, random_seed()?, random_seed()?, random_seed()?]
+                .map(u64::to_le_bytes)
+                .concat()
+                .try_into()
+                .expect("32 bytes"),
+            id: ShardId(id),
+            shard_count: self.shard_count,
+            identity: self.identity.clone(),
+            disk: Arc::clone(&self.disk),
+            log_dirs: LogDirs::new(&start.log_dirs),
+            settings: SettingsSource::new(Arc::clone(&self.static_config), config.node.id)
+                .with_log_levels(Arc::clone(&self.log_levels)),
+            image: Arc::clone(&start.image),
+            budgets: self.budgets.clone(),
+            seed: random_seed()?,
+        };
+        let idle_max = u64::try_from(config.network.connection_idle_ms_max).ok();
+        let host = shard_thread::HostSetup {
+            clock: self.clock,
+            peers: self.peers.clone(),
+            limits: limits(config),
+            buffers: BufferPool::new(self.shard_count),
+            // The controller shard has a separate budget, so that clients cannot delay the quorum.
+            connection_memory: if id < self.shard_count {
+                Arc::clone(&self.connection_memory)
+            } else {
+                connection_memory(&self.budgets, config)
+            },
+            response_bytes: self.budgets.response_bytes.clone(),
+            response_bytes_max: self.budgets.process_memory.for_responses(),
+            idle_max: idle_max.map(Duration::from_millis),
+            pools: Arc::clone(&self.pools),
+            progress: self.watchdog.watch(self.to_shards[usize::from(id)].clone()),
+            inbox,
+            to_shards: self.to_shards.clone(),
+            to_node: self.to_node.clone(),
+        };
+        let thread = shard_thread::ThreadSetup { shard, host };
+        let run = move || shard_thread::run(thread);
+        self.running.push(spawn(format!("shard-{id}"), self.to_supervisor.clone(), run)?);
+        Ok(())
+    }
+
+    /// Returns `true` if a dedicated shard serves the controller listeners.
+    pub(crate) fn has_controller_shard(&self) -> bool {
+        self.to_shards.len() > usize::from(self.shard_count)
+    }
+
+    /// Returns the shards that serve clients.
+    pub(crate) fn client_shards(&self) -> Vec<ShardSender> {
+        listener_senders(&self.to_shards[..usize::from(self.shard_count)])
+    }
+
+    /// Returns the shards that serve the controller listeners.
+    pub(crate) fn controller_shards(&self) -> Vec<ShardSender> {
+        let first = if self.has_controller_shard() { usize::from(self.shard_count) } else { 0 };
+        listener_senders(&self.to_shards[first..])
+    }
+
+    /// Waits for all threads to exit. Errors: a thread panicked.
+    pub(crate) fn join(self) -> anyhow::Result<()> {
+        for thread in self.running {
+            if thread.join().is_err() {
+                bail!("a broker thread panicked; the next start recovers the logs");
+            }
+        }
+        Ok(())
+    }
+}
+
+fn listener_senders(shards: &[mpsc::UnboundedSender<ShardMessage>]) -> Vec<ShardSender> {
+    let sender = |shard: mpsc::UnboundedSender<ShardMessage>| -> ShardSender {
+        // The send fails only if the shard has exited, which ends the whole broker.
+        Arc::new(move |event| drop(shard.send(ShardMessage::Listener(event))))
+    };
+    shards.iter().cloned().map(sender).collect()
+}
+
+/// Returns the number of data shards. The default is one less than the number of cores, because the control
+/// plane, the kernel's network stack and the disk threads need CPU time too. On two cores, a second shard
+/// raises the cost per request without raising throughput.
+pub(crate) fn shard_count(config: &BrokerConfig) -> u16 {
+    let cores = thread::available_parallelism().map_or(1, std::num::NonZero::get);
+    config.node.shard_count.unwrap_or(default_shard_count(cores))
+}
+
+fn default_shard_count(cores: usize) -> u16 {
+    u16::try_from(cores.saturating_sub(1)).unwrap_or(u16::MAX).clamp(1, SHARDS_MAX)
+}
+
+/// Starts a thread whose failure ends the broker. That includes a panic, after which the state in memory may
+/// be inconsistent.
+fn spawn(
+    name: String,
+    events: mpsc::UnboundedSender<NodeEvent>,
+    run: impl FnOnce() -> anyhow::Result<()> + Send + 'static,
+) -> std::io::Result<thread::JoinHandle<()>> {
+    let builder = thread::Builder::new().name(name.clone());
+    let watched = move || {
+        let reason = match std::panic::catch_unwind(std::panic::AssertUnwindSafe(run)) {
+            Ok(Ok(())) => return,
+            Ok(Err(error)) => format!("thread {name} failed: {error}"),
+            Err(_) => format!("thread {name} panicked: this is a bug in Ottla"),
+        };
+        let _ = events.send(NodeEvent::Failed(reason));
+    };
+    builder.spawn(watched)
+}
+
+/// Returns the minimum of the machine's memory, the container's limit and the resource limits of the process.
+pub(crate) fn process_memory() -> ProcessMemory {
+    let info = rustix::system::sysinfo();
+    let of_machine = (info.totalram as u64).saturating_mul(u64::from(info.mem_unit));
+    let of_container = std::fs::read_to_string("/sys/fs/cgroup/memory.max");
+    let of_container = of_container.ok().and_then(|bytes| bytes.trim().parse().ok());
+    let limits = [of_container, getrlimit(Resource::Data).current, getrlimit(Resource::As).current];
+    let bytes = limits.into_iter().flatten().fold(of_machine, u64::min);
+    ProcessMemory(usize::try_from(bytes).unwrap_or(usize::MAX))
+}
+
+fn connection_memory(budgets: &BrokerBudgets, config: &BrokerConfig) -> Arc<MemoryBudget> {
+    MemoryBudget::new(budgets.process_memory.for_connections(config) as u64)
+}
+
+fn limits(config: &BrokerConfig) -> Limits {
+    Limits {
+        frame_bytes: usize::try_from(config.network.request_bytes_max).unwrap_or(0),
+        requests_in_flight: REQUESTS_IN_FLIGHT,
+        waiting_bytes: WAITING_BYTES,
+        response_bytes: RESPONSE_BYTES,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    #[test]
+    fn default_shard_count_leaves_one_cpu_free_and_is_at_most_eight() {
+        assert_eq!([1, 2, 4, 9, 64].map(super::default_shard_count), [1, 1, 3, 8, 8]);
+    }
+}
