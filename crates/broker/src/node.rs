@@ -647,7 +647,7 @@ impl Node {
     /// Sends the response once all records below its `end_offset` are committed.
     fn respond_after_commit(&mut self, delayed: DelayedResponse) {
         let is_committed = delayed.end_offset <= self.control().metadata_log.high_watermark();
-        if is_committed || has_bug(Bug::AnswerBeforeCommit) {
+        if is_committed || has_bug(Bug::RespondBeforeCommit) {
             self.effects.push_back(delayed.into_effect());
         } else {
             self.delayed.push_back(delayed);

@@ -3,6 +3,10 @@
 use std::fmt;
 use std::str::FromStr;
 
+use base64::Engine;
+use base64::alphabet::URL_SAFE;
+use base64::engine::general_purpose::{GeneralPurpose, NO_PAD};
+
 macro_rules! integer_type {
     ($(#[$doc:meta])* $name:ident($raw:ty)) => {
         $(#[$doc])*
@@ -130,18 +134,13 @@ impl Uuid {
     }
 }
 
-const BASE64_URL: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_";
+/// URL-safe base64 without padding. Like Java, it ignores the unused bits of the last character.
+const BASE64_URL: GeneralPurpose =
+    GeneralPurpose::new(&URL_SAFE, NO_PAD.with_decode_allow_trailing_bits(true));
 
 impl fmt::Display for Uuid {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let value = self.as_u128();
-        let mut text = [0u8; 22];
-        for (i, slot) in text.iter_mut().enumerate() {
-            // 128 bits are 21 groups of 6 and one of 2, which is padded with zeros on the right.
-            let six = if i < 21 { (value >> (122 - 6 * i)) & 0x3f } else { (value & 0x3) << 4 };
-            *slot = BASE64_URL[six as usize];
-        }
-        f.pad(std::str::from_utf8(&text).expect("base64 is ASCII"))
+        f.pad(&BASE64_URL.encode(self.as_u128().to_be_bytes()))
     }
 }
 
@@ -161,16 +160,8 @@ impl FromStr for Uuid {
 
     fn from_str(text: &str) -> Result<Self, ParseUuidError> {
         let error = || ParseUuidError(text.chars().take(64).collect());
-        let bytes = text.strip_suffix("==").unwrap_or(text).as_bytes();
-        if bytes.len() != 22 {
-            return Err(error());
-        }
-        let mut value = 0u128;
-        for (i, byte) in bytes.iter().enumerate() {
-            let six = BASE64_URL.iter().position(|c| c == byte).ok_or_else(error)? as u128;
-            value = if i < 21 { (value << 6) | six } else { (value << 2) | (six >> 4) };
-        }
-        Ok(Self::from_u128(value))
+        let bytes = BASE64_URL.decode(text.strip_suffix("==").unwrap_or(text)).map_err(|_| error())?;
+        Ok(Self::from_u128(u128::from_be_bytes(bytes.try_into().map_err(|_| error())?)))
     }
 }
 

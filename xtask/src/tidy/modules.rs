@@ -11,7 +11,7 @@ use crate::source::{self, Code, Kind, SourceFile, Token, group_length, starts_wi
 const ROOT: &str = "crates/broker/src";
 
 /// Top-level modules that drive both planes from outside, and may therefore import both.
-const DRIVERS: [&str; 2] = ["doctor", "fuzzing"];
+const DRIVERS: [&str; 3] = ["doctor", "fuzzing", "testkit"];
 
 /// The children of `shard` and their ranks.
 const RANKS: [(&str, i8); 9] = [
@@ -22,7 +22,7 @@ const RANKS: [(&str, i8); 9] = [
     ("log_manager", 2),
     ("context", 1),
     ("rpc", 0),
-    ("purgatory", -1),
+    ("purgatory", -2),
     ("job", -1),
 ];
 

@@ -228,7 +228,7 @@ impl QuorumController {
             controller.replay(at, record).map_err(|reason| ReplayFailure { offset, reason })?;
         }
         controller.begin_sessions(now.mono);
-        if let Some((predecessor, last_contact)) = self.metadata_log.quorum().last_heard() {
+        if let Some((predecessor, last_contact)) = self.metadata_log.quorum().last_leader_contact() {
             controller.backdate_session(predecessor, last_contact, now.mono);
         }
         Ok(controller)

@@ -543,7 +543,7 @@ impl MetadataLog {
 
     /// See [`Quorum::know_controllers`].
     pub(crate) fn know_controllers(&mut self, ids: impl IntoIterator<Item = BrokerId>) {
-        self.quorum.know_controllers(ids);
+        self.quorum.add_known_controllers(ids);
     }
 
     /// Closes the log. The returned ticket syncs the remaining data.

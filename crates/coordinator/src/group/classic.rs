@@ -265,7 +265,7 @@ impl ClassicGroup {
             return Ok(());
         }
         if generation >= 0 || !member_id.is_empty() || group_instance_id.is_some() {
-            if has_bug(Bug::TakeStaleCommits) {
+            if has_bug(Bug::AcceptStaleCommits) {
                 return Ok(());
             }
             self.validate_member(member_id, group_instance_id)?;

@@ -29,7 +29,7 @@ use crate::network::buffer_pool::BufferPool;
 use crate::network::connection::Limits;
 use crate::network::descriptor_pool::DescriptorPool;
 use crate::network::memory_budget::MemoryBudget;
-use crate::seed::random_seed;
+use crate::seed::{random_seed, secret_seed};
 
 /// Maximum number of in-flight requests per connection.
 const REQUESTS_IN_FLIGHT: usize = 256;
@@ -167,11 +167,7 @@ impl Threads {
     ) -> anyhow::Result<()> {
         let config = &self.config;
         let shard = ShardSetup {
-            secret_seed: [random_seed()?, random_seed()?, random_seed()?, random_seed()?]
-                .map(u64::to_le_bytes)
-                .concat()
-                .try_into()
-                .expect("32 bytes"),
+            secret_seed: secret_seed()?,
             id: ShardId(id),
             shard_count: self.shard_count,
             identity: self.identity.clone(),

@@ -177,7 +177,7 @@ impl CoordinatorRuntime {
         let eligible = cx.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
         let eligible =
             eligible.filter(|broker| **broker != cx.identity.node_id).map(|broker| (*broker, false));
-        eligible.chain(leader.rivals().map(|broker| (broker, true))).collect()
+        eligible.chain(leader.electable_replicas().map(|broker| (broker, true))).collect()
     }
 
     /// Begins a round with `rivals`, of which there is at least one.

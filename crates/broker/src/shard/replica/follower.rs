@@ -410,7 +410,7 @@ impl ReplicaManager {
                 tracing::warn!(partition = name, from = %end, %to, "the leader's log is shorter: ours is cut");
                 self.truncate(cx, id, to, now)
             }
-            OutOfRange::StartAnew(at) => {
+            OutOfRange::TruncateFully(at) => {
                 tracing::warn!(partition = name, from = %end, %at, "the leader has deleted what comes next: the log begins anew");
                 self.cut(cx, id, now, |log| log.truncate_fully_and_start_at(at, None, now.wall))
             }

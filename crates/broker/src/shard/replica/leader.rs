@@ -14,7 +14,7 @@ use ottla_protocol::messages::alter_partition_response::{self, AlterPartitionRes
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionId, TopicId};
 use ottla_replication::partition::IsrChange;
-use ottla_replication::partition::leader::RECONNECT_PATIENCE;
+use ottla_replication::partition::leader::RECONNECT_TIMEOUT;
 
 use super::ReplicaManager;
 use super::resignation::Resignations;
@@ -91,7 +91,7 @@ impl ReplicaManager {
         for (id, partition) in &mut self.partitions {
             let leading = partition.replicas.as_mut().and_then(|replicas| replicas.leading_mut());
             if let Some(leader) = leading {
-                leader.check_lag(now.mono);
+                leader.maybe_shrink_isr(now.mono);
                 partition.advance_high_watermark(now.mono);
                 led.push(*id);
             }
@@ -126,7 +126,7 @@ impl ReplicaManager {
         let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas.as_mut());
         let gone = replicas.map(|replicas| replicas.disconnected(connection, now.mono));
         if gone.fold(false, |any, is_gone| any | is_gone) {
-            self.isr_changes.check_lag_at(now.mono + RECONNECT_PATIENCE);
+            self.isr_changes.check_lag_at(now.mono + RECONNECT_TIMEOUT);
         }
     }
 
@@ -193,12 +193,12 @@ impl ReplicaManager {
             match taken(answer, error, leader_epoch) {
                 Ok(answer) => {
                     let isr = answer.isr.iter().map(|id| BrokerId(*id)).collect();
-                    leader.accepted(answer.partition_epoch, isr, now.mono);
+                    leader.on_alter_partition_success(answer.partition_epoch, isr, now.mono);
                 }
                 Err(error) => {
                     tracing::info!(partition = %id, %error, "the in-sync replicas stay as they are");
                     is_refused = true;
-                    leader.refused(error, now.mono);
+                    leader.on_alter_partition_error(error, now.mono);
                 }
             }
             partition.advance_high_watermark(now.mono);

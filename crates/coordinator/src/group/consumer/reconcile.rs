@@ -187,7 +187,7 @@ impl Reconciliation<'_> {
     /// Whether nobody else owns the partition. What the member itself was to give up is not taken by another yet.
     fn is_free(&self, topic: TopicId, partition: i32) -> bool {
         let pending = &self.member.current().pending_revocation;
-        has_bug(Bug::GiveBeforeRevoked)
+        has_bug(Bug::AssignBeforeRevoked)
             || !self.group.owners.contains_key(&(topic, partition))
             || pending.get(&topic).is_some_and(|partitions| partitions.contains_key(&partition))
     }

@@ -188,7 +188,7 @@ pub(super) fn read_one(
                 return Err(ErrorCode::CORRUPT_MESSAGE);
             }
             let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
-            if leader.is_some_and(|leader| leader.rivals().next().is_some()) {
+            if leader.is_some_and(|leader| leader.electable_replicas().next().is_some()) {
                 // Others have the records: one of them shall lead.
                 partition.disk_failure = Some(error);
             }

@@ -95,7 +95,7 @@ impl Replicas {
         if before.assignment.leader_epoch == self.assignment.leader_epoch {
             (self.reign, self.fetched_on) = (before.reign, before.fetched_on);
             if let Some(reign) = &mut self.reign {
-                reign.assigned(self.assignment.clone(), now);
+                reign.on_assignment(self.assignment.clone(), now);
             }
             self.tell_active();
         }
@@ -105,7 +105,7 @@ impl Replicas {
         let Some(reign) = &mut self.reign else { return };
         for id in &self.assignment.replicas {
             let active = self.active.iter().find(|(active, _)| active == id);
-            reign.registered(*id, active.map(|(_, epoch)| *epoch));
+            reign.set_active_epoch(*id, active.map(|(_, epoch)| *epoch));
         }
     }
 
@@ -124,7 +124,7 @@ impl Replicas {
     ) {
         (self.isr_size_min, self.lag_max) = (isr_size_min(settings), lag_max(config));
         if let Some(reign) = &mut self.reign {
-            reign.configured(self.isr_size_min, self.lag_max, now);
+            reign.set_config(self.isr_size_min, self.lag_max, now);
         }
     }
 
@@ -166,7 +166,7 @@ impl Replicas {
         let reign = self.reign.as_mut()?;
         reign.set_log_start(log.start);
         reign.set_synced_end(log.synced_end);
-        reign.appended(log.end, now);
+        reign.on_append(log.end, now);
         Some(reign.high_watermark())
     }
 
@@ -177,7 +177,7 @@ impl Replicas {
         connection: ConnectionId,
         now: Monotonic,
     ) -> Result<(), ErrorCode> {
-        self.reign.as_mut().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.fetched(fetch, now)?;
+        self.reign.as_mut().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.on_follower_fetch(fetch, now)?;
         match self.fetched_on.iter_mut().find(|(id, _)| *id == fetch.broker) {
             Some((_, last)) => *last = connection,
             None => self.fetched_on.push((fetch.broker, connection)),
@@ -190,7 +190,7 @@ impl Replicas {
         let Some(reign) = &mut self.reign else { return false };
         let mut is_any = false;
         for (id, _) in self.fetched_on.iter().filter(|(_, last)| *last == connection) {
-            reign.disconnected(*id, now);
+            reign.on_follower_disconnected(*id, now);
             is_any = true;
         }
         is_any
@@ -206,12 +206,12 @@ impl Replicas {
 
     /// The next change of the in-sync replicas to ask the controller for.
     pub fn poll_change(&mut self) -> Option<IsrChange> {
-        self.reign.as_mut()?.poll_change()
+        self.reign.as_mut()?.poll_isr_change()
     }
 
     /// Whether there is one.
     pub fn wants_change(&self) -> bool {
-        self.reign.as_ref().is_some_and(Leader::wants_change)
+        self.reign.as_ref().is_some_and(Leader::has_unsent_isr_change)
     }
 }
 
