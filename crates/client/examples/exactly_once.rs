@@ -1,7 +1,7 @@
-//! Consume, transform, produce, exactly once: doubles the numbers of one topic into another, with the offsets in the
-//! transactions. May be killed and started again at any time.
+//! An exactly-once consume-transform-produce loop. It doubles the numbers of one topic into another and
+//! commits the consumed offsets in the same transaction, so it can be killed and restarted at any time.
 //!
-//! `exactly_once BOOTSTRAP FROM TO GROUP TRANSACTIONAL_ID COUNT` ends when COUNT numbers are through.
+//! `exactly_once BOOTSTRAP FROM TO GROUP TRANSACTIONAL_ID COUNT` exits once COUNT numbers are processed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -22,10 +22,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
         match double(bootstrap, [from, to, group, id], count).await {
             Ok(()) => return Ok(()),
             Err(error) => {
-                // A new producer fences the old one, and begins where the last transaction ended.
+                // The next producer fences the previous one and resumes after the last committed transaction.
                 if error.to_string() != last {
                     last = error.to_string();
-                    eprintln!("begins anew: {last}");
+                    eprintln!("restarting after an error: {last}");
                 }
                 tokio::time::sleep(Duration::from_millis(50)).await;
             }
@@ -66,7 +66,7 @@ async fn double(
         for record in records {
             let number: i64 = std::str::from_utf8(record.value.as_deref().unwrap_or_default())?.parse()?;
             let doubled = Record::new(to).partition(record.partition).value((2 * number).to_string());
-            // What came of it is known when the transaction commits.
+            // The commit reports a failed delivery.
             drop(transaction.send(doubled).await?);
             let partition = TopicPartition::new(record.topic.clone(), record.partition);
             next.insert(partition, record.offset.next());

@@ -1,9 +1,10 @@
-//! Takes a streams group of a live Apache Kafka through its life, and prints every request with its answer: the fixture
-//! `crates/coordinator/tests/fixtures/streams_groups_4_3_1.txt`. The segment of `__consumer_offsets-0` belongs to it.
+//! Runs a streams group through its lifecycle on a live Apache Kafka broker and prints every request with its
+//! response. The output is the fixture `crates/coordinator/tests/fixtures/streams_groups_4_3_1.txt`, which
+//! must be recorded together with the segment of `__consumer_offsets-0`.
 //!
 //! `cargo run -p ottla-client --example record_streams_group -- localhost:9092`, on a broker with
-//! `offsets.topic.num.partitions=1 group.initial.rebalance.delay.ms=0 group.streams.initial.rebalance.delay.ms=0
-//! group.streams.assignment.interval.ms=0`.
+//! `offsets.topic.num.partitions=1 group.initial.rebalance.delay.ms=0
+//! group.streams.initial.rebalance.delay.ms=0 group.streams.assignment.interval.ms=0`.
 
 use std::error::Error;
 use std::sync::Arc;
@@ -24,7 +25,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{
     Topology,
 };
 
-type Outcome<T = ()> = Result<T, Box<dyn Error>>;
+type ExampleResult<T = ()> = Result<T, Box<dyn Error>>;
 
 struct Recorder {
     client: Client,
@@ -32,7 +33,7 @@ struct Recorder {
 }
 
 impl Recorder {
-    async fn ask<R: Request>(&self, request: &R, version: i16) -> Outcome<R::Response> {
+    async fn send<R: Request>(&self, request: &R, version: i16) -> ExampleResult<R::Response> {
         let timeout = Duration::from_secs(30);
         let response = self.connection.enqueue(request, version, timeout).await?.response().await?;
         let offsets = TopicPartition::new("__consumer_offsets", 0);
@@ -40,13 +41,14 @@ impl Recorder {
         let end = admin.list_offset(&offsets, OffsetSpec::Latest, IsolationLevel::ReadUncommitted).await?;
         let end = end.offset.map_or(0, |end| end.0);
         let hex = |bytes: Vec<u8>| bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>();
-        let (request, answer) = (hex(request.to_vec(version)), hex(response.to_vec(version)));
-        println!("{} {version} {end} {request} {answer}", R::API_KEY as i16);
+        let (request_hex, response_hex) = (hex(request.to_vec(version)), hex(response.to_vec(version)));
+        println!("{} {version} {end} {request_hex} {response_hex}", R::API_KEY as i16);
         Ok(response)
     }
 
-    /// Prints what the topics are from here on, when everybody on the broker knows.
-    async fn topics(&self, names: &[&str]) -> Outcome {
+    /// Waits for topic metadata to propagate within the broker, then prints each topic's partition count and
+    /// id.
+    async fn topics(&self, names: &[&str]) -> ExampleResult {
         tokio::time::sleep(Duration::from_secs(2)).await;
         self.client.refresh_all().await?;
         for name in names {
@@ -56,16 +58,16 @@ impl Recorder {
         Ok(())
     }
 
-    async fn beat(&self, request: StreamsGroupHeartbeatRequest) -> Outcome {
-        self.ask(&request, 0).await.map(|_| ())
+    async fn heartbeat(&self, request: StreamsGroupHeartbeatRequest) -> ExampleResult {
+        self.send(&request, 0).await.map(|_| ())
     }
 
-    async fn describe(&self) -> Outcome {
+    async fn describe(&self) -> ExampleResult {
         let group_ids = vec!["g".to_owned(), "none".to_owned()];
-        self.ask(&StreamsGroupDescribeRequest { group_ids, ..Default::default() }, 0).await.map(|_| ())
+        self.send(&StreamsGroupDescribeRequest { group_ids, ..Default::default() }, 0).await.map(|_| ())
     }
 
-    async fn commit(&self, member: &str, epoch: i32, partition: i32) -> Outcome {
+    async fn commit(&self, member: &str, epoch: i32, partition: i32) -> ExampleResult {
         let topic = self.client.topic("in").await?;
         let partition = OffsetCommitRequestPartition {
             partition_index: partition,
@@ -84,7 +86,7 @@ impl Recorder {
             }],
             ..Default::default()
         };
-        self.ask(&request, 10).await.map(|_| ())
+        self.send(&request, 10).await.map(|_| ())
     }
 }
 
@@ -115,8 +117,8 @@ fn topology(epoch: i32) -> Topology {
     Topology { epoch, subtopologies: vec![source, stateful] }
 }
 
-/// A heartbeat that says nothing new.
-fn quiet(member: &str, epoch: i32) -> StreamsGroupHeartbeatRequest {
+/// Returns a heartbeat with no changed fields.
+fn unchanged(member: &str, epoch: i32) -> StreamsGroupHeartbeatRequest {
     StreamsGroupHeartbeatRequest {
         group_id: "g".to_owned(),
         member_id: member.to_owned(),
@@ -144,7 +146,7 @@ fn owning(
         active_tasks: tasks(active),
         standby_tasks: tasks(standby),
         warmup_tasks: Some(Vec::new()),
-        ..quiet(member, epoch)
+        ..unchanged(member, epoch)
     }
 }
 
@@ -161,7 +163,7 @@ fn joining(member: &str, process: &str, epoch: i32) -> StreamsGroupHeartbeatRequ
 }
 
 #[tokio::main(flavor = "current_thread")]
-async fn main() -> Outcome {
+async fn main() -> ExampleResult {
     let bootstrap = std::env::args().nth(1).unwrap_or_else(|| "localhost:9092".to_owned());
     let client = Client::builder(&bootstrap).client_id("golden").connect().await?;
     let admin = client.admin();
@@ -172,49 +174,49 @@ async fn main() -> Outcome {
     let recorder = Recorder { client: client.clone(), connection };
     let it = &recorder;
 
-    it.beat(quiet("a", 5)).await?;
-    it.beat(joining("a", "p1", 0)).await?;
+    it.heartbeat(unchanged("a", 5)).await?;
+    it.heartbeat(joining("a", "p1", 0)).await?;
     it.describe().await?;
     admin.create_topics(&[NewTopic::new("in").partitions(2), NewTopic::new("more").partitions(2)]).await?;
     it.topics(&["in", "more"]).await?;
-    it.beat(quiet("a", 2)).await?;
+    it.heartbeat(unchanged("a", 2)).await?;
     it.topics(&["in", "more", "g-rep", "g-log"]).await?;
-    it.beat(quiet("a", 3)).await?;
+    it.heartbeat(unchanged("a", 3)).await?;
     it.describe().await?;
-    it.beat(joining("b", "p2", 0)).await?;
-    it.beat(quiet("a", 4)).await?;
-    it.beat(quiet("b", 5)).await?;
-    it.beat(owning("a", 4, &[("0", &[0]), ("1", &[0])], &[])).await?;
-    it.beat(quiet("b", 5)).await?;
+    it.heartbeat(joining("b", "p2", 0)).await?;
+    it.heartbeat(unchanged("a", 4)).await?;
+    it.heartbeat(unchanged("b", 5)).await?;
+    it.heartbeat(owning("a", 4, &[("0", &[0]), ("1", &[0])], &[])).await?;
+    it.heartbeat(unchanged("b", 5)).await?;
     it.describe().await?;
-    // Epochs and tasks that are wrong, and one that was right.
-    it.beat(owning("a", 4, &[("0", &[0])], &[])).await?;
-    it.beat(quiet("a", 3)).await?;
-    it.beat(quiet("a", 9)).await?;
-    it.beat(owning("a", 5, &[("0", &[7])], &[])).await?;
-    it.beat(owning("a", 5, &[("9", &[0])], &[])).await?;
-    it.beat(joining("c", "p3", 1)).await?;
+    // Invalid epochs and tasks, and a previous epoch that is still accepted.
+    it.heartbeat(owning("a", 4, &[("0", &[0])], &[])).await?;
+    it.heartbeat(unchanged("a", 3)).await?;
+    it.heartbeat(unchanged("a", 9)).await?;
+    it.heartbeat(owning("a", 5, &[("0", &[7])], &[])).await?;
+    it.heartbeat(owning("a", 5, &[("9", &[0])], &[])).await?;
+    it.heartbeat(joining("c", "p3", 1)).await?;
     it.commit("a", 5, 0).await?;
     it.commit("a", 4, 0).await?;
     it.commit("b", 4, 1).await?;
     it.commit("a", 6, 0).await?;
-    // Copies of state.
+    // Standby replicas.
     let change = [ConfigChange::set("streams.num.standby.replicas", "1")];
     admin.alter_configs(&ConfigResource::Group("g".to_owned()), &change).await?;
     tokio::time::sleep(Duration::from_secs(2)).await;
     println!("config g streams.num.standby.replicas=1");
-    it.beat(quiet("a", 5)).await?;
-    it.beat(quiet("b", 5)).await?;
-    it.beat(quiet("a", 6)).await?;
+    it.heartbeat(unchanged("a", 5)).await?;
+    it.heartbeat(unchanged("b", 5)).await?;
+    it.heartbeat(unchanged("a", 6)).await?;
     it.describe().await?;
-    // One asks the application to stop, and leaves.
-    it.beat(StreamsGroupHeartbeatRequest { shutdown_application: true, ..quiet("b", 6) }).await?;
-    it.beat(quiet("b", -1)).await?;
-    it.beat(quiet("a", 6)).await?;
-    it.beat(quiet("a", -1)).await?;
+    // One member requests application shutdown and leaves.
+    it.heartbeat(StreamsGroupHeartbeatRequest { shutdown_application: true, ..unchanged("b", 6) }).await?;
+    it.heartbeat(unchanged("b", -1)).await?;
+    it.heartbeat(unchanged("a", 6)).await?;
+    it.heartbeat(unchanged("a", -1)).await?;
     it.describe().await?;
-    it.ask(&ListGroupsRequest::default(), 5).await?;
-    it.ask(&DeleteGroupsRequest { groups_names: vec!["g".to_owned()] }, 2).await?;
+    it.send(&ListGroupsRequest::default(), 5).await?;
+    it.send(&DeleteGroupsRequest { groups_names: vec!["g".to_owned()] }, 2).await?;
     it.describe().await?;
     client.close().await;
     Ok(())

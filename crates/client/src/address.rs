@@ -1,9 +1,10 @@
-//! Where a broker listens: `HOST:PORT` as users write it.
+//! Broker addresses in `HOST:PORT` form.
 
 use std::fmt;
 use std::str::FromStr;
 
-/// A host name or address with a port. Written `host:port`; an IPv6 address stands in brackets, `[::1]:9092`.
+/// A host name or IP address with a port, written as `host:port`. An IPv6 address is in brackets:
+/// `[::1]:9092`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Address {
     /// Host name, IPv4 address or IPv6 address (without brackets).
@@ -12,7 +13,7 @@ pub struct Address {
     pub port: u16,
 }
 
-/// A text that is not `HOST:PORT`.
+/// The error returned when a string is not a valid `HOST:PORT`.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not HOST:PORT (for example localhost:9092 or [::1]:9092)")]
 pub struct ParseAddressError {
@@ -20,14 +21,14 @@ pub struct ParseAddressError {
 }
 
 impl Address {
-    /// The address of `port` on `host`.
+    /// Creates an address from a host and a port.
     pub fn new(host: impl Into<String>, port: u16) -> Self {
         Self { host: host.into(), port }
     }
 
-    /// The addresses of a comma-separated list such as `kafka1:9092,kafka2:9092`. Empty entries are skipped.
+    /// Parses a comma-separated list such as `kafka1:9092,kafka2:9092`. Empty entries are skipped.
     ///
-    /// Errors: the first entry that is not `HOST:PORT`, or the whole text if it holds no entry.
+    /// Errors: an entry is not `HOST:PORT`, or the list is empty.
     pub fn parse_list(text: &str) -> Result<Vec<Self>, ParseAddressError> {
         let addresses = text
             .split(',')
@@ -73,7 +74,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_round_trip_through_their_text() {
+    fn address_round_trips_through_string() {
         for (text, host, port) in [
             ("localhost:9092", "localhost", 9092),
             ("10.0.0.1:1", "10.0.0.1", 1),
@@ -86,7 +87,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_host_and_port_is_refused() {
+    fn malformed_address_is_rejected() {
         for text in
             ["", "localhost", ":9092", "a:b", "a:70000", "::1:9092", "[::1:9092", "http://a:1", "a b:1"]
         {
@@ -95,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn lists_skip_blanks_and_need_an_entry() {
+    fn list_skips_blank_entries_and_must_not_be_empty() {
         let list = Address::parse_list(" a:1, b:2 ,,").unwrap();
         assert_eq!(list, [Address::new("a", 1), Address::new("b", 2)]);
         assert!(Address::parse_list(" , ").is_err());

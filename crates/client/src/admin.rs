@@ -1,4 +1,4 @@
-//! What an administrator does: topics, configs, offsets, records, groups, the cluster itself. All results are typed.
+//! The admin client: typed operations on topics, configs, offsets, records, groups and the cluster.
 
 mod by_leader;
 mod cluster;
@@ -29,7 +29,7 @@ pub use self::transactions::{
 };
 use crate::client::Client;
 
-/// The admin operations on a cluster; see [`Client::admin`].
+/// The admin client of a cluster, created by [`Client::admin`].
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), ottla_client::Error> {
@@ -47,7 +47,7 @@ pub struct Admin {
     client: Client,
 }
 
-/// The result of an operation on several things: for each, in the order asked, what came of it.
+/// Per-item results of a batch operation, in request order.
 pub type EachResult<K, V> = Vec<(K, Result<V, crate::error::Error>)>;
 
 impl Admin {
@@ -55,14 +55,14 @@ impl Admin {
         Self { client }
     }
 
-    /// The client below.
+    /// Returns the underlying client.
     #[must_use]
     pub fn client(&self) -> &Client {
         &self.client
     }
 
-    /// Time that the broker may take for an operation, in the form that requests carry. It ends before the response is
-    /// given up, so that the broker's own answer is seen.
+    /// Returns the `timeout_ms` to put into requests. It is slightly shorter than the client's request
+    /// timeout, so that the broker's own timeout error arrives first.
     fn timeout_ms(&self) -> i32 {
         let timeout = self.client.options().connection.request_timeout;
         let margin = Duration::from_secs(1).min(timeout / 10);

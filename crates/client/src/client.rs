@@ -1,4 +1,4 @@
-//! A cluster as one thing: connections to its brokers, what is known of its topics, and the way to retry.
+//! The cluster handle: a connection pool, a metadata cache and the retry policy.
 
 mod connections;
 mod options;
@@ -44,89 +44,92 @@ pub struct Client {
 const KEY_TYPE_GROUP: i8 = 0;
 const KEY_TYPE_TRANSACTION: i8 = 1;
 
-/// What clients with connections of their own still share.
+/// State shared by all clones of a client, including those with their own connection pool.
 #[derive(Debug)]
 struct Shared {
     bootstrap: Vec<Address>,
     options: ClientOptions,
-    known: Mutex<Known>,
-    /// One Metadata request at a time: who waits takes the answer that the one before got.
-    refreshing: Semaphore,
+    metadata: Mutex<MetadataCache>,
+    /// Allows one Metadata request at a time. A waiting caller reuses the previous response if it covers the
+    /// caller's topics.
+    refresh_lock: Semaphore,
 }
 
 #[derive(Debug, Default)]
-struct Known {
+struct MetadataCache {
     cluster: Arc<Cluster>,
-    /// Counts the snapshots.
+    /// Incremented with every new snapshot.
     generation: u64,
-    /// What the brokers last said against topics that were asked for.
+    /// Topic-level errors of the last Metadata response, by topic name.
     errors: BTreeMap<String, ApiError>,
 }
 
-/// Whether asking for a topic may create it (`auto.create.topics.enable` on the broker decides).
+/// Policy for creating a missing topic in a Metadata request. The broker's `auto.create.topics.enable` must
+/// also allow it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AutoCreate {
-    /// Ask the broker to create a missing topic.
+    /// The broker may create a missing topic.
     Allowed,
-    /// A missing topic stays missing.
+    /// The broker must not create a missing topic.
     Forbidden,
 }
 
 impl Client {
-    /// A client of the cluster that the brokers at `bootstrap` belong to, a comma-separated list of `HOST:PORT`.
+    /// Connects to a cluster with default options. `bootstrap` is a comma-separated list of `HOST:PORT`.
     ///
-    /// Errors: [`Error::NoBroker`] if none of them answers.
+    /// Errors: [`Error::NoBroker`] if no bootstrap address responds.
     pub async fn connect(bootstrap: &str) -> Result<Self, Error> {
         Self::builder(bootstrap).connect().await
     }
 
-    /// To set options before connecting.
+    /// Returns a builder for setting options before connecting.
     pub fn builder(bootstrap: impl Into<String>) -> ClientBuilder {
         ClientBuilder::new(bootstrap.into())
     }
 
-    /// Makes the client and fetches the list of brokers once.
+    /// Creates the client and fetches the broker list once.
     async fn start(bootstrap: Vec<Address>, options: ClientOptions) -> Result<Self, Error> {
-        let shared = Shared { bootstrap, options, known: Mutex::default(), refreshing: Semaphore::new(1) };
+        let shared =
+            Shared { bootstrap, options, metadata: Mutex::default(), refresh_lock: Semaphore::new(1) };
         let client = Self { shared: Arc::new(shared), connections: Arc::default() };
         client.refresh(&[], AutoCreate::Forbidden).await?;
         Ok(client)
     }
 
-    /// The same cluster and the same knowledge of it, over connections of its own. Long polls of one then do not hold up
-    /// the requests of the other, since brokers answer each connection in order.
+    /// Returns a client that shares the metadata cache but has its own connections. Brokers respond in order
+    /// on each connection, so this keeps one client's long polls from blocking the other's requests.
     #[must_use]
     pub fn with_own_connections(&self) -> Self {
         Self { shared: Arc::clone(&self.shared), connections: Arc::default() }
     }
 
-    /// The admin operations.
+    /// Returns an admin client.
     #[must_use]
     pub fn admin(&self) -> Admin {
         Admin::new(self.clone())
     }
 
-    /// The options it was made with.
+    /// Returns the client's options.
     #[must_use]
     pub fn options(&self) -> &ClientOptions {
         &self.shared.options
     }
 
-    /// The newest snapshot of the cluster. It holds the topics that were asked for.
+    /// Returns the latest metadata snapshot. It contains only the topics requested so far.
     #[must_use]
     pub fn cluster(&self) -> Arc<Cluster> {
-        Arc::clone(&self.known().cluster)
+        Arc::clone(&self.metadata().cluster)
     }
 
-    /// The topic `name`, from the snapshot or else from the cluster.
+    /// Returns the metadata of topic `name`, fetching it if it is not cached.
     ///
-    /// Errors: [`Error::Api`] with `UNKNOWN_TOPIC_OR_PARTITION` if there is none.
+    /// Errors: [`Error::Api`] with `UNKNOWN_TOPIC_OR_PARTITION` if the topic does not exist.
     pub async fn topic(&self, name: &str) -> Result<Arc<Topic>, Error> {
         self.find_topic(name, AutoCreate::Forbidden).await
     }
 
-    /// The topic `name`, created on the way if that is allowed here and by the brokers. A topic that was only just created
-    /// is waited for.
+    /// Returns the metadata of topic `name`, creating the topic if both `auto_create` and the broker allow
+    /// it. Waits up to [`ClientOptions::unknown_topic_wait`] for a newly created topic to appear.
     pub async fn find_topic(&self, name: &str, auto_create: AutoCreate) -> Result<Arc<Topic>, Error> {
         if let Some(topic) = self.cluster().topics.get(name) {
             return Ok(Arc::clone(topic));
@@ -143,31 +146,31 @@ impl Client {
 
     fn topic_error(&self, name: &str) -> ApiError {
         let unknown = ottla_protocol::error::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-        self.known().errors.get(name).cloned().unwrap_or(ApiError { code: unknown, message: None })
+        self.metadata().errors.get(name).cloned().unwrap_or(ApiError { code: unknown, message: None })
     }
 
-    /// Asks the cluster for its brokers, for `topics`, and for every topic that the snapshot holds. Returns the new
-    /// snapshot, which lacks topics that do not exist.
+    /// Fetches metadata for the brokers, for `topics` and for every cached topic. Returns the new snapshot,
+    /// which omits topics that do not exist.
     pub async fn refresh(&self, topics: &[&str], auto_create: AutoCreate) -> Result<Arc<Cluster>, Error> {
-        let seen = self.known().generation;
-        let _turn = self.shared.refreshing.acquire().await.map_err(|_| Error::Closed)?;
+        let seen_generation = self.metadata().generation;
+        let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
         {
-            let known = self.known();
-            let is_covered = topics.iter().all(|&topic| known.cluster.topics.contains_key(topic));
-            if known.generation != seen && is_covered {
-                return Ok(Arc::clone(&known.cluster));
+            let cache = self.metadata();
+            let is_covered = topics.iter().all(|&topic| cache.cluster.topics.contains_key(topic));
+            if cache.generation != seen_generation && is_covered {
+                return Ok(Arc::clone(&cache.cluster));
             }
         }
-        let mut names: Vec<String> = self.known().cluster.topics.keys().cloned().collect();
+        let mut names: Vec<String> = self.metadata().cluster.topics.keys().cloned().collect();
         names.extend(topics.iter().map(|&topic| topic.to_owned()));
         names.sort();
         names.dedup();
         self.fetch_metadata(Some(names), auto_create).await
     }
 
-    /// Asks the cluster for all its topics. The snapshot holds them from then on.
+    /// Fetches metadata for all topics of the cluster. They stay cached afterwards.
     pub async fn refresh_all(&self) -> Result<Arc<Cluster>, Error> {
-        let _turn = self.shared.refreshing.acquire().await.map_err(|_| Error::Closed)?;
+        let _permit = self.shared.refresh_lock.acquire().await.map_err(|_| Error::Closed)?;
         self.fetch_metadata(None, AutoCreate::Forbidden).await
     }
 
@@ -183,24 +186,27 @@ impl Client {
             allow_auto_topic_creation: auto_create == AutoCreate::Allowed,
             ..Default::default()
         };
-        let (connection, response) = self.ask_any(&request).await?;
+        let (connection, response) = self.try_send_to_any(&request).await?;
         ApiError::check(response.error_code, None).map_err(|error| Error::api("fetch metadata", error))?;
-        let mut known = self.known();
-        let (mut cluster, errors) = known.cluster.updated(&response);
+        let mut cache = self.metadata();
+        let (mut cluster, errors) = cache.cluster.updated(&response);
         if is_all {
             let names: std::collections::BTreeSet<_> =
                 response.topics.iter().filter_map(|topic| topic.name.as_deref()).collect();
             cluster.topics.retain(|name, _| names.contains(name.as_str()));
         }
-        *known = Known { cluster: Arc::new(cluster), generation: known.generation + 1, errors };
+        *cache = MetadataCache { cluster: Arc::new(cluster), generation: cache.generation + 1, errors };
         drop(connection);
-        Ok(Arc::clone(&known.cluster))
+        Ok(Arc::clone(&cache.cluster))
     }
 
-    /// Sends `request` to any broker: one that a connection is open to, else one of the cluster, else one of the bootstrap
-    /// list. The request is sent to each at most once. An address that does not respond delays the next only
-    /// briefly.
-    async fn ask_any<R: Request>(&self, request: &R) -> Result<(Arc<Connection>, R::Response), Error> {
+    /// Sends `request` to any broker, preferring open connections, then other known brokers, then the
+    /// bootstrap list. Each address receives the request at most once. An address that does not respond
+    /// delays the next only briefly.
+    async fn try_send_to_any<R: Request>(
+        &self,
+        request: &R,
+    ) -> Result<(Arc<Connection>, R::Response), Error> {
         let cluster = self.cluster();
         let mut addresses: Vec<&Address> = cluster.brokers.values().map(|broker| &broker.address).collect();
         self.connections.spread(&mut addresses);
@@ -237,7 +243,7 @@ impl Client {
 
     /// Sends `request` to any broker and retries on lost connections.
     pub async fn send_to_any<R: Request>(&self, request: &R) -> Result<R::Response, Error> {
-        self.retry(R::API_KEY.name(), || async { Ok(self.ask_any(request).await?.1) }).await
+        self.retry(R::API_KEY.name(), || async { Ok(self.try_send_to_any(request).await?.1) }).await
     }
 
     /// Sends `request` to the broker `id`, once.
@@ -245,21 +251,22 @@ impl Client {
         Ok(self.connection(id).await?.send(request).await?)
     }
 
-    /// The connection to the broker `id`, opened if need be.
+    /// Returns the connection to broker `id`, opening it if necessary.
     pub async fn connection(&self, id: BrokerId) -> Result<Arc<Connection>, Error> {
         let cluster = self.cluster();
         let broker = cluster.brokers.get(&id).ok_or(Error::UnknownBroker(id.0))?;
         Ok(self.connections.get(&broker.address, &self.shared.options.connection).await?)
     }
 
-    /// The leader of a partition. The topic must exist; its metadata is refreshed once if no leader is known.
+    /// Returns the leader of a partition, refreshing the metadata once if no leader is known. The topic must
+    /// exist.
     pub async fn leader(&self, topic: &str, partition: i32) -> Result<Broker, Error> {
         if let Some(broker) = self.cluster().leader(topic, partition) {
             return Ok(broker.clone());
         }
         let cluster = self.refresh(&[topic], AutoCreate::Forbidden).await?;
-        let known = cluster.topics.get(topic);
-        if known.is_none_or(|known| known.partition(partition).is_none()) {
+        let found = cluster.topics.get(topic);
+        if found.is_none_or(|found| found.partition(partition).is_none()) {
             let what = format!("partition {partition} of topic `{topic}`");
             return Err(Error::api(what, self.topic_error(topic)));
         }
@@ -267,12 +274,12 @@ impl Client {
         cluster.leader(topic, partition).cloned().ok_or_else(no_leader)
     }
 
-    /// The broker that coordinates the consumer group `group`.
+    /// Returns the id of the group coordinator for `group`.
     pub async fn group_coordinator(&self, group: &str) -> Result<BrokerId, Error> {
         self.coordinator(group, KEY_TYPE_GROUP, "group").await
     }
 
-    /// The broker that coordinates the transactions of `transactional_id`.
+    /// Returns the id of the transaction coordinator for `transactional_id`.
     pub async fn transaction_coordinator(&self, transactional_id: &str) -> Result<BrokerId, Error> {
         self.coordinator(transactional_id, KEY_TYPE_TRANSACTION, "transactional id").await
     }
@@ -284,8 +291,8 @@ impl Client {
                 key_type,
                 coordinator_keys: vec![key.to_owned()],
             };
-            let response = self.ask_any(&request).await?.1;
-            // Version 4 and later answer in a list.
+            let response = self.try_send_to_any(&request).await?.1;
+            // Version 4 and later return a list of coordinators.
             let (code, message, id) = match response.coordinators.into_iter().next() {
                 Some(coordinator) => (coordinator.error_code, coordinator.error_message, coordinator.node_id),
                 None => (response.error_code, response.error_message, response.node_id),
@@ -301,13 +308,14 @@ impl Client {
         .await
     }
 
-    /// Waits for the responses that are due and closes the connections, which clones share. A later call opens new ones.
+    /// Waits for outstanding responses and closes the connections, which all clones share. A later call
+    /// reconnects.
     pub async fn close(&self) {
         self.connections.close().await;
     }
 
-    fn known(&self) -> std::sync::MutexGuard<'_, Known> {
-        self.shared.known.lock().unwrap_or_else(PoisonError::into_inner)
+    fn metadata(&self) -> std::sync::MutexGuard<'_, MetadataCache> {
+        self.shared.metadata.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -322,13 +330,13 @@ mod tests {
     struct WithDeadHost(crate::test_broker::TestBroker);
 
     impl crate::Transport for WithDeadHost {
-        fn open<'a>(&'a self, address: &'a Address) -> crate::Opening<'a> {
+        fn open<'a>(&'a self, address: &'a Address) -> crate::OpenFuture<'a> {
             if address.host == "dead" { Box::pin(std::future::pending()) } else { self.0.open(address) }
         }
     }
 
     #[tokio::test(start_paused = true)]
-    async fn dead_first_bootstrap_address_delays_the_second_only_briefly() {
+    async fn dead_first_bootstrap_address_delays_second_only_briefly() {
         let mut options = ClientOptions::default();
         options.connection.transport =
             Some(Arc::new(WithDeadHost(crate::test_broker::TestBroker::new(|_| None))));
@@ -339,7 +347,7 @@ mod tests {
 
     fn is_send(_: impl Send) {}
 
-    /// Compiles only if programs may call these from any task.
+    /// Compiles only if these futures are `Send`, which spawning them requires.
     #[allow(dead_code)]
     fn calls_can_be_spawned(client: &Client, admin: &Admin, partition: &TopicPartition) {
         is_send(client.topic("t"));

@@ -1,4 +1,4 @@
-//! The cluster as the last Metadata response showed it: an immutable value, replaced as a whole.
+//! Immutable snapshots of cluster metadata. Each Metadata response produces a new one.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,68 +12,68 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId};
 use crate::address::Address;
 use crate::error::ApiError;
 
-/// Brokers, and the topics that were asked for.
+/// A metadata snapshot: all live brokers, and the topics requested so far.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Cluster {
-    /// The cluster's id, if the broker told.
+    /// The cluster id, if the broker reported one.
     pub cluster_id: Option<String>,
-    /// A broker that takes requests for the controller. With KRaft that is any broker.
+    /// A broker that accepts controller requests. With KRaft, this can be any broker.
     pub controller: Option<BrokerId>,
-    /// The brokers that are alive, by id.
+    /// Live brokers, by id.
     pub brokers: BTreeMap<BrokerId, Broker>,
     /// The topics known so far, by name.
     pub topics: BTreeMap<String, Arc<Topic>>,
 }
 
-/// One broker.
+/// Metadata of a broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broker {
     /// `node.id`.
     pub id: BrokerId,
-    /// Where it listens for this client.
+    /// The address advertised to this client.
     pub address: Address,
     /// `broker.rack`, if set.
     pub rack: Option<String>,
 }
 
-/// One topic.
+/// Metadata of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Topic {
-    /// Name.
+    /// Topic name.
     pub name: Arc<str>,
-    /// Id of this life of the topic; zero from brokers older than Kafka 2.8.
+    /// Topic id, which changes when the topic is recreated. Zero from brokers older than Kafka 2.8.
     pub id: TopicId,
-    /// Whether it is one of the broker's own (`__consumer_offsets` and the like).
+    /// Whether this is an internal topic, such as `__consumer_offsets`.
     pub is_internal: bool,
     /// The partitions by ascending index, from 0.
     pub partitions: Vec<Partition>,
 }
 
-/// One partition.
+/// Metadata of a partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Partition {
     /// Index in its topic, from 0.
     pub index: i32,
     /// The leader, if there is one.
     pub leader: Option<BrokerId>,
-    /// Number of the leader's reign; unknown from old brokers.
+    /// The leader epoch. Old brokers do not report it.
     pub leader_epoch: LeaderEpoch,
     /// Brokers that hold a replica, the preferred leader first.
     pub replicas: Vec<BrokerId>,
-    /// Replicas that are in sync.
+    /// The in-sync replicas.
     pub isr: Vec<BrokerId>,
     /// Replicas whose broker or disk is down.
     pub offline_replicas: Vec<BrokerId>,
 }
 
 impl Topic {
-    /// The partition of that index.
+    /// Returns the partition with the given index.
     #[must_use]
     pub fn partition(&self, index: i32) -> Option<&Partition> {
         self.partitions.get(usize::try_from(index).ok()?).filter(|partition| partition.index == index)
     }
 
-    /// Number of partitions.
+    /// Returns the number of partitions.
     #[must_use]
     pub fn partition_count(&self) -> i32 {
         i32::try_from(self.partitions.len()).unwrap_or(i32::MAX)
@@ -81,23 +81,24 @@ impl Topic {
 }
 
 impl Cluster {
-    /// The leader of a partition, if the partition is known and has one.
+    /// Returns the leader of a partition, or `None` if the partition is unknown or leaderless.
     #[must_use]
     pub fn leader(&self, topic: &str, partition: i32) -> Option<&Broker> {
         let leader = self.topics.get(topic)?.partition(partition)?.leader?;
         self.brokers.get(&leader)
     }
 
-    /// The name of the topic with this id.
+    /// Returns the name of the topic with this id.
     #[must_use]
     pub fn topic_name(&self, id: TopicId) -> Option<&Arc<str>> {
         self.topics.values().find(|topic| topic.id == id).map(|topic| &topic.name)
     }
 
-    /// This snapshot brought up to date by `response`, and the topics that it had an error for.
+    /// Returns this snapshot merged with `response`, and the response's topic-level errors.
     ///
-    /// A topic that the response does not name stays. A partition keeps its leader if the response knows an older leader
-    /// epoch of the same topic, as a broker that lags behind may (KIP-320). A topic with an error is forgotten.
+    /// Topics absent from the response are kept, and topics with an error are removed. A partition keeps its
+    /// cached state if the response has an older leader epoch for the same topic id, which a lagging broker
+    /// can return (KIP-320).
     pub(crate) fn updated(&self, response: &MetadataResponse) -> (Self, BTreeMap<String, ApiError>) {
         let mut topics = self.topics.clone();
         let mut errors = BTreeMap::new();
@@ -126,14 +127,14 @@ impl Cluster {
     }
 }
 
-fn topic_of(topic: &MetadataResponseTopic, known: Option<&Arc<Topic>>) -> Topic {
+fn topic_of(topic: &MetadataResponseTopic, cached: Option<&Arc<Topic>>) -> Topic {
     let id = TopicId(topic.topic_id);
-    let known = known.filter(|known| known.id == id && id != TopicId::ZERO);
+    let cached = cached.filter(|cached| cached.id == id && id != TopicId::ZERO);
     let mut partitions: Vec<Partition> = topic
         .partitions
         .iter()
         .map(|partition| {
-            partition_of(partition, known.and_then(|known| known.partition(partition.partition_index)))
+            partition_of(partition, cached.and_then(|cached| cached.partition(partition.partition_index)))
         })
         .collect();
     partitions.sort_by_key(|partition| partition.index);
@@ -145,12 +146,13 @@ fn topic_of(topic: &MetadataResponseTopic, known: Option<&Arc<Topic>>) -> Topic 
     }
 }
 
-fn partition_of(partition: &MetadataResponsePartition, known: Option<&Partition>) -> Partition {
+fn partition_of(partition: &MetadataResponsePartition, cached: Option<&Partition>) -> Partition {
     let leader_epoch = LeaderEpoch(partition.leader_epoch);
-    if let Some(known) = known.filter(|known| known.leader_epoch > leader_epoch) {
-        return known.clone();
+    if let Some(cached) = cached.filter(|cached| cached.leader_epoch > leader_epoch) {
+        return cached.clone();
     }
-    // A partition may come with an error and a leader: LEADER_NOT_AVAILABLE has none, REPLICA_NOT_AVAILABLE is harmless.
+    // An error does not imply a missing leader: LEADER_NOT_AVAILABLE does, but REPLICA_NOT_AVAILABLE is
+    // harmless.
     let has_leader = ErrorCode(partition.error_code) != ErrorCode::LEADER_NOT_AVAILABLE;
     Partition {
         index: partition.partition_index,
@@ -200,7 +202,7 @@ mod tests {
     }
 
     #[test]
-    fn the_higher_leader_epoch_wins_within_one_life_of_a_topic() {
+    fn higher_leader_epoch_wins_for_same_topic_id() {
         let none = ErrorCode::NONE;
         assert_eq!(leader_after(&[response(7, 1, 5, none), response(7, 2, 4, none)]), Some(1));
         assert_eq!(leader_after(&[response(7, 1, 5, none), response(7, 2, 6, none)]), Some(2));
@@ -209,16 +211,16 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_with_an_error_is_forgotten_and_reported() {
-        let known = Cluster::default().updated(&response(7, 1, 5, ErrorCode::NONE)).0;
-        let (cluster, errors) = known.updated(&response(0, -1, -1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+    fn topic_with_error_is_removed_and_reported() {
+        let cached = Cluster::default().updated(&response(7, 1, 5, ErrorCode::NONE)).0;
+        let (cluster, errors) = cached.updated(&response(0, -1, -1, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
         assert!(cluster.topics.is_empty());
         let error = ApiError { code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, message: None };
         assert_eq!(errors, BTreeMap::from([("t".to_owned(), error)]));
     }
 
     #[test]
-    fn a_partition_without_a_leader_has_none() {
+    fn leader_id_minus_one_means_no_leader() {
         assert_eq!(leader_after(&[response(7, -1, 5, ErrorCode::NONE)]), None);
     }
 }

@@ -1,7 +1,7 @@
-//! One TCP connection to one broker: pipelined requests, bounded in flight, each with a deadline.
+//! A connection to one broker, with pipelined requests, an in-flight limit and per-request deadlines.
 //!
-//! Brokers answer in the order of the requests, so responses are matched to a queue of waiting requests; the correlation
-//! id only checks it. One task owns the socket and ends with the connection.
+//! Brokers respond in request order, so each response is matched to the oldest pending request, and the
+//! correlation id is only a check. One task owns the socket and exits when the connection closes.
 
 mod frame;
 mod in_flight;
@@ -34,20 +34,20 @@ use ottla_protocol::wire::Writer;
 pub use in_flight::{InFlight, InFlightFrame, OneWay};
 pub use pipeline::Pipeline;
 
-/// How a connection behaves. The defaults are those of Kafka's own clients where they have one.
+/// Options of a [`Connection`]. The defaults match Kafka's Java clients where an equivalent config exists.
 #[derive(Clone, Debug)]
 pub struct ConnectionOptions {
-    /// Name that the broker sees in its logs, metrics and quotas (`client.id`).
+    /// The name that identifies this client in broker logs, metrics and quotas (`client.id`).
     pub client_id: String,
-    /// Time for the name lookup, the TCP connection and the version negotiation together (10 s).
+    /// Total timeout for name resolution, TCP connect and version negotiation (10 s).
     pub connect_timeout: Duration,
-    /// Time until a response must have come (`request.timeout.ms`, 30 s).
+    /// Maximum time to wait for a response (`request.timeout.ms`, 30 s).
     pub request_timeout: Duration,
-    /// Requests that may wait for their response at once (64); a further one waits for a place.
+    /// Maximum number of in-flight requests (64). Further requests wait.
     pub in_flight_max: usize,
-    /// Largest response that is accepted, in bytes (256 MiB).
+    /// Maximum response size in bytes (256 MiB).
     pub response_size_max: usize,
-    /// What carries the bytes (`None`: plain TCP).
+    /// A custom transport (`None`: plain TCP).
     pub transport: Option<Arc<dyn Transport>>,
     /// The resolver of host names for plain TCP.
     pub resolver: Resolver,
@@ -73,7 +73,8 @@ impl Default for ConnectionOptions {
     }
 }
 
-/// A connection to a broker, with versions negotiated. Shared by reference; dropping it closes the socket at once.
+/// A connection to a broker, with negotiated API versions. It can be shared by reference. Dropping it closes
+/// the socket immediately.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -95,19 +96,19 @@ pub struct Connection {
     task: Task<()>,
 }
 
-/// What the connection's users and its task both hold.
+/// State shared between the connection's callers and its I/O task.
 #[derive(Debug)]
 struct Shared {
     closed: OnceLock<CloseReason>,
     next_correlation_id: AtomicI32,
     in_flight: Arc<Semaphore>,
-    /// Asks the task to end at once; `closed` says why.
+    /// Signals the I/O task to exit immediately. The reason is in `closed`.
     fail: Notify,
-    /// Asks the task to finish what it has and end.
+    /// Signals the I/O task to exit after completing all queued and in-flight requests.
     finish: Notify,
 }
 
-/// A frame on its way to the socket.
+/// A request frame queued for writing.
 #[derive(Debug)]
 struct Outgoing {
     frame: Vec<u8>,
@@ -115,14 +116,14 @@ struct Outgoing {
     permit: OwnedSemaphorePermit,
 }
 
-/// What happens after a frame was written.
+/// The way a request completes after its frame is written.
 #[derive(Debug)]
 enum Expects {
     Response {
         correlation_id: i32,
         reply: oneshot::Sender<Bytes>,
     },
-    /// No response will come (Produce with acks=0).
+    /// The broker sends no response (Produce with acks=0).
     Nothing {
         written: oneshot::Sender<()>,
     },
@@ -130,7 +131,7 @@ enum Expects {
 
 impl Shared {
     fn fail(&self, reason: CloseReason) {
-        // The first reason is the true one.
+        // Keep the first reason: it is the root cause.
         let _ = self.closed.set(reason);
         self.fail.notify_one();
     }
@@ -143,12 +144,13 @@ impl Shared {
 impl Connection {
     /// Connects to `address` and negotiates versions, within `options.connect_timeout`.
     ///
-    /// Errors: name resolution, refused or lost connection, a peer that does not speak Kafka's protocol.
+    /// Errors: name resolution failed, the connection was refused or lost, or the peer does not implement the
+    /// Kafka protocol.
     pub async fn connect(address: &Address, options: ConnectionOptions) -> Result<Self, ConnectError> {
         establish(address, &options, |reader, writer| Self::over(reader, writer, options.clone())).await
     }
 
-    /// Negotiates versions over a byte stream that is already connected: TLS, a Unix socket, a test's pipe.
+    /// Negotiates versions over an established byte stream, such as TLS, a Unix socket or an in-memory pipe.
     pub async fn over(
         reader: impl AsyncRead + Unpin + Send + 'static,
         writer: impl AsyncWrite + Unpin + Send + 'static,
@@ -161,23 +163,23 @@ impl Connection {
             fail: Notify::new(),
             finish: Notify::new(),
         });
-        // The semaphore bounds the queue; the channel only needs room for as many.
+        // The semaphore bounds the queue, so the channel needs no more capacity than that.
         let (outgoing, frames) = mpsc::channel(options.in_flight_max.max(1));
         let task =
             Task::spawn(io::run(reader, writer, frames, Arc::clone(&shared), options.response_size_max));
         let mut connection = Self { outgoing, shared, options, versions: ApiVersions::default(), task };
         let mut negotiation = Negotiation::new();
         loop {
-            let answer = connection.ask_versions(&negotiation).await;
-            if let Some(versions) = negotiation.answered(answer)? {
+            let body = connection.request_versions(&negotiation).await;
+            if let Some(versions) = negotiation.on_response(body)? {
                 connection.versions = versions;
                 return Ok(connection);
             }
         }
     }
 
-    async fn ask_versions(&self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
-        let (request, version) = negotiation.question();
+    async fn request_versions(&self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
+        let (request, version) = negotiation.next_request();
         let write = |writer: &mut Writer| request.encode(writer, version);
         self.enqueue_body(ApiKey::ApiVersions, version, write, self.options.request_timeout)
             .await?
@@ -185,37 +187,37 @@ impl Connection {
             .await
     }
 
-    /// The versions and features that the broker told.
+    /// Returns the API versions and features that the broker reported.
     #[must_use]
     pub fn versions(&self) -> &ApiVersions {
         &self.versions
     }
 
-    /// The options it was made with.
+    /// Returns the connection's options.
     #[must_use]
     pub fn options(&self) -> &ConnectionOptions {
         &self.options
     }
 
-    /// Whether no further request can be sent.
+    /// Returns `true` if no more requests can be sent.
     #[must_use]
     pub fn is_closed(&self) -> bool {
         self.shared.closed.get().is_some() || self.outgoing.is_closed()
     }
 
-    /// Sends `request` in the newest version that both sides know and waits for the response.
+    /// Sends `request` in the highest version that both sides support, and waits for the response.
     ///
-    /// Dropping the future leaves the connection usable; the response is thrown away when it comes.
-    /// Errors: [`RequestError`]; after `Closed` and `TimedOut` the connection is of no more use.
+    /// Dropping the future leaves the connection usable. The response is discarded when it arrives.
+    /// Errors: [`RequestError`]. After `Closed` or `TimedOut` the connection is unusable.
     pub async fn send<R: Request>(&self, request: &R) -> Result<R::Response, RequestError> {
         let version = self.versions.pick::<R>()?;
         self.enqueue(request, version, self.options.request_timeout).await?.response().await
     }
 
-    /// Puts `request` in line to be written and returns without waiting for the response, which must come within
-    /// `timeout` from now. Requests leave in the order in which these calls return.
+    /// Queues `request` for writing and returns without waiting for the response, which must arrive within
+    /// `timeout` from now. Requests are written in the order in which these calls return.
     ///
-    /// Waits while `in_flight_max` requests are unanswered.
+    /// Waits while `in_flight_max` requests are in flight.
     pub async fn enqueue<R: Request>(
         &self,
         request: &R,
@@ -226,7 +228,7 @@ impl Connection {
         self.enqueue_body(R::API_KEY, version, write, timeout).await.map(InFlight::new)
     }
 
-    /// As [`enqueue`](Self::enqueue), for a body whose type is not known here: `write` writes it behind the header.
+    /// Like [`enqueue`](Self::enqueue), but untyped: `write` encodes the body after the header.
     pub async fn enqueue_body(
         &self,
         api: ApiKey,
@@ -243,12 +245,12 @@ impl Connection {
         let queued = self.queue(frame, Expects::Response { correlation_id, reply });
         match tokio::time::timeout_at(deadline, queued).await {
             Ok(result) => result.map(|()| in_flight),
-            Err(_) => Err(in_flight.overdue()),
+            Err(_) => Err(in_flight.timed_out()),
         }
     }
 
-    /// As [`enqueue`](Self::enqueue), for a request that brokers do not answer (Produce with acks=0): within `timeout` it must be
-    /// written to the socket.
+    /// Like [`enqueue`](Self::enqueue), for a request that has no response (Produce with acks=0). The request
+    /// must be written to the socket within `timeout`.
     pub async fn enqueue_one_way<R: Request>(
         &self,
         request: &R,
@@ -262,16 +264,16 @@ impl Connection {
         let queued = self.queue(frame, Expects::Nothing { written: done });
         match tokio::time::timeout_at(deadline, queued).await {
             Ok(result) => result?,
-            Err(_) => return Err(in_flight::overdue(&self.shared, api, timeout)),
+            Err(_) => return Err(in_flight::timed_out(&self.shared, api, timeout)),
         }
         Ok(OneWay { written, deadline, timeout, api, shared: Arc::clone(&self.shared) })
     }
 
-    /// Waits for the responses that are due, closes the socket and ends the task. A broker that says nothing for the time of a request
-    /// is not waited for.
+    /// Waits for outstanding responses, closes the socket and stops the I/O task. The wait is limited to the
+    /// request timeout.
     pub async fn close(&self) {
         self.shared.finish.notify_one();
-        // What is not joined ends with its handle.
+        // On timeout, dropping the join handle aborts the task.
         let _ = tokio::time::timeout(self.options.request_timeout, self.task.join()).await;
     }
 
@@ -296,23 +298,23 @@ impl Connection {
     }
 }
 
-/// Opens a byte stream to `address` and has `greet` make a connection of it, both within `options.connect_timeout`.
+/// Opens a byte stream to `address` and runs `negotiate` on it, both within `options.connect_timeout`.
 async fn establish<T, F: Future<Output = Result<T, ConnectFailure>>>(
     address: &Address,
     options: &ConnectionOptions,
-    greet: impl Fn(BoxReader, BoxWriter) -> F,
+    negotiate: impl Fn(BoxReader, BoxWriter) -> F,
 ) -> Result<T, ConnectError> {
     let connecting = async {
         let Some(transport) = &options.transport else {
             let handshake = |stream: TcpStream| {
                 let (reader, writer) = stream.into_split();
-                greet(Box::new(reader), Box::new(writer))
+                negotiate(Box::new(reader), Box::new(writer))
             };
             return dial(address, options, handshake).await;
         };
         let opened = transport.open(address).await;
         let (reader, writer) = opened.map_err(|error| ConnectFailure::Socket(Arc::new(error)))?;
-        greet(reader, writer).await
+        negotiate(reader, writer).await
     };
     tokio::time::timeout(options.connect_timeout, connecting)
         .await

@@ -1,4 +1,4 @@
-//! The consumer: reads records of the partitions that it is assigned.
+//! The consumer, which reads records from its assigned partitions.
 
 mod assignor;
 mod chunk;
@@ -36,68 +36,68 @@ use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 use crate::record::ConsumerRecord;
 
-/// Where reading a partition begins.
+/// The position at which to start reading a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum StartOffset {
-    /// At the first record that is still there.
+    /// The log start offset.
     Earliest,
-    /// At the end: records that come later.
+    /// The end of the log, so that only new records are read.
     Latest,
-    /// At this offset.
+    /// The given offset.
     At(Offset),
-    /// At the first record with this timestamp or a later one; at the end if there is none.
+    /// The first record with this timestamp or a later one, or the end of the log if there is none.
     AtTimestamp(Timestamp),
 }
 
-/// Why nothing can be read.
+/// An error returned by a [`Consumer`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConsumeError {
-    /// The position is not in the log, and the consumer was told to fail then.
-    #[error("offset {offset} of {partition} is not in the log")]
+    /// The position is out of range, and the reset policy is [`OffsetReset::Fail`].
+    #[error("offset {offset} of {partition} is out of range")]
     OffsetOutOfRange {
         /// Partition.
         partition: TopicPartition,
-        /// Position.
+        /// The consumer's position.
         offset: Offset,
     },
-    /// A batch cannot be read. The consumer stays before it; [`Consumer::seek`] leads past it.
-    #[error("the batch of {partition} at offset {offset} cannot be read: {fault}")]
+    /// A batch is corrupt or malformed. The position stays before it; use [`Consumer::seek`] to skip it.
+    #[error("invalid batch in {partition} at offset {offset}: {fault}")]
     Batch {
         /// Partition.
         partition: TopicPartition,
-        /// Position of the consumer.
+        /// The consumer's position.
         offset: Offset,
-        /// What is wrong with it.
+        /// The defect of the batch.
         fault: BatchFault,
     },
-    /// A broker refused for good.
-    #[error("cannot read {partition}: {error}")]
+    /// The broker returned a non-retriable error for a partition.
+    #[error("failed to fetch {partition}: {error}")]
     Partition {
         /// Partition.
         partition: TopicPartition,
-        /// The broker's answer.
+        /// The broker's error.
         error: ApiError,
     },
     /// The partition is not assigned to this consumer.
     #[error("{0} is not assigned to this consumer")]
     NotAssigned(TopicPartition),
-    /// The group has committed no offset of the partition, and the consumer was told to fail then.
-    #[error("the group has committed no offset of {0}")]
+    /// The group has no committed offset for the partition, and the reset policy is [`OffsetReset::Fail`].
+    #[error("no committed offset for {0}")]
     NoCommittedOffset(TopicPartition),
-    /// The group rebalances, and partitions may have gone to other members.
-    #[error("the group rebalances: its partitions may be read by other members")]
+    /// The group is rebalancing, and partitions may have moved to other members.
+    #[error("rebalance in progress: the partitions may be assigned to other members")]
     Rebalancing,
-    /// The consumer is in no group.
-    #[error("the consumer is in no group")]
+    /// The consumer has not subscribed to a group.
+    #[error("the consumer is not subscribed to a group")]
     NotSubscribed,
-    /// The cluster could not be asked.
+    /// A request to the cluster failed.
     #[error(transparent)]
     Cluster(#[from] Error),
 }
 
 impl ConsumeError {
-    /// Whether a commit failed because the group has gone on, or goes on, without this member's partitions. They are read
-    /// again by whoever has them now.
+    /// Returns `true` if a commit failed because of a completed or ongoing rebalance. The new owners of the
+    /// partitions will read the uncommitted records again.
     #[must_use]
     pub fn is_rebalance(&self) -> bool {
         match self {
@@ -115,7 +115,7 @@ impl ConsumeError {
     }
 }
 
-/// Reads records. It fetches ahead while the program works on what it has.
+/// A Kafka consumer. It prefetches while the application processes the previous records.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -133,33 +133,33 @@ impl ConsumeError {
 /// # }
 /// ```
 ///
-/// Futures of its methods may be dropped at any time without losing records.
+/// All methods are cancel safe: dropping their futures loses no records.
 #[derive(Debug)]
 pub struct Consumer {
     options: Arc<ConsumerOptions>,
     admin: Admin,
     fetcher: Fetcher,
     partitions: BTreeMap<TopicPartition, PartitionState>,
-    /// Partitions with fetched batches, in the order in which they get their turn.
-    turns: VecDeque<TopicPartition>,
-    /// Records that were decoded and not returned.
+    /// Partitions with buffered batches, in round-robin order.
+    ready_partitions: VecDeque<TopicPartition>,
+    /// Records that are decoded but not yet returned.
     decoded: VecDeque<ConsumerRecord>,
-    /// What is waited for. Owned: it ends with the consumer.
+    /// Background requests in flight. They are aborted when the consumer is dropped.
     events: JoinSet<Event>,
     errors: VecDeque<ConsumeError>,
     subscription: Option<Subscription>,
     is_resolving: bool,
     is_refreshing: bool,
-    /// Nothing is asked again before this time, after a failure.
+    /// End of the backoff after a failure. No request is sent before it.
     not_before: Option<Instant>,
     metadata_due: Instant,
     backoff: Backoff,
-    /// Counts assignments and seeks, to know answers to old questions by.
+    /// Incremented on every assignment and seek, to detect stale responses.
     generation: u64,
 }
 
 impl Consumer {
-    /// To set options before building.
+    /// Returns a builder for setting options.
     pub fn builder(client: &Client) -> ConsumerBuilder {
         ConsumerBuilder::new(client.clone())
     }
@@ -170,7 +170,7 @@ impl Consumer {
             admin: client.admin(),
             fetcher: Fetcher::new(client.with_own_connections(), Arc::clone(&options)),
             partitions: BTreeMap::new(),
-            turns: VecDeque::new(),
+            ready_partitions: VecDeque::new(),
             decoded: VecDeque::new(),
             events: JoinSet::new(),
             errors: VecDeque::new(),
@@ -185,7 +185,7 @@ impl Consumer {
         }
     }
 
-    /// Reads `partition` too, from `start` on. If it is assigned already, this is a seek.
+    /// Adds `partition` to the assignment, starting at `start`. If it is already assigned, this is a seek.
     pub fn assign(&mut self, partition: impl Into<TopicPartition>, start: StartOffset) {
         self.generation += 1;
         let partition = partition.into();
@@ -193,7 +193,7 @@ impl Consumer {
         self.partitions.insert(partition, PartitionState::new(start, self.generation));
     }
 
-    /// Reads all partitions that `topic` has at the moment, from `start` on.
+    /// Assigns all current partitions of `topic`, starting at `start`.
     ///
     /// Errors: [`Error::Api`] with `UNKNOWN_TOPIC_OR_PARTITION` if there is no such topic.
     pub async fn assign_topic(&mut self, topic: &str, start: StartOffset) -> Result<(), Error> {
@@ -204,18 +204,18 @@ impl Consumer {
         Ok(())
     }
 
-    /// Stops reading `partition`.
+    /// Removes `partition` from the assignment.
     pub fn unassign(&mut self, partition: &TopicPartition) {
         self.drop_fetched(partition);
         self.partitions.remove(partition);
     }
 
-    /// The partitions that are read.
+    /// Returns the assigned partitions.
     pub fn assignment(&self) -> impl Iterator<Item = &TopicPartition> {
         self.partitions.keys()
     }
 
-    /// Goes on at `start` in an assigned partition.
+    /// Moves the position of an assigned partition to `start`.
     pub fn seek(&mut self, partition: &TopicPartition, start: StartOffset) -> Result<(), ConsumeError> {
         if !self.partitions.contains_key(partition) {
             return Err(ConsumeError::NotAssigned(partition.clone()));
@@ -228,11 +228,12 @@ impl Consumer {
         Ok(())
     }
 
-    /// Returns nothing more of `partition` until [`Consumer::resume`].
+    /// Stops returning records of `partition` until [`Consumer::resume`].
     pub fn pause(&mut self, partition: &TopicPartition) -> Result<(), ConsumeError> {
         let state = self.partitions.get_mut(partition);
         state.ok_or_else(|| ConsumeError::NotAssigned(partition.clone()))?.is_paused = true;
-        // They are fetched again later, which is simpler than keeping them. So is what a fetch brings that is under way.
+        // Discard buffered records and invalidate any in-flight fetch. Fetching again later is simpler than
+        // keeping them.
         let position = self.position(partition);
         self.drop_fetched(partition);
         if let Some((state, offset)) = self.partitions.get_mut(partition).zip(position) {
@@ -242,38 +243,39 @@ impl Consumer {
         Ok(())
     }
 
-    /// Reads `partition` again after [`Consumer::pause`].
+    /// Resumes a partition that was paused by [`Consumer::pause`].
     pub fn resume(&mut self, partition: &TopicPartition) -> Result<(), ConsumeError> {
         let state = self.partitions.get_mut(partition);
         state.ok_or_else(|| ConsumeError::NotAssigned(partition.clone()))?.is_paused = false;
         Ok(())
     }
 
-    /// Offset of the next record of `partition` that [`Consumer::poll`] returns, if it is known: not before the first fetch
-    /// after an assignment by name or time.
+    /// Returns the offset of the next record that [`Consumer::poll`] will return for `partition`. Returns
+    /// `None` while a [`StartOffset`] other than [`StartOffset::At`] is still unresolved.
     #[must_use]
     pub fn position(&self, partition: &TopicPartition) -> Option<Offset> {
-        let waiting = self
+        let pending = self
             .decoded
             .iter()
             .find(|record| record.topic == partition.topic && record.partition == partition.partition);
-        waiting.map(|record| record.offset).or_else(|| self.partitions.get(partition)?.consumed())
+        pending.map(|record| record.offset).or_else(|| self.partitions.get(partition)?.consumed())
     }
 
-    /// Offset after the last record of `partition` that may be read, as the last fetch told.
+    /// Returns the end offset of `partition` from the last fetch response: the high watermark, or the last
+    /// stable offset with `read_committed`.
     #[must_use]
     pub fn end_offset(&self, partition: &TopicPartition) -> Option<Offset> {
         self.partitions.get(partition)?.end_offset
     }
 
-    /// The next records, as soon as there are any; nothing if none come within `wait`. They are of one partition and in
-    /// order.
+    /// Returns the next records as soon as any are available, or an empty vector after `wait`. All records of
+    /// one call belong to one partition and are in offset order.
     ///
-    /// Errors: see [`ConsumeError`]. The consumer stays usable, and other partitions are read on.
+    /// Errors: see [`ConsumeError`]. The consumer stays usable and continues to read the other partitions.
     pub async fn poll(&mut self, wait: Duration) -> Result<Vec<ConsumerRecord>, ConsumeError> {
         let deadline = Instant::now() + wait;
         self.begin_poll(Instant::now());
-        // A group that assigns anew waits for every member, also for those that have fetched much.
+        // Handle group events before buffered records, because a rebalance waits for every member.
         while let Some(event) = self.subscription.as_mut().and_then(|group| group.events.try_recv().ok()) {
             self.group_event(event);
         }
@@ -284,7 +286,7 @@ impl Consumer {
             }
             self.decode()?;
             if !self.decoded.is_empty() {
-                // What was read makes room for more.
+                // Decoding freed buffer space, so another fetch may be possible.
                 self.fetch();
                 return Ok(self.take_decoded());
             }
@@ -300,31 +302,32 @@ impl Consumer {
             }
             let now = Instant::now();
             self.not_before = self.not_before.filter(|&at| at > now);
-            if now >= deadline && self.turns.is_empty() && self.errors.is_empty() {
+            if now >= deadline && self.ready_partitions.is_empty() && self.errors.is_empty() {
                 return Ok(Vec::new());
             }
         }
     }
 
-    /// Leaves its group, with its positions committed if that is automatic, and closes its connections.
+    /// Commits the positions if auto-commit is enabled, leaves the group and closes the consumer's
+    /// connections.
     pub async fn close(mut self) {
         self.leave_group().await;
         self.events.shutdown().await;
         self.fetcher.close().await;
     }
 
-    /// Decodes the next batch of the partition whose turn it is, if nothing decoded is left.
+    /// Decodes the next batch, in round-robin order of partitions, unless decoded records remain.
     fn decode(&mut self) -> Result<(), ConsumeError> {
         while self.decoded.is_empty() {
-            let Some(partition) = self.turns.pop_front() else { return Ok(()) };
+            let Some(partition) = self.ready_partitions.pop_front() else { return Ok(()) };
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
             match state.next_batch(&partition, &self.options) {
                 Some(Ok(records)) => {
                     self.decoded.extend(records);
-                    self.turns.push_back(partition);
+                    self.ready_partitions.push_back(partition);
                 }
                 Some(Err((offset, fault))) => {
-                    self.turns.push_back(partition.clone());
+                    self.ready_partitions.push_back(partition.clone());
                     return Err(ConsumeError::Batch { partition, offset, fault });
                 }
                 None => {}
@@ -340,17 +343,17 @@ impl Consumer {
         self.decoded.drain(..self.options.poll_records_max.max(1)).collect()
     }
 
-    /// Forgets what was fetched of `partition` and not returned.
+    /// Discards the fetched records of `partition` that were not yet returned.
     fn drop_fetched(&mut self, partition: &TopicPartition) {
         self.decoded
             .retain(|record| record.topic != partition.topic || record.partition != partition.partition);
-        self.turns.retain(|turn| turn != partition);
+        self.ready_partitions.retain(|ready| ready != partition);
         if let Some(state) = self.partitions.get_mut(partition) {
             state.drop_chunks();
         }
     }
 
-    /// Sets everything going that should be: offsets to find out, metadata to refresh, fetches.
+    /// Starts all requests that are due: offset lookups, fetches and a metadata refresh.
     fn fetch(&mut self) {
         let now = Instant::now();
         if self.not_before.is_some_and(|at| now < at) {
@@ -371,12 +374,12 @@ impl Consumer {
         }
     }
 
-    /// Asks for the offsets of partitions whose position is not a number yet.
+    /// Sends ListOffsets for the partitions whose position is unresolved.
     fn resolve_positions(&mut self) {
         if self.is_resolving {
             return;
         }
-        let mut questions = Vec::new();
+        let mut specs = Vec::new();
         let mut generations = BTreeMap::new();
         for (partition, state) in &mut self.partitions {
             if let Position::Unresolved(start) = state.position {
@@ -385,19 +388,19 @@ impl Consumer {
                     StartOffset::AtTimestamp(timestamp) => OffsetSpec::AtTimestamp(timestamp),
                     StartOffset::Latest | StartOffset::At(_) => OffsetSpec::Latest,
                 };
-                questions.push((partition.clone(), spec));
+                specs.push((partition.clone(), spec));
                 generations.insert(partition.clone(), state.generation);
             }
         }
-        if questions.is_empty() {
+        if specs.is_empty() {
             return;
         }
         self.is_resolving = true;
         let admin = self.admin.clone();
         let isolation_level = self.options.isolation_level;
         self.events.spawn(async move {
-            let answers = admin.list_offsets(&questions, isolation_level).await;
-            Event::Resolved(generations, answers)
+            let results = admin.list_offsets(&specs, isolation_level).await;
+            Event::Resolved(generations, results)
         });
     }
 
@@ -407,87 +410,89 @@ impl Consumer {
                 self.is_refreshing = false;
                 match result {
                     Ok(()) => self.metadata_due = Instant::now() + self.options.metadata_age_max,
-                    Err(error) => self.fail_or_wait(error),
+                    Err(error) => self.fail_or_back_off(error),
                 }
                 if self.fetcher.lacks_leader(&self.partitions) {
-                    self.wait();
+                    self.back_off();
                 }
             }
-            Event::Resolved(generations, answers) => {
+            Event::Resolved(generations, results) => {
                 self.is_resolving = false;
-                for (partition, answer) in answers {
+                for (partition, listed_result) in results {
                     let generation = generations.get(&partition).copied();
                     let Some(state) = self.partitions.get_mut(&partition) else { continue };
                     if Some(state.generation) != generation {
                         continue;
                     }
-                    match answer {
+                    match listed_result {
                         Ok(listed) => state.resolve(listed.offset),
-                        Err(error) => self.fail_or_wait(error),
+                        Err(error) => self.fail_or_back_off(error),
                     }
                 }
             }
-            Event::Fetched(broker, generations, result) => self.fetched(broker, &generations, result),
+            Event::Fetched(broker, generations, result) => {
+                self.on_fetch_response(broker, &generations, result)
+            }
         }
     }
 
-    fn fetched(
+    fn on_fetch_response(
         &mut self,
         broker: BrokerId,
         generations: &BTreeMap<TopicPartition, u64>,
-        result: fetch::Fetched,
+        result: fetch::FetchResult,
     ) {
-        let Some(answers) = self.fetcher.fetched(broker, result) else {
+        let Some(results) = self.fetcher.on_response(broker, result) else {
             self.metadata_due = Instant::now();
-            return self.wait();
+            return self.back_off();
         };
-        let mut waits = false;
-        for (partition, data) in answers {
+        let mut needs_backoff = false;
+        for (partition, data) in results {
             let generation = generations.get(&partition).copied();
             let Some(state) = self.partitions.get_mut(&partition) else { continue };
             if Some(state.generation) != generation {
                 continue;
             }
-            match state.fetched(data, &self.options) {
-                Ok(true) => self.turns.push_back(partition),
+            match state.on_partition_data(data, &self.options) {
+                Ok(true) => self.ready_partitions.push_back(partition),
                 Ok(false) => {}
-                Err(state::Refusal::OutOfRange(offset)) => match self.options.offset_reset {
+                Err(state::FetchError::OutOfRange(offset)) => match self.options.offset_reset {
                     OffsetReset::Fail => {
-                        waits = true;
+                        needs_backoff = true;
                         self.errors.push_back(ConsumeError::OffsetOutOfRange { partition, offset });
                     }
                     OffsetReset::Earliest => state.position = Position::Unresolved(StartOffset::Earliest),
                     OffsetReset::Latest => state.position = Position::Unresolved(StartOffset::Latest),
                 },
-                Err(state::Refusal::Retry) => {
-                    waits = true;
+                Err(state::FetchError::Retry) => {
+                    needs_backoff = true;
                     self.metadata_due = Instant::now();
                 }
-                Err(state::Refusal::Fatal(error)) => {
-                    waits = true;
+                Err(state::FetchError::Fatal(error)) => {
+                    needs_backoff = true;
                     self.errors.push_back(ConsumeError::Partition { partition, error });
                 }
-                Err(state::Refusal::Batch(offset, fault)) => {
-                    waits = true;
+                Err(state::FetchError::Batch(offset, fault)) => {
+                    needs_backoff = true;
                     self.errors.push_back(ConsumeError::Batch { partition, offset, fault });
                 }
             }
         }
-        if waits {
-            self.wait();
+        if needs_backoff {
+            self.back_off();
         } else {
             self.backoff = self.admin.client().backoff();
         }
     }
 
-    fn fail_or_wait(&mut self, error: Error) {
+    fn fail_or_back_off(&mut self, error: Error) {
         if !error.is_retriable() {
             self.errors.push_back(error.into());
         }
-        self.wait();
+        self.back_off();
     }
 
-    fn wait(&mut self) {
+    fn back_off(&mut self) {
         self.not_before = Some(Instant::now() + self.backoff.next_wait());
     }
 }

@@ -1,5 +1,5 @@
-//! Opens TCP connections to hosts with several addresses, of which some may be dead. Source: RFC 8305 (Happy
-//! Eyeballs).
+//! TCP connection setup for hosts with several addresses, some of which may be unreachable. Source: RFC 8305
+//! (Happy Eyeballs).
 
 use std::future::{pending, poll_fn};
 use std::io;
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn refusing_and_silent_addresses_do_not_hide_a_later_one() {
+    async fn closed_and_silent_addresses_do_not_hide_later_address() {
         let (_listeners, address) = listeners();
         let found = ["127.0.0.3:0", "127.0.0.2:0", "127.0.0.1:0"].map(|text| text.parse().unwrap());
         let resolver = Resolver::new(move |_| Ok(found.to_vec()));
@@ -175,7 +175,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn receive_buffer_has_the_configured_size() {
+    async fn receive_buffer_has_configured_size() {
         let (_listeners, address) = listeners();
         let options =
             ConnectionOptions { receive_buffer_bytes: Some(10_000), ..ConnectionOptions::default() };

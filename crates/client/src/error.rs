@@ -1,5 +1,5 @@
-//! Why a call failed. One enum per layer: connecting, one request, a call of [`Client`](crate::Client) or
-//! [`Admin`](crate::Admin). Producer and consumer have their own.
+//! Error types, one per layer: connection setup, a single request, and a call of [`Client`](crate::Client) or
+//! [`Admin`](crate::Admin). The producer and the consumer define their own.
 
 use std::io;
 use std::sync::Arc;
@@ -10,99 +10,99 @@ use ottla_protocol::wire::DecodeError;
 
 use crate::address::{Address, ParseAddressError};
 
-/// Why a connection could not be made or used for the first time.
+/// A failure to connect to a broker or to negotiate versions with it.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("could not connect to {address}: {failure}")]
 pub struct ConnectError {
     /// The address that was tried.
     pub address: Address,
-    /// What went wrong.
+    /// The cause of the failure.
     pub failure: ConnectFailure,
 }
 
-/// The step of connecting that failed.
+/// The cause of a [`ConnectError`].
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ConnectFailure {
-    /// The name did not resolve, or no address behind it accepted the connection.
+    /// The name did not resolve, or none of its addresses accepted the connection.
     #[error("{0}")]
     Socket(Arc<io::Error>),
-    /// Nothing answered in time.
-    #[error("no answer within {0:?}")]
+    /// The connect timeout expired.
+    #[error("timed out after {0:?}")]
     TimedOut(Duration),
-    /// The peer accepted the connection and then failed the version negotiation. Often it is no Kafka broker, or the
-    /// port expects TLS.
-    #[error("the version negotiation failed: {0}")]
+    /// The peer accepted the connection, but version negotiation failed. Often the peer is not a Kafka
+    /// broker, or the port expects TLS.
+    #[error("version negotiation failed: {0}")]
     Handshake(Box<RequestError>),
-    /// The broker refused the version negotiation.
-    #[error("the broker refused the version negotiation: {0}")]
-    Refused(ErrorCode),
+    /// The broker returned an error to the ApiVersions request.
+    #[error("the broker rejected the ApiVersions request: {0}")]
+    Rejected(ErrorCode),
 }
 
-/// Why a connection ended.
+/// The reason that a connection was closed.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum CloseReason {
-    /// The broker closed it. Brokers do so when they stop, and on requests that they cannot read.
+    /// The broker closed the connection. Brokers do so when they shut down or cannot parse a request.
     #[error("closed by the broker")]
     Peer,
-    /// The socket failed.
+    /// A socket error occurred.
     #[error("{0}")]
     Socket(Arc<io::Error>),
-    /// This side closed it.
-    #[error("closed")]
+    /// The client closed the connection.
+    #[error("closed by the client")]
     Local,
-    /// A response did not come in time, so no later one can be trusted to.
-    #[error("a response to {api} did not come within {after:?}")]
-    ResponseOverdue {
-        /// The API that was called.
+    /// A request timed out. Responses arrive in order, so later requests would be delayed as well.
+    #[error("{api} request timed out after {after:?}")]
+    RequestTimedOut {
+        /// The name of the API.
         api: &'static str,
-        /// How long it was waited for.
+        /// The timeout that expired.
         after: Duration,
     },
-    /// The broker sent bytes that are no response to what was asked.
+    /// The broker sent an invalid frame, or a response that matches no request.
     #[error("the broker sent {0}")]
     BadResponse(String),
 }
 
-/// Why one request on one connection failed.
+/// The failure of one request on one connection.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum RequestError {
-    /// The connection ended before the response came. The broker may have acted on the request.
-    #[error("connection to the broker: {0}")]
+    /// The connection closed before the response arrived. The broker may have processed the request.
+    #[error("disconnected from the broker: {0}")]
     Closed(CloseReason),
-    /// The response did not come in time. The broker may have acted on the request.
-    #[error("no response to {api} within {after:?}")]
+    /// The request timed out. The broker may have processed it.
+    #[error("{api} request timed out after {after:?}")]
     TimedOut {
-        /// The API that was called.
+        /// The name of the API.
         api: &'static str,
-        /// How long it was waited for.
+        /// The timeout that expired.
         after: Duration,
     },
-    /// Broker and client share no version of this API that can carry the request.
+    /// The broker and the client have no common API version that can express the request.
     #[error("the broker does not support {api} in versions {needed_min} to {needed_max} (it has {broker})")]
     UnsupportedVersion {
-        /// The API that was called.
+        /// The name of the API.
         api: &'static str,
-        /// Lowest version that can carry the request.
+        /// Lowest version that can express the request.
         needed_min: i16,
-        /// Highest version that this client knows.
+        /// Highest version that this client supports.
         needed_max: i16,
-        /// The broker's versions, or "none".
+        /// The broker's version range, or "none".
         broker: String,
     },
-    /// The response could not be read.
-    #[error("a {api} v{version} response that cannot be read: {error}")]
+    /// The response could not be decoded.
+    #[error("failed to decode {api} v{version} response: {error}")]
     Decode {
-        /// The API that was called.
+        /// The name of the API.
         api: &'static str,
         /// Version of the response.
         version: i16,
-        /// Where and why.
+        /// The position and cause of the failure.
         error: DecodeError,
     },
-    /// The request is larger than a frame can be.
-    #[error("a {api} request of {size} bytes does not fit a frame")]
+    /// The request exceeds the maximum frame size.
+    #[error("{api} request of {size} bytes exceeds the maximum frame size")]
     TooLarge {
-        /// The API that was called.
+        /// The name of the API.
         api: &'static str,
         /// Size of the request in bytes.
         size: usize,
@@ -110,24 +110,24 @@ pub enum RequestError {
 }
 
 impl RequestError {
-    /// Whether the same request may work on another connection.
+    /// Returns `true` if the request may succeed on another connection.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         matches!(self, Self::Closed(_) | Self::TimedOut { .. })
     }
 }
 
-/// An error that a broker answered with: Kafka's code, and the broker's words if it sent any.
+/// An error returned by a broker: a Kafka error code and an optional message.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ApiError {
     /// Kafka's error code.
     pub code: ErrorCode,
-    /// The broker's explanation.
+    /// The broker's error message.
     pub message: Option<String>,
 }
 
 impl ApiError {
-    /// `Ok` for error code 0, the error otherwise.
+    /// Returns `Ok` for error code 0, and the error otherwise.
     pub fn check(code: i16, message: Option<String>) -> Result<(), Self> {
         let code = ErrorCode(code);
         if code == ErrorCode::NONE { Ok(()) } else { Err(Self { code, message }) }
@@ -145,35 +145,35 @@ impl std::fmt::Display for ApiError {
     }
 }
 
-/// Why a call of [`Client`](crate::Client) or [`Admin`](crate::Admin) failed.
+/// An error returned by [`Client`](crate::Client) or [`Admin`](crate::Admin).
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
-    /// None of the bootstrap addresses led to a broker.
+    /// No known broker and no bootstrap address could be reached.
     #[error("no broker could be reached at {bootstrap}: {last}")]
     NoBroker {
-        /// The addresses that were tried, as one list.
+        /// The bootstrap addresses, comma-separated.
         bootstrap: String,
         /// The last failure.
         last: Box<Self>,
     },
-    /// A broker could not be connected to.
+    /// Connecting to a broker failed.
     #[error(transparent)]
     Connect(#[from] ConnectError),
-    /// A request got no usable response.
+    /// A request received no usable response.
     #[error(transparent)]
     Request(#[from] RequestError),
-    /// A broker refused.
+    /// A broker returned an error code.
     #[error("{what}: {error}")]
     Api {
-        /// What was asked for, such as "create topic `orders`".
+        /// The operation, such as "create topic `orders`".
         what: String,
-        /// The broker's answer.
+        /// The broker's error.
         error: ApiError,
     },
-    /// The cluster has no such broker.
+    /// The broker id is not in the cluster metadata.
     #[error("the cluster has no broker {0}")]
     UnknownBroker(i32),
-    /// The partition has no leader at the moment, or the client does not know it.
+    /// The partition currently has no leader, or the client does not know it.
     #[error("partition {partition} of topic `{topic}` has no leader")]
     NoLeader {
         /// Topic name.
@@ -181,24 +181,25 @@ pub enum Error {
         /// Partition index.
         partition: i32,
     },
-    /// It did not work within the time allowed for the whole call.
-    #[error("{what} did not succeed within {after:?}: {last}")]
+    /// The call, including retries, exceeded
+    /// [`ClientOptions::api_timeout`](crate::ClientOptions::api_timeout).
+    #[error("{what} timed out after {after:?}: {last}")]
     TimedOut {
-        /// What was asked for.
+        /// The operation.
         what: String,
-        /// The time allowed.
+        /// The timeout that expired.
         after: Duration,
-        /// Why the last try failed.
+        /// The error of the last attempt.
         last: Box<Self>,
     },
-    /// The time for the whole call ended during its first try.
-    #[error("no answer came")]
-    Unanswered,
-    /// The bootstrap list cannot be read.
+    /// The API timeout expired during the first attempt.
+    #[error("no response received")]
+    NoResponse,
+    /// The bootstrap list is malformed.
     #[error(transparent)]
     Address(#[from] ParseAddressError),
-    /// The broker's answer leaves out what was asked for.
-    #[error("the broker's answer leaves out what was asked for")]
+    /// The response has no result for a requested item.
+    #[error("the broker's response is missing a requested result")]
     MissingResult,
     /// The client was closed.
     #[error("the client is closed")]
@@ -206,7 +207,7 @@ pub enum Error {
 }
 
 impl Error {
-    /// The broker's error code, if a broker refused.
+    /// Returns the Kafka error code, if a broker returned one.
     #[must_use]
     pub fn code(&self) -> Option<ErrorCode> {
         match self {
@@ -216,22 +217,23 @@ impl Error {
         }
     }
 
-    /// Whether the same call may work a little later, perhaps with fresher metadata.
+    /// Returns `true` if the call may succeed later, possibly after a metadata refresh.
     #[must_use]
     pub fn is_retriable(&self) -> bool {
         match self {
             Self::Connect(_) | Self::NoBroker { .. } | Self::NoLeader { .. } | Self::UnknownBroker(_) => true,
-            Self::Unanswered => true,
+            Self::NoResponse => true,
             Self::Request(error) => error.is_retriable(),
             Self::Api { error, .. } => error.code.is_retriable(),
             Self::TimedOut { .. } | Self::Address(_) | Self::MissingResult | Self::Closed => false,
         }
     }
 
-    /// Whether it may end by itself: who waits in the background, and has no time limit, goes on trying.
-    pub(crate) fn is_passing(&self) -> bool {
+    /// Returns `true` if the error is retriable, or is a timeout caused by a retriable error. Background
+    /// tasks without a deadline keep retrying such errors.
+    pub(crate) fn is_transient(&self) -> bool {
         match self {
-            Self::TimedOut { last, .. } => last.is_passing(),
+            Self::TimedOut { last, .. } => last.is_transient(),
             other => other.is_retriable(),
         }
     }

@@ -1,15 +1,16 @@
-//! Producer, consumer and admin client for Rust programs: for Ottla, Apache Kafka, and whatever else speaks Kafka's
+//! Producer, consumer and admin client for Ottla, Apache Kafka and other brokers that implement the Kafka
 //! protocol.
 //!
-//! Everything is async on tokio, on a runtime of one thread or of many. A [`Client`] is a cluster: it keeps connections and
-//! metadata, retries what may be retried, and is shared by what is built on it.
+//! The API is async and runs on a current-thread or multi-thread tokio runtime. A [`Client`] is the handle to
+//! a cluster: it pools connections, caches metadata and retries retriable errors. Producers, consumers and
+//! admin clients are built on it.
 //!
 //! | to | use |
 //! |---|---|
-//! | send records, none lost, doubled or reordered | [`Producer`] |
-//! | send records and the offsets of what was read all or none, exactly once | [`TransactionalProducer`] |
+//! | produce records without loss, duplicates or reordering | [`Producer`] |
+//! | produce records and commit consumed offsets atomically (exactly once) | [`TransactionalProducer`] |
 //! | read records, alone or in a group | [`Consumer`] |
-//! | keep topics, configs, offsets, groups | [`Admin`] |
+//! | manage topics, configs, offsets and groups | [`Admin`] |
 //! | send any request to one broker | [`Connection`] and the messages of `ottla_protocol` |
 //!
 //! ```no_run
@@ -36,7 +37,7 @@
 //! # Ok(()) }
 //! ```
 //!
-//! Every task that is spawned has an owner: it ends with a `close`, which waits for it, or when its owner is dropped.
+//! Every spawned task has an owner. The owner's `close` waits for the task, and dropping the owner aborts it.
 
 mod address;
 mod admin;
@@ -86,5 +87,5 @@ pub use producer::{
 };
 pub use record::{ConsumerRecord, Header, Record};
 pub use resolver::Resolver;
-pub use transport::{BoxReader, BoxWriter, Opening, Transport};
+pub use transport::{BoxReader, BoxWriter, OpenFuture, Transport};
 pub use versions::ApiVersions;

@@ -1,9 +1,9 @@
-//! A partition by its topic's name.
+//! Partition identifiers based on topic names.
 
 use std::fmt;
 use std::sync::Arc;
 
-/// One partition of a topic, written `topic-0`.
+/// A topic name and a partition index, displayed as `topic-0`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// Topic name.
@@ -13,7 +13,7 @@ pub struct TopicPartition {
 }
 
 impl TopicPartition {
-    /// Partition `partition` of `topic`.
+    /// Creates the identifier of partition `partition` of `topic`.
     pub fn new(topic: impl Into<Arc<str>>, partition: i32) -> Self {
         Self { topic: topic.into(), partition }
     }

@@ -1,15 +1,15 @@
-//! Which partition a record goes to: the hash of its key, or, without a key, one partition at a time.
+//! Partitioners: by key hash for keyed records, and sticky for records without a key.
 
 use crate::random::Random;
 
-/// Kafka's hash of a key (`Utils.murmur2`): MurmurHash2, 32 bits, seed 0x9747b28c.
+/// Computes Kafka's key hash (`Utils.murmur2`): 32-bit MurmurHash2 with seed 0x9747b28c.
 ///
-/// All clients that use it send equal keys to equal partitions.
+/// All clients that use it map equal keys to the same partition.
 #[must_use]
 pub fn murmur2(data: &[u8]) -> i32 {
     const SEED: u32 = 0x9747_b28c;
     const M: u32 = 0x5bd1_e995;
-    // Java's length is an int; a longer key would not fit a record.
+    // Java hashes the length as an int. A longer key would not fit in a record.
     let mut hash = SEED ^ data.len() as u32;
     let (words, tail) = data.as_chunks::<4>();
     for &word in words {
@@ -27,7 +27,8 @@ pub fn murmur2(data: &[u8]) -> i32 {
     (hash ^ (hash >> 15)) as i32
 }
 
-/// The partition that Kafka's default partitioner gives to `key` in a topic of `partition_count` partitions.
+/// Returns the partition that Kafka's default partitioner selects for `key` among `partition_count`
+/// partitions.
 ///
 /// Panics if `partition_count` is not positive.
 #[must_use]
@@ -36,8 +37,9 @@ pub fn partition_for_key(key: &[u8], partition_count: i32) -> i32 {
     (murmur2(key) & i32::MAX) % partition_count
 }
 
-/// Where records without a key go: to one partition until `batch_size` bytes went there, then to another at random.
-/// Large batches to few partitions cost less than small ones to all. Source: KIP-480, KIP-794.
+/// The partitioner for records without a key. It uses one partition for `batch_size` bytes and then switches
+/// to another at random, because a few large batches cost less than many small ones. Source: KIP-480,
+/// KIP-794.
 #[derive(Debug)]
 pub(crate) struct StickyPartitioner {
     batch_size: usize,
@@ -51,8 +53,8 @@ impl StickyPartitioner {
         Self { batch_size, current: None, bytes: 0, random }
     }
 
-    /// The partition of the next record, of `size` bytes, among those that have a leader (`available`, ascending).
-    /// `None` if there is none.
+    /// Returns the partition for a record of `size` bytes. `available` lists the partitions that have a
+    /// leader, in ascending order. Returns `None` if it is empty.
     pub(crate) fn next(&mut self, available: &[i32], size: usize) -> Option<i32> {
         let usable = self.current.filter(|current| available.binary_search(current).is_ok());
         let partition = match usable {
@@ -68,7 +70,7 @@ impl StickyPartitioner {
         Some(partition)
     }
 
-    /// Any available partition but `previous`, unless there is no other.
+    /// Picks a random available partition other than `previous`, unless there is no other.
     fn draw(&mut self, available: &[i32], previous: Option<i32>) -> Option<i32> {
         let other_count = available.iter().filter(|&&partition| Some(partition) != previous).count();
         if other_count == 0 {
@@ -103,7 +105,7 @@ mod tests {
     ];
 
     #[test]
-    fn keys_hash_as_in_the_java_client() {
+    fn key_hashes_match_java_client() {
         for &(key, hash, partition) in JAVA {
             assert_eq!(murmur2(key.as_bytes()), hash, "{key}");
             assert_eq!(partition_for_key(key.as_bytes(), 12), partition, "{key}");
@@ -113,7 +115,7 @@ mod tests {
     }
 
     #[test]
-    fn records_without_a_key_fill_a_batch_before_they_move_on() {
+    fn sticky_partition_switches_after_batch_size_bytes() {
         let mut sticky = StickyPartitioner::new(100, Random::seeded(1));
         let partitions: Vec<i32> = (0..8).map(|_| sticky.next(&[0, 1, 2], 50).unwrap()).collect();
         for pair in partitions.chunks(2) {
@@ -125,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_lost_its_leader_is_left_at_once() {
+    fn sticky_partition_switches_when_leader_is_lost() {
         let mut sticky = StickyPartitioner::new(1_000, Random::seeded(1));
         let first = sticky.next(&[0, 1], 1).unwrap();
         let other = 1 - first;
@@ -134,7 +136,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_of_one_partition_always_uses_it() {
+    fn single_available_partition_is_always_chosen() {
         let mut sticky = StickyPartitioner::new(10, Random::seeded(1));
         for _ in 0..5 {
             assert_eq!(sticky.next(&[3], 100), Some(3));

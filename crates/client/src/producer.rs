@@ -1,8 +1,8 @@
-//! The producer: batches records, sends them, and tells of each what came of it.
+//! The producer, which batches records, sends them and reports the result of each.
 //!
 //! ```text
-//!   send ──> accumulator (a queue per partition) ──> sender task ──> one request per broker with a batch per partition
-//!    │                                                   │
+//!   send ──> accumulator (a queue per partition) ──> sender task ──> one request per broker
+//!    │                                                   │           (one batch per partition)
 //!    └── Delivery  <─────────── offset or error ─────────┘
 //! ```
 
@@ -10,32 +10,32 @@ mod accumulator;
 mod batch;
 mod delivery;
 mod options;
+mod outcome;
 mod queue;
 mod request;
 mod sender;
 #[cfg(test)]
 mod tests;
 mod transaction;
-mod verdict;
 
 use std::sync::Arc;
 
 use tokio::sync::{Notify, Semaphore};
 use tokio::time::timeout;
 
-use self::accumulator::{Accumulator, Appending};
+use self::accumulator::{Accumulator, AppendArgs};
 pub use self::delivery::{Delivery, ProduceError, RecordMetadata};
 pub use self::options::{Acks, ProducerBuilder, ProducerOptions};
-use self::transaction::Membership;
+use self::transaction::TransactionState;
 pub use self::transaction::{GroupMetadata, Transaction, TransactionError, TransactionalProducer};
 use crate::client::{AutoCreate, Client};
 use crate::record::Record;
 use crate::task::Task;
 
-/// Sends records to topics. Cheap to clone; clones share everything.
+/// A Kafka producer. Cheap to clone; clones share all state.
 ///
-/// By default it is idempotent: a record that is reported as delivered is in the log exactly once, and records of one
-/// partition are in the order in which they were sent, whatever was retried on the way.
+/// It is idempotent by default: regardless of retries, a record reported as delivered is in the log exactly
+/// once, and the records of a partition are in send order.
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), Box<dyn std::error::Error>> {
@@ -44,7 +44,7 @@ use crate::task::Task;
 /// let client = Client::connect("localhost:9092").await?;
 /// let producer = Producer::builder(&client).start();
 ///
-/// // Waits for room in the buffer only; the delivery tells when the brokers have it.
+/// // `send` waits only for buffer space. The delivery resolves when the broker acknowledges the record.
 /// let delivery = producer.send(Record::new("orders").key("customer-7").value("3 apples")).await?;
 /// let metadata = delivery.await?;
 /// println!("partition {} offset {:?}", metadata.partition, metadata.offset);
@@ -53,7 +53,8 @@ use crate::task::Task;
 /// # Ok(()) }
 /// ```
 ///
-/// To send much, keep the deliveries and look at them later, or let go of them and call [`Producer::flush`].
+/// For high throughput, collect the deliveries and await them later, or drop them and call
+/// [`Producer::flush`].
 #[derive(Clone, Debug)]
 pub struct Producer {
     shared: Arc<Shared>,
@@ -65,23 +66,23 @@ struct Shared {
     client: Client,
     options: ProducerOptions,
     accumulator: Accumulator,
-    /// Bytes of records that may still be buffered.
+    /// Free buffer memory, one permit per byte.
     memory: Arc<Semaphore>,
-    /// Something for the sender to look at.
+    /// Wakes the sender task.
     wake: Notify,
-    /// Batches have ended.
+    /// Notified whenever batches finish.
     progress: Notify,
-    /// Set for a producer of transactions.
-    transactions: Option<Membership>,
+    /// Set if the producer is transactional.
+    transactions: Option<TransactionState>,
 }
 
 impl Producer {
-    /// To set options before starting.
+    /// Returns a builder for setting options.
     pub fn builder(client: &Client) -> ProducerBuilder {
         ProducerBuilder::new(client.clone())
     }
 
-    fn start(client: Client, options: ProducerOptions, transactions: Option<Membership>) -> Self {
+    fn start(client: Client, options: ProducerOptions, transactions: Option<TransactionState>) -> Self {
         let mut limits = options.limits();
         limits.is_transactional = transactions.is_some();
         let shared = Arc::new(Shared {
@@ -97,8 +98,8 @@ impl Producer {
         Self { shared, sender }
     }
 
-    /// Puts `record` into a batch and returns its delivery. Waits while the buffer is full, and for the topic's metadata if
-    /// it is not known yet.
+    /// Appends `record` to a batch and returns its [`Delivery`]. Waits for buffer space, and for the topic's
+    /// metadata if it is not cached.
     ///
     /// Records of one partition are sent in the order in which these calls return.
     /// Errors: the topic or partition does not exist, the record is too large, or the buffer stayed full.
@@ -117,21 +118,21 @@ impl Producer {
             .map_err(|error| ProduceError::Metadata(Box::new(error)))?;
         let permit = self.reserve(size).await?;
         let (delivery, appended) =
-            self.shared.accumulator.append(Appending { record, size, topic: &topic, permit })?;
+            self.shared.accumulator.append(AppendArgs { record, size, topic: &topic, permit })?;
         if appended.wakes_sender() {
             self.shared.wake.notify_one();
         }
         Ok(delivery)
     }
 
-    /// Sends what is buffered and waits until every record sent so far is delivered or given up.
+    /// Sends all buffered records and waits until every record sent so far is delivered or has failed.
     pub async fn flush(&self) {
         let up_to = self.shared.accumulator.begin_flush();
         self.shared.wake.notify_one();
         loop {
             let progress = self.shared.progress.notified();
             tokio::pin!(progress);
-            // From here on no progress is missed.
+            // Register before the check, so that no notification is missed.
             progress.as_mut().enable();
             if self.shared.accumulator.is_finished(up_to) {
                 break;
@@ -141,13 +142,13 @@ impl Producer {
         self.shared.accumulator.end_flush();
     }
 
-    /// Gives up every record that is not on its way.
-    fn give_up(&self) {
-        let finished = self.shared.accumulator.give_up_all(&ProduceError::Aborted);
-        sender::end(finished, None, &self.shared);
+    /// Fails every record that is not in flight with [`ProduceError::Aborted`].
+    fn abort_unsent(&self) {
+        let finished = self.shared.accumulator.fail_all(&ProduceError::Aborted);
+        sender::complete_deliveries(finished, None, &self.shared);
     }
 
-    /// Flushes and ends the sender. Whatever is sent later, through clones, fails with [`ProduceError::Closed`].
+    /// Flushes and stops the sender task. Later sends through clones fail with [`ProduceError::Closed`].
     pub async fn close(&self) {
         self.shared.accumulator.close();
         self.shared.wake.notify_one();
@@ -161,8 +162,8 @@ impl Producer {
         if let Ok(permit) = Arc::clone(&memory).try_acquire_many_owned(permits) {
             return Ok(permit);
         }
-        // Open batches must go, however young, or nothing would ever make room.
-        let _starving = self.shared.accumulator.starve();
+        // Send open batches without lingering, because only finished batches free memory.
+        let _flush_guard = self.shared.accumulator.flush_guard();
         self.shared.wake.notify_one();
         let wait = self.shared.options.max_block;
         let permit = timeout(wait, memory.acquire_many_owned(permits)).await;

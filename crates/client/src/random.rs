@@ -1,26 +1,27 @@
-//! A small source of randomness for jitter and for spreading load. Not for secrets.
+//! Randomness for jitter and load balancing. Not suitable for secrets.
 
 use std::hash::{BuildHasher, RandomState};
 
 use ottla_protocol::random;
 
-/// The shared seeded generator, extended with seeding from the operating system and with support for empty ranges.
+/// The shared seeded generator, extended with seeding from the operating system and with support for empty
+/// ranges.
 #[derive(Clone, Debug)]
 pub(crate) struct Random(random::Random);
 
 impl Random {
-    /// Seeded by the operating system, through the seed that the standard library draws for its hash maps.
+    /// Creates a generator seeded by the operating system, through the standard library's hash map keys.
     pub(crate) fn from_entropy() -> Self {
         Self(random::Random::new(RandomState::new().hash_one(0u64)))
     }
 
-    /// The same seed gives the same draws.
+    /// Creates a deterministic generator.
     #[cfg(test)]
     pub(crate) fn seeded(seed: u64) -> Self {
         Self(random::Random::new(seed))
     }
 
-    /// A number in `0..bound`; 0 if `bound` is 0. The bias of the multiplication is below 2^-32 for any bound used here.
+    /// Returns a number in `0..bound`, or 0 if `bound` is 0. The bias is below 2^-32 for any bound used here.
     pub(crate) fn below(&mut self, bound: usize) -> usize {
         let wide = u128::from(self.0.next_u64()) * bound as u128;
         usize::try_from(wide >> 64).unwrap_or(0)
@@ -32,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn draws_below_a_bound_reach_every_value_and_never_the_bound() {
+    fn below_covers_range_and_excludes_bound() {
         let mut random = Random::seeded(7);
         let mut seen = [0u32; 5];
         for _ in 0..1_000 {

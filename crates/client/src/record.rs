@@ -1,4 +1,4 @@
-//! Records as programs see them: what a producer sends and what a consumer gets.
+//! The record types that applications produce and consume.
 
 use std::sync::Arc;
 
@@ -7,17 +7,17 @@ use ottla_protocol::record::TimestampType;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
-/// A header of a record: a name and a value that may be null.
+/// A record header: a name and a nullable value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Name. Kafka's clients write UTF-8; bytes that are not become U+FFFD here.
+    /// Header name. Kafka's clients write UTF-8; invalid bytes are replaced with U+FFFD.
     pub name: Arc<str>,
     /// Value.
     pub value: Option<Bytes>,
 }
 
 impl Header {
-    /// A header with a value.
+    /// Creates a header with a non-null value.
     pub fn new(name: impl Into<Arc<str>>, value: impl Into<Bytes>) -> Self {
         Self { name: name.into(), value: Some(value.into()) }
     }
@@ -33,11 +33,11 @@ impl Header {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the record is not sent yet"]
 pub struct Record {
-    /// Topic that it goes to.
+    /// The destination topic.
     pub topic: Arc<str>,
-    /// Partition that it goes to; `None` leaves the choice to the producer.
+    /// The destination partition. If `None`, the producer chooses one.
     pub partition: Option<i32>,
-    /// Its time; `None` is the time of sending.
+    /// The record's timestamp. If `None`, the time of sending is used.
     pub timestamp: Option<Timestamp>,
     /// Key. Records with equal keys go to one partition and so stay in order.
     pub key: Option<Bytes>,
@@ -48,7 +48,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// A record for `topic` without key, value and headers.
+    /// Creates a record for `topic` with no key, value or headers.
     pub fn new(topic: impl Into<Arc<str>>) -> Self {
         Self {
             topic: topic.into(),
@@ -72,13 +72,13 @@ impl Record {
         self
     }
 
-    /// Chooses the partition.
+    /// Sets the partition.
     pub fn partition(mut self, partition: i32) -> Self {
         self.partition = Some(partition);
         self
     }
 
-    /// Sets the time.
+    /// Sets the timestamp.
     pub fn timestamp(mut self, timestamp: Timestamp) -> Self {
         self.timestamp = Some(timestamp);
         self
@@ -90,29 +90,30 @@ impl Record {
         self
     }
 
-    /// An upper bound of its size in a batch, in bytes.
+    /// Returns an upper bound of the record's encoded size, in bytes.
     pub(crate) fn size_max(&self) -> usize {
-        // Length, attributes, two deltas, two lengths and a count are at most 5 + 1 + 10 + 5 + 5 + 5 + 5 bytes.
+        // Length, attributes, two deltas, two lengths and a count are at most 5 + 1 + 10 + 5 + 5 + 5 + 5
+        // bytes.
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers: usize = self.headers.iter().map(|h| h.name.len() + length(&h.value) + 10).sum();
         36 + length(&self.key) + length(&self.value) + headers
     }
 }
 
-/// A record that a consumer read.
+/// A record returned by a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerRecord {
     /// Topic.
     pub topic: Arc<str>,
     /// Partition.
     pub partition: i32,
-    /// Position in the partition.
+    /// Offset in the partition.
     pub offset: Offset,
     /// Epoch of the leader that appended it.
     pub leader_epoch: LeaderEpoch,
-    /// Its time.
+    /// The record's timestamp.
     pub timestamp: Timestamp,
-    /// Who set the time: the producer or the broker.
+    /// Whether the producer or the broker set the timestamp.
     pub timestamp_type: TimestampType,
     /// Key.
     pub key: Option<Bytes>,
@@ -129,7 +130,7 @@ mod tests {
     use ottla_protocol::record::{BatchBuilder, BatchOptions};
 
     #[test]
-    fn the_size_bound_holds_for_every_part_of_a_record() {
+    fn size_max_bounds_encoded_size() {
         let records = [
             Record::new("t"),
             Record::new("t").key("k").value("v"),

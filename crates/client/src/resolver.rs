@@ -55,8 +55,8 @@ impl fmt::Debug for Resolver {
 }
 
 impl Resolver {
-    /// A resolver with an empty cache that calls `lookup`, which may block. The ports that `lookup` returns
-    /// are ignored.
+    /// Creates a resolver with an empty cache that calls `lookup`, which may block. The ports that `lookup`
+    /// returns are ignored.
     pub fn new(lookup: impl Fn(&str) -> io::Result<Vec<SocketAddr>> + Send + Sync + 'static) -> Self {
         Self { lookup: Arc::new(lookup), hosts: Arc::default() }
     }
@@ -76,7 +76,7 @@ impl Resolver {
         }
     }
 
-    /// As [`resolve`](Self::resolve), but always waits for a lookup in progress.
+    /// Like [`resolve`](Self::resolve), but always waits for a lookup in progress.
     pub(crate) async fn resolve_current(&self, address: &Address) -> LookupResult {
         if let Ok(ip) = address.host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, address.port)]);
@@ -122,7 +122,7 @@ impl Resolver {
             let latest = Some((result.map_err(Arc::new), Instant::now()));
             sender.send_replace(HostState { latest, is_in_progress: false });
         };
-        // `getaddrinfo` cannot be cancelled, so the thread is not joined.
+        // `getaddrinfo` cannot be canceled, so the thread is not joined.
         thread::Builder::new().name("name lookup".to_owned()).spawn(run).map(drop)
     }
 }
@@ -161,7 +161,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn lookup_that_outlives_its_callers_serves_the_next_one() {
+    async fn lookup_that_outlives_its_callers_serves_next_caller() {
         let ((resolver, results), address) = (manual(), Address::new("node", 7));
         for _ in 0..3 {
             assert!(
@@ -174,7 +174,7 @@ pub(crate) mod tests {
     }
 
     #[tokio::test]
-    async fn previous_result_is_used_until_a_slow_lookup_replaces_it() {
+    async fn previous_result_is_used_until_slow_lookup_completes() {
         let ((resolver, results), address) = (manual(), Address::new("node", 7));
         results.send("10.0.0.1").unwrap();
         resolver.resolve(&address).await.unwrap();
@@ -189,7 +189,7 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn lookup_completes_while_the_blocking_pool_is_busy() {
+    fn lookup_completes_while_blocking_pool_is_busy() {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         let runtime = builder.enable_all().max_blocking_threads(1).build().unwrap();
         let (release, released) = mpsc::channel::<()>();

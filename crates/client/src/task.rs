@@ -1,4 +1,5 @@
-//! Tasks that have an owner: joined when the owner closes, aborted when it is dropped, never left to themselves.
+//! Owned tasks, which are joined when their owner closes and aborted when it is dropped. They are never
+//! detached.
 
 use std::future::Future;
 use std::sync::{Mutex, PoisonError};
@@ -25,7 +26,8 @@ impl<T: Send + 'static> Task<T> {
         Self { handle: Mutex::new(Some(AbortOnDrop(tokio::spawn(future)))) }
     }
 
-    /// What the task returned, or `None` if someone else joined it. A panic of the task goes on here.
+    /// Waits for the task and returns its output, or `None` if another caller has joined it. Propagates the
+    /// task's panic.
     pub(crate) async fn join(&self) -> Option<T> {
         let mut owned = self.handle.lock().unwrap_or_else(PoisonError::into_inner).take()?;
         match (&mut owned.0).await {

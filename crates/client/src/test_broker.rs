@@ -1,4 +1,4 @@
-//! A broker for tests: it answers requests over in-memory pipes by a script.
+//! A scripted mock broker that serves requests over in-memory pipes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -20,48 +20,48 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt, DuplexStream};
 
 use crate::address::Address;
 use crate::task::Task;
-use crate::transport::{Opening, Transport};
+use crate::transport::{OpenFuture, Transport};
 
-/// A request as the broker reads it.
-pub(crate) struct Asked<'a> {
+/// A request received by the mock broker.
+pub(crate) struct ReceivedRequest<'a> {
     pub(crate) key: ApiKey,
     pub(crate) version: i16,
     pub(crate) body: &'a [u8],
 }
 
-impl Asked<'_> {
-    /// The request, which must be an `R`.
+impl ReceivedRequest<'_> {
+    /// Decodes the request. Panics if it is not an `R`.
     pub(crate) fn decode<R: Request>(&self) -> R {
         assert_eq!(self.key, R::API_KEY);
         R::decode(&mut Reader::new(self.body), self.version).unwrap()
     }
 }
 
-/// What the broker does about a request.
+/// The mock broker's reaction to a request.
 pub(crate) enum Reply {
-    /// Answers with this body.
+    /// Responds with this body.
     Body(Vec<u8>),
-    /// Does not answer, and goes on.
+    /// Sends no response and reads the next request.
     Silence,
-    /// Answers with this body after a while.
+    /// Responds with this body after a delay.
     Later(Duration, Vec<u8>),
     /// Closes the connection.
     Close,
-    /// Sends these bytes as they are.
+    /// Sends these bytes without framing.
     Raw(Vec<u8>),
 }
 
 impl Reply {
-    /// Answers with `response`.
-    pub(crate) fn with<M: Message>(response: &M, asked: &Asked<'_>) -> Self {
-        Self::Body(response.to_vec(asked.version))
+    /// Returns a reply that encodes `response` in the request's version.
+    pub(crate) fn with<M: Message>(response: &M, received: &ReceivedRequest<'_>) -> Self {
+        Self::Body(response.to_vec(received.version))
     }
 }
 
-type Script = Box<dyn FnMut(&Asked<'_>) -> Option<Reply> + Send>;
+type Script = Box<dyn FnMut(&ReceivedRequest<'_>) -> Option<Reply> + Send>;
 
-/// One broker, id 1, that leads partitions 0 and 1 of topic `t`. What the script leaves out it answers itself: ApiVersions,
-/// Metadata, InitProducerId.
+/// A mock broker with id 1 that leads partitions 0 and 1 of topic `t`. It has default responses to
+/// ApiVersions, Metadata and InitProducerId, which it uses if the script returns `None`.
 pub(crate) struct TestBroker {
     script: Arc<Mutex<Script>>,
     versions: BTreeMap<ApiKey, (i16, i16)>,
@@ -75,7 +75,7 @@ impl std::fmt::Debug for TestBroker {
 }
 
 impl TestBroker {
-    pub(crate) fn new(script: impl FnMut(&Asked<'_>) -> Option<Reply> + Send + 'static) -> Self {
+    pub(crate) fn new(script: impl FnMut(&ReceivedRequest<'_>) -> Option<Reply> + Send + 'static) -> Self {
         let versions = ApiKey::ALL.iter().map(|&key| (key, (key.min_version(), key.max_stable_version())));
         Self {
             script: Arc::new(Mutex::new(Box::new(script))),
@@ -92,12 +92,12 @@ impl TestBroker {
 }
 
 impl Transport for TestBroker {
-    fn open<'a>(&'a self, _address: &'a Address) -> Opening<'a> {
-        let (ours, theirs) = tokio::io::duplex(64 << 10);
-        let task = Task::spawn(serve(theirs, Arc::clone(&self.script), self.versions.clone()));
+    fn open<'a>(&'a self, _address: &'a Address) -> OpenFuture<'a> {
+        let (client_end, broker_end) = tokio::io::duplex(64 << 10);
+        let task = Task::spawn(serve(broker_end, Arc::clone(&self.script), self.versions.clone()));
         self.connections.lock().unwrap().push(task);
         Box::pin(async {
-            let (reader, writer) = tokio::io::split(ours);
+            let (reader, writer) = tokio::io::split(client_end);
             Ok((Box::new(reader) as _, Box::new(writer) as _))
         })
     }
@@ -114,9 +114,10 @@ async fn serve(
         let mut frame = vec![0; u32::from_be_bytes(length) as usize];
         stream.read_exact(&mut frame).await?;
         let head = decode_request_head(&frame).unwrap();
-        let asked = Asked { key: head.api_key, version: head.api_version, body: &frame[head.body_start..] };
-        let scripted = script.lock().unwrap()(&asked);
-        let body = match scripted.unwrap_or_else(|| own_reply(&asked, &versions)) {
+        let received =
+            ReceivedRequest { key: head.api_key, version: head.api_version, body: &frame[head.body_start..] };
+        let scripted = script.lock().unwrap()(&received);
+        let body = match scripted.unwrap_or_else(|| default_reply(&received, &versions)) {
             Reply::Close => return Ok(()),
             Reply::Silence => continue,
             Reply::Raw(bytes) => {
@@ -137,8 +138,8 @@ async fn serve(
     }
 }
 
-fn own_reply(asked: &Asked<'_>, versions: &BTreeMap<ApiKey, (i16, i16)>) -> Reply {
-    match asked.key {
+fn default_reply(received: &ReceivedRequest<'_>, versions: &BTreeMap<ApiKey, (i16, i16)>) -> Reply {
+    match received.key {
         ApiKey::ApiVersions => {
             let api = |(&key, &(min_version, max_version)): (&ApiKey, &(i16, i16))| ApiVersion {
                 api_key: key.into(),
@@ -147,24 +148,24 @@ fn own_reply(asked: &Asked<'_>, versions: &BTreeMap<ApiKey, (i16, i16)>) -> Repl
             };
             let response =
                 ApiVersionsResponse { api_keys: versions.iter().map(api).collect(), ..Default::default() };
-            Reply::with(&response, asked)
+            Reply::with(&response, received)
         }
-        ApiKey::Metadata => Reply::with(&metadata(), asked),
+        ApiKey::Metadata => Reply::with(&metadata(), received),
         ApiKey::InitProducerId => {
             static NEXT: AtomicI64 = AtomicI64::new(5);
             let producer_id = NEXT.fetch_add(1, Ordering::Relaxed);
-            Reply::with(&InitProducerIdResponse { producer_id, ..Default::default() }, asked)
+            Reply::with(&InitProducerIdResponse { producer_id, ..Default::default() }, received)
         }
-        key => panic!("the script says nothing about {key:?}"),
+        key => panic!("no scripted reply for {key:?}"),
     }
 }
 
-/// Id of topic `t`.
+/// Returns the id of topic `t`.
 pub(crate) fn topic_id() -> Uuid {
     Uuid::from_u128(77)
 }
 
-/// Topic `t` with partitions 0 and 1 on broker 1.
+/// Returns metadata with partitions 0 and 1 of topic `t` on broker 1.
 pub(crate) fn metadata() -> MetadataResponse {
     let partition = |partition_index| MetadataResponsePartition {
         partition_index,

@@ -1,4 +1,4 @@
-//! How bytes get to a broker: TCP, unless a program brings something else, such as TLS or a pipe.
+//! Pluggable transports, such as TLS or in-memory pipes. The default is plain TCP.
 
 use std::fmt;
 use std::future::Future;
@@ -13,8 +13,8 @@ use crate::address::Address;
 pub type BoxReader = Box<dyn AsyncRead + Unpin + Send>;
 /// The writing half of a byte stream.
 pub type BoxWriter = Box<dyn AsyncWrite + Unpin + Send>;
-/// A byte stream that is being opened.
-pub type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<(BoxReader, BoxWriter)>> + Send + 'a>>;
+/// The future returned by [`Transport::open`].
+pub type OpenFuture<'a> = Pin<Box<dyn Future<Output = io::Result<(BoxReader, BoxWriter)>> + Send + 'a>>;
 
 /// Opens byte streams to brokers; see [`ConnectionOptions::transport`](crate::ConnectionOptions::transport).
 ///
@@ -36,5 +36,5 @@ pub type Opening<'a> = Pin<Box<dyn Future<Output = io::Result<(BoxReader, BoxWri
 /// ```
 pub trait Transport: fmt::Debug + Send + Sync {
     /// Opens a stream to the broker at `address`.
-    fn open<'a>(&'a self, address: &'a Address) -> Opening<'a>;
+    fn open<'a>(&'a self, address: &'a Address) -> OpenFuture<'a>;
 }

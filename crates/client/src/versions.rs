@@ -1,4 +1,4 @@
-//! Which versions of which API a broker serves, learnt when the connection opens.
+//! API version negotiation, which runs when a connection opens.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -13,11 +13,12 @@ use ottla_protocol::wire::Reader;
 
 use crate::error::{ConnectFailure, RequestError};
 
-/// Name and version that the broker sees of this software (KIP-511). The broker allows letters, digits, `-` and `.`.
+/// The client software name and version reported to the broker (KIP-511). Brokers allow letters, digits, `-`
+/// and `.`.
 const SOFTWARE_NAME: &str = env!("CARGO_PKG_NAME");
 const SOFTWARE_VERSION: &str = env!("CARGO_PKG_VERSION");
 
-/// The versions of every API that a broker serves, and the cluster's features.
+/// The API version ranges that a broker supports, and the cluster's finalized features.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ApiVersions {
     ranges: BTreeMap<i16, (i16, i16)>,
@@ -25,39 +26,40 @@ pub struct ApiVersions {
 }
 
 impl ApiVersions {
-    /// The versions of `key` that the broker serves, or `None` if it does not serve that API.
+    /// Returns the broker's version range for `key`, or `None` if it does not support that API.
     #[must_use]
     pub fn range(&self, key: ApiKey) -> Option<RangeInclusive<i16>> {
         self.ranges.get(&key.into()).map(|&(min, max)| min..=max)
     }
 
-    /// Every API key that the broker serves, with the lowest and highest version; keys that this client does not know
-    /// included.
+    /// Returns every API key that the broker supports with its version range, including keys unknown to this
+    /// client.
     pub fn iter(&self) -> impl Iterator<Item = (i16, RangeInclusive<i16>)> + '_ {
         self.ranges.iter().map(|(&key, &(min, max))| (key, min..=max))
     }
 
-    /// Level of a finalized feature such as `metadata.version`, or `None` if the broker told none.
+    /// Returns the level of a finalized feature such as `metadata.version`, or `None` if the broker reported
+    /// none.
     #[must_use]
     pub fn feature(&self, name: &str) -> Option<i16> {
         self.features.get(name).copied()
     }
 
-    /// The newest version of `R` that both sides know.
+    /// Returns the highest version of `R` that both sides support.
     ///
     /// Errors: [`RequestError::UnsupportedVersion`] if there is none.
     pub fn pick<R: Request>(&self) -> Result<i16, RequestError> {
         self.pick_within::<R>(*R::VERSIONS.start(), *R::VERSIONS.end())
     }
 
-    /// The newest version of `R` that both sides know and that lies between `min` and `max`, for requests that need a
-    /// field of a certain version.
+    /// Returns the highest version of `R` in `min..=max` that both sides support. Use it when a request needs
+    /// a field that only some versions have.
     pub fn pick_within<R: Request>(&self, min: i16, max: i16) -> Result<i16, RequestError> {
         let needed = min.max(*R::VERSIONS.start())..=max.min(*R::VERSIONS.end());
         self.pick_of(R::API_KEY, needed)
     }
 
-    /// The newest of the versions `needed` of an API that the broker serves.
+    /// Returns the highest version of `api` in `needed` that the broker supports.
     pub fn pick_of(&self, api: ApiKey, needed: RangeInclusive<i16>) -> Result<i16, RequestError> {
         let (needed_min, needed_max) = needed.into_inner();
         let broker = self.range(api);
@@ -89,20 +91,21 @@ impl From<&ApiVersionsResponse> for ApiVersions {
     }
 }
 
-/// Asks the broker for its versions. A broker that does not know the newest version of the question itself answers in
-/// version 0 and names the versions that it knows; it is asked once more then. Source: KIP-35, KIP-511.
+/// The state of the ApiVersions handshake. A broker that does not support the latest ApiVersions version
+/// responds in version 0 with the range that it supports, and the client retries once within that range.
+/// Source: KIP-35, KIP-511.
 pub(crate) struct Negotiation {
-    /// The version that the broker wants to be asked in, once it has said so.
-    wanted: Option<i16>,
+    /// The version for the retry, set after an UNSUPPORTED_VERSION response.
+    fallback_version: Option<i16>,
 }
 
 impl Negotiation {
     pub(crate) fn new() -> Self {
-        Self { wanted: None }
+        Self { fallback_version: None }
     }
 
-    /// What to ask next, and in which version.
-    pub(crate) fn question(&self) -> (ApiVersionsRequest, i16) {
+    /// Returns the next request and its version.
+    pub(crate) fn next_request(&self) -> (ApiVersionsRequest, i16) {
         let request = ApiVersionsRequest {
             client_software_name: SOFTWARE_NAME.to_owned(),
             client_software_version: SOFTWARE_VERSION.to_owned(),
@@ -111,8 +114,8 @@ impl Negotiation {
         (request, self.version())
     }
 
-    /// Takes the body of the response. `None` if the broker must be asked again.
-    pub(crate) fn answered(
+    /// Handles a response body. Returns `None` if the request must be sent again.
+    pub(crate) fn on_response(
         &mut self,
         body: Result<Bytes, RequestError>,
     ) -> Result<Option<ApiVersions>, ConnectFailure> {
@@ -121,20 +124,21 @@ impl Negotiation {
         let versions = ApiVersions::from(&response);
         match ErrorCode(response.error_code) {
             ErrorCode::NONE => Ok(Some(versions)),
-            ErrorCode::UNSUPPORTED_VERSION if self.wanted.is_none() => {
-                self.wanted = Some(versions.pick::<ApiVersionsRequest>().unwrap_or(0));
+            ErrorCode::UNSUPPORTED_VERSION if self.fallback_version.is_none() => {
+                self.fallback_version = Some(versions.pick::<ApiVersionsRequest>().unwrap_or(0));
                 Ok(None)
             }
-            code => Err(ConnectFailure::Refused(code)),
+            code => Err(ConnectFailure::Rejected(code)),
         }
     }
 
     fn version(&self) -> i16 {
-        self.wanted.unwrap_or(*ApiVersionsRequest::VERSIONS.end())
+        self.fallback_version.unwrap_or(*ApiVersionsRequest::VERSIONS.end())
     }
 }
 
-/// The body starts with the error code in every version, and is of version 0 if that code is UNSUPPORTED_VERSION.
+/// Decodes an ApiVersions response. The error code comes first in every version, and UNSUPPORTED_VERSION
+/// implies version 0.
 fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse, RequestError> {
     let code = body.first_chunk().map(|bytes| ErrorCode(i16::from_be_bytes(*bytes)));
     let version = if code == Some(ErrorCode::UNSUPPORTED_VERSION) { 0 } else { version };

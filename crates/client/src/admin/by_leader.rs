@@ -1,4 +1,4 @@
-//! Operations on partitions: each goes to its leader, and again to the new leader if the leader changed.
+//! Routing of per-partition operations to partition leaders, with retries after leader changes.
 
 use std::collections::BTreeMap;
 
@@ -11,39 +11,39 @@ use crate::client::{AutoCreate, Client};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// What one broker answered for each partition.
-pub(super) type Answers<V> = BTreeMap<TopicPartition, Result<V, ApiError>>;
+/// Per-partition results from one broker.
+pub(super) type PartitionResults<V> = BTreeMap<TopicPartition, Result<V, ApiError>>;
 
-/// Calls `ask` with every leader and its partitions, until each partition has an answer that another try cannot better or
-/// the time of the call is over. Returns the answers in the order of `items`.
-pub(super) async fn ask_leaders<A: Clone, V, F: Future<Output = Result<Answers<V>, Error>>>(
+/// Calls `send` for each leader with its partitions, and retries until every partition has a final result or
+/// the API timeout expires. Returns the results in the order of `items`.
+pub(super) async fn send_to_leaders<A: Clone, V, F: Future<Output = Result<PartitionResults<V>, Error>>>(
     client: &Client,
     what: &str,
     items: &[(TopicPartition, A)],
-    mut ask: impl FnMut(BrokerId, Vec<(TopicPartition, A)>) -> F,
+    mut send: impl FnMut(BrokerId, Vec<(TopicPartition, A)>) -> F,
 ) -> EachResult<TopicPartition, V> {
     let started = Instant::now();
     let mut backoff = client.backoff();
     let mut results: BTreeMap<TopicPartition, Result<V, Error>> = BTreeMap::new();
-    let mut left: Vec<(TopicPartition, A)> = items.to_vec();
+    let mut remaining: Vec<(TopicPartition, A)> = items.to_vec();
     loop {
-        for (leader, group) in group_by_leader(client, &left, &mut results).await {
-            let answers = ask(leader, group.clone()).await;
+        for (leader, group) in group_by_leader(client, &remaining, &mut results).await {
+            let response = send(leader, group.clone()).await;
             for (partition, _) in group {
-                let result = match &answers {
+                let result = match &response {
                     Ok(_) => None,
                     Err(error) => Some(Err(error.clone())),
                 };
                 results.insert(partition, result.unwrap_or(Err(Error::MissingResult)));
             }
-            for (partition, answer) in answers.into_iter().flatten() {
-                let named = |error| Error::api(format!("{what} of {partition}"), error);
-                let result = answer.map_err(named);
+            for (partition, partition_result) in response.into_iter().flatten() {
+                let with_context = |error| Error::api(format!("{what} of {partition}"), error);
+                let result = partition_result.map_err(with_context);
                 results.insert(partition, result);
             }
         }
         let elapsed = started.elapsed();
-        left.retain(|(partition, _)| match results.get(partition) {
+        remaining.retain(|(partition, _)| match results.get(partition) {
             Some(Err(error)) if error.code() == Some(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION) => {
                 elapsed < client.options().unknown_topic_wait
             }
@@ -51,7 +51,7 @@ pub(super) async fn ask_leaders<A: Clone, V, F: Future<Output = Result<Answers<V
             _ => false,
         });
         let wait = backoff.next_wait();
-        if left.is_empty() || elapsed + wait >= client.options().api_timeout {
+        if remaining.is_empty() || elapsed + wait >= client.options().api_timeout {
             return items
                 .iter()
                 .map(|(partition, _)| {
@@ -61,7 +61,7 @@ pub(super) async fn ask_leaders<A: Clone, V, F: Future<Output = Result<Answers<V
                 .collect();
         }
         tokio::time::sleep(wait).await;
-        // A failure here shows in the next round.
+        // A failed refresh shows up as an error in the next round.
         let _ = client.refresh(&[], AutoCreate::Forbidden).await;
     }
 }
@@ -83,7 +83,7 @@ async fn group_by_leader<A: Clone, V>(
     groups
 }
 
-/// The items of each topic together, as requests carry them.
+/// Groups the items by topic, as requests require.
 pub(super) fn by_topic<A>(items: &[(TopicPartition, A)]) -> BTreeMap<&str, Vec<(i32, &A)>> {
     let mut topics: BTreeMap<&str, Vec<(i32, &A)>> = BTreeMap::new();
     for (partition, argument) in items {

@@ -1,4 +1,4 @@
-//! The cluster itself: its brokers and their disks.
+//! Admin operations on brokers and their log directories.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::describe_cluster_request::DescribeClusterRequest;
@@ -11,12 +11,12 @@ use super::Admin;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// The brokers of a cluster.
+/// The result of [`Admin::describe_cluster`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClusterDescription {
-    /// The cluster's id.
+    /// The cluster id.
     pub cluster_id: String,
-    /// A broker that takes requests for the controller.
+    /// A broker that accepts controller requests.
     pub controller: Option<BrokerId>,
     /// The brokers, by ascending id.
     pub brokers: Vec<BrokerDescription>,
@@ -27,13 +27,13 @@ pub struct ClusterDescription {
 pub struct BrokerDescription {
     /// `node.id`.
     pub id: BrokerId,
-    /// Host on which it listens.
+    /// The advertised host.
     pub host: String,
-    /// Port on which it listens.
+    /// The advertised port.
     pub port: i32,
     /// `broker.rack`, if set.
     pub rack: Option<String>,
-    /// Whether the controller keeps it from serving.
+    /// Whether the controller has fenced the broker.
     pub is_fenced: bool,
 }
 
@@ -42,33 +42,33 @@ pub struct BrokerDescription {
 pub struct LogDir {
     /// Path on the broker's machine.
     pub path: String,
-    /// Why the directory is not usable, if so.
+    /// The error, if the directory is unusable.
     pub error: Option<ApiError>,
-    /// Size of its file system in bytes, if the broker told.
+    /// Size of the file system in bytes, if reported.
     pub total_bytes: Option<i64>,
-    /// Free bytes of its file system, if the broker told.
+    /// Usable space of the file system in bytes, if reported.
     pub usable_bytes: Option<i64>,
-    /// Whether it gets no new replicas (KIP-1066).
+    /// Whether the directory is cordoned and receives no new replicas (KIP-1066).
     pub is_cordoned: bool,
-    /// The logs in it.
+    /// The replicas in the directory.
     pub replicas: Vec<LogDirReplica>,
 }
 
-/// One log in a log directory.
+/// A replica in a log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogDirReplica {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicPartition,
     /// Size of its segments in bytes.
     pub size_bytes: i64,
-    /// Offsets by which it lags behind the high watermark, or behind the log that it is to replace.
+    /// Lag in offsets behind the high watermark or, for a future replica, behind the current log.
     pub offset_lag: i64,
-    /// Whether it is being copied here from another directory.
+    /// Whether this is a future replica, which is being copied from another directory.
     pub is_future: bool,
 }
 
 impl Admin {
-    /// The cluster's id and brokers, fenced ones included where the broker can tell.
+    /// Returns the cluster id and the brokers, including fenced ones if the broker supports listing them.
     pub async fn describe_cluster(&self) -> Result<ClusterDescription, Error> {
         let request = DescribeClusterRequest { include_fenced_brokers: true, ..Default::default() };
         let response = self.client.send_to_any(&request).await?;
@@ -93,7 +93,7 @@ impl Admin {
         })
     }
 
-    /// Makes the cluster forget a broker. One that it does not know is no error; one that runs registers again.
+    /// Unregisters a broker. An unknown id is not an error. A running broker registers again.
     pub async fn unregister_broker(&self, id: BrokerId) -> Result<(), Error> {
         let what = format!("unregister broker {id}");
         self.client
@@ -109,7 +109,7 @@ impl Admin {
             .await
     }
 
-    /// The log directories of one broker with every log in them.
+    /// Returns the log directories of `broker` with all their replicas.
     pub async fn describe_log_dirs(&self, broker: BrokerId) -> Result<Vec<LogDir>, Error> {
         let request = DescribeLogDirsRequest { topics: None };
         let response = self.client.send_to(broker, &request).await?;

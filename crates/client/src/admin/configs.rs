@@ -1,4 +1,4 @@
-//! Configs of topics, brokers, groups and client metrics: reading and changing.
+//! Admin operations on the configs of topics, brokers, groups and client metrics.
 
 use std::fmt;
 
@@ -15,7 +15,7 @@ use crate::connection::Connection;
 use crate::error::{ApiError, Error};
 use ottla_protocol::messages::Request;
 
-/// What a config belongs to. Source: Kafka `ConfigResource.Type`.
+/// A resource that has configs. Source: Kafka `ConfigResource.Type`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ConfigResource {
     /// One topic.
@@ -26,7 +26,7 @@ pub enum ConfigResource {
     BrokerDefault,
     /// The log levels of one broker.
     BrokerLogger(BrokerId),
-    /// One subscription of client metrics.
+    /// One client metrics subscription.
     ClientMetrics(String),
     /// One group.
     Group(String),
@@ -51,7 +51,7 @@ impl ConfigResource {
         }
     }
 
-    /// The broker that alone can answer for this resource.
+    /// Returns the broker that must receive requests for this resource, or `None` if any broker can.
     fn broker(&self) -> Option<BrokerId> {
         match self {
             Self::Broker(id) | Self::BrokerLogger(id) => Some(*id),
@@ -73,26 +73,26 @@ impl fmt::Display for ConfigResource {
     }
 }
 
-/// Where a value comes from. Source: Kafka `DescribeConfigsResponse.ConfigSource`.
+/// The origin of a config value. Source: Kafka `DescribeConfigsResponse.ConfigSource`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ConfigSource {
     /// Set on the topic.
     Topic,
-    /// Set on the broker while it runs.
+    /// Set dynamically on one broker.
     DynamicBroker,
-    /// Set for all brokers while they run.
+    /// Set dynamically as the cluster-wide default.
     DynamicBrokerDefault,
-    /// From the broker's file or command line.
+    /// Set in the broker's config file or on its command line.
     StaticBroker,
     /// Kafka's default.
     Default,
-    /// A log level set while the broker runs.
+    /// A dynamically set log level.
     DynamicBrokerLogger,
     /// Set on the client metrics subscription.
     ClientMetrics,
     /// Set on the group.
     Group,
-    /// Something that this client does not know.
+    /// A source unknown to this client.
     Unknown,
 }
 
@@ -113,7 +113,7 @@ impl From<i8> for ConfigSource {
 }
 
 impl ConfigSource {
-    /// Kafka's name of the source.
+    /// Returns Kafka's name for the source.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -135,64 +135,65 @@ impl ConfigSource {
 pub struct ConfigEntry {
     /// Key, such as `retention.ms`.
     pub name: String,
-    /// Value; `None` if it is unset or secret.
+    /// The value, or `None` if it is unset or sensitive.
     pub value: Option<String>,
-    /// Where the value comes from.
+    /// The origin of the value.
     pub source: ConfigSource,
-    /// Whether it cannot be changed while the broker runs.
+    /// Whether the config cannot be updated dynamically.
     pub is_read_only: bool,
-    /// Whether its value is secret.
+    /// Whether the value is sensitive.
     pub is_sensitive: bool,
-    /// What it means, if asked for and told.
+    /// The config's documentation, if the broker returned it.
     pub documentation: Option<String>,
 }
 
 impl ConfigEntry {
-    /// Whether someone set it: neither Kafka's default nor from the broker's file.
+    /// Returns `true` if the value was set dynamically, so it is neither a default nor a static broker
+    /// config.
     #[must_use]
     pub fn is_override(&self) -> bool {
         !matches!(self.source, ConfigSource::Default | ConfigSource::StaticBroker | ConfigSource::Unknown)
     }
 }
 
-/// A change of one config.
+/// An incremental change to one config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ConfigChange {
-    /// Give `name` this value.
+    /// Sets `name` to `value`.
     Set {
         /// Key.
         name: String,
         /// New value.
         value: String,
     },
-    /// Let `name` fall back to its default.
+    /// Reverts `name` to its default.
     Delete {
         /// Key.
         name: String,
     },
-    /// Add an element to a list.
+    /// Appends elements to a list config.
     Append {
         /// Key.
         name: String,
-        /// Element, or several with commas between.
+        /// Comma-separated elements.
         value: String,
     },
-    /// Take an element from a list.
+    /// Removes elements from a list config.
     Subtract {
         /// Key.
         name: String,
-        /// Element, or several with commas between.
+        /// Comma-separated elements.
         value: String,
     },
 }
 
 impl ConfigChange {
-    /// Gives `name` the value `value`.
+    /// Returns a change that sets `name` to `value`.
     pub fn set(name: impl Into<String>, value: impl Into<String>) -> Self {
         Self::Set { name: name.into(), value: value.into() }
     }
 
-    /// Lets `name` fall back to its default.
+    /// Returns a change that reverts `name` to its default.
     pub fn delete(name: impl Into<String>) -> Self {
         Self::Delete { name: name.into() }
     }
@@ -209,7 +210,7 @@ impl ConfigChange {
 }
 
 impl Admin {
-    /// All configs of `resource`, in the broker's order.
+    /// Returns all configs of `resource`, in the broker's order.
     pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
         let request = DescribeConfigsRequest {
             resources: vec![DescribeConfigsResource {
@@ -232,7 +233,7 @@ impl Admin {
             .await
     }
 
-    /// Makes `changes` to the configs of `resource`: all of them or, on an error, none. Others keep their values.
+    /// Applies `changes` to `resource` atomically. Other configs keep their values.
     pub async fn alter_configs(
         &self,
         resource: &ConfigResource,
@@ -240,11 +241,13 @@ impl Admin {
     ) -> Result<(), Error> {
         let request = alter_request(resource, changes);
         let what = format!("alter the configs of {resource}");
-        self.client.retry(&what, || async { altered(&what, self.send_for(resource, &request).await?) }).await
+        self.client
+            .retry(&what, || async { check_alter_response(&what, self.send_for(resource, &request).await?) })
+            .await
     }
 
-    /// The same for a broker that is down, and so cannot be asked itself: tried once, at the active controller's own listener
-    /// (KIP-919).
+    /// Like [`Admin::alter_configs`], but for a broker that is down. Sends the request once, directly to the
+    /// active controller's listener (KIP-919).
     pub async fn alter_configs_at_controller(
         &self,
         resource: &ConfigResource,
@@ -253,7 +256,7 @@ impl Admin {
         let address = self.describe_quorum().await?.leader_address.ok_or(Error::MissingResult)?;
         let connection = Connection::connect(&address, self.client.options().connection.clone()).await?;
         let response = connection.send(&alter_request(resource, changes)).await?;
-        altered(&format!("alter the configs of {resource}"), response)
+        check_alter_response(&format!("alter the configs of {resource}"), response)
     }
 
     async fn send_for<R: Request>(
@@ -279,7 +282,7 @@ fn alter_request(resource: &ConfigResource, changes: &[ConfigChange]) -> Increme
     }
 }
 
-fn altered(what: &str, response: IncrementalAlterConfigsResponse) -> Result<(), Error> {
+fn check_alter_response(what: &str, response: IncrementalAlterConfigsResponse) -> Result<(), Error> {
     let result = response.responses.into_iter().next().ok_or(Error::MissingResult)?;
     ApiError::check(result.error_code, result.error_message).map_err(|error| Error::api(what, error))
 }

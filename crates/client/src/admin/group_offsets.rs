@@ -1,4 +1,4 @@
-//! Changing what groups have committed, from outside of them.
+//! Admin operations that alter and delete a group's committed offsets.
 
 use std::collections::BTreeMap;
 
@@ -16,12 +16,12 @@ use super::{Admin, EachResult};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// Generation of whoever commits without being a member.
+/// The generation id of a commit that does not come from a group member.
 const NO_GENERATION: i32 = -1;
 
 impl Admin {
-    /// Has the group begin at these offsets. The group must have no members: the coordinator refuses with
-    /// `UNKNOWN_MEMBER_ID` otherwise. A group that is not there is made.
+    /// Sets the group's committed offsets, creating the group if necessary. The group must be empty;
+    /// otherwise the coordinator returns `UNKNOWN_MEMBER_ID`.
     pub async fn alter_group_offsets(
         &self,
         group: &str,
@@ -50,13 +50,13 @@ impl Admin {
             .retry(&what(), || async {
                 let coordinator = self.client.group_coordinator(group).await?;
                 let connection = self.client.connection(coordinator).await?;
-                // Version 10 names topics by id alone.
+                // Version 10 identifies topics only by id.
                 let version = connection.versions().pick_within::<OffsetCommitRequest>(2, 9)?;
                 let timeout = connection.options().request_timeout;
                 let response = connection.enqueue(&request, version, timeout).await?.response().await?;
-                // What concerns the group as a whole is said of each partition.
+                // Group-level errors are reported on each partition.
                 let code = response.topics.iter().flat_map(|topic| &topic.partitions).map(|p| p.error_code);
-                if let Some(code) = code.into_iter().find(|&code| is_of_coordinator(code)) {
+                if let Some(code) = code.into_iter().find(|&code| is_coordinator_error(code)) {
                     ApiError::check(code, None).map_err(|error| Error::api(what(), error))?;
                 }
                 Ok(response)
@@ -65,14 +65,14 @@ impl Admin {
         let mut codes = BTreeMap::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                let named = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                codes.insert(named, partition.error_code);
+                let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                codes.insert(key, partition.error_code);
             }
         }
-        Ok(each(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
+        Ok(partition_results(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
     }
 
-    /// Has the group forget its offsets of these partitions. A topic that a member reads is refused with
+    /// Deletes the group's committed offsets for `partitions`. A topic that a member subscribes to fails with
     /// `GROUP_SUBSCRIBED_TO_TOPIC`.
     pub async fn delete_group_offsets(
         &self,
@@ -105,16 +105,16 @@ impl Admin {
         let mut codes = BTreeMap::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                let named = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                codes.insert(named, partition.error_code);
+                let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
+                codes.insert(key, partition.error_code);
             }
         }
-        Ok(each(partitions.iter(), &codes, "delete the offset of"))
+        Ok(partition_results(partitions.iter(), &codes, "delete the offset of"))
     }
 }
 
-/// Whether another coordinator, or the same a little later, may do it.
-fn is_of_coordinator(code: i16) -> bool {
+/// Returns `true` if the coordinator has moved, is loading or is unavailable, so that a retry may succeed.
+fn is_coordinator_error(code: i16) -> bool {
     [
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
         ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -123,8 +123,8 @@ fn is_of_coordinator(code: i16) -> bool {
     .contains(&ErrorCode::from(code))
 }
 
-/// What came of each partition, by the code that the coordinator gave it.
-pub(super) fn each<'a>(
+/// Converts the coordinator's error codes into one result per partition.
+pub(super) fn partition_results<'a>(
     partitions: impl Iterator<Item = &'a TopicPartition>,
     codes: &BTreeMap<TopicPartition, i16>,
     what: &str,

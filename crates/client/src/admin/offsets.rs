@@ -1,4 +1,4 @@
-//! Offsets of partitions, and deleting the records before one.
+//! Admin operations that list partition offsets and delete records.
 
 use ottla_protocol::messages::delete_records_request::{
     DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic,
@@ -9,23 +9,23 @@ use ottla_protocol::messages::list_offsets_request::{
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset};
 
-use super::by_leader::{Answers, ask_leaders, by_topic};
+use super::by_leader::{PartitionResults, by_topic, send_to_leaders};
 use super::{Admin, EachResult};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// Which offset of a partition is asked for. Source: Kafka `ListOffsetsRequest`.
+/// The offset to look up in a partition. Source: Kafka `ListOffsetsRequest`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OffsetSpec {
-    /// The first offset that is still there (log start).
+    /// The log start offset.
     Earliest,
-    /// The offset after the last record that a consumer of the isolation level may read.
+    /// The high watermark, or the last stable offset with `read_committed`.
     Latest,
     /// The record with the largest timestamp.
     MaxTimestamp,
     /// The first record whose timestamp is this or later.
     AtTimestamp(Timestamp),
-    /// The first offset on the broker's own disk.
+    /// The local log start offset.
     EarliestLocal,
     /// The last offset in tiered storage.
     LatestTiered,
@@ -43,7 +43,7 @@ impl OffsetSpec {
         }
     }
 
-    /// Version of ListOffsets that first knows it.
+    /// Returns the first ListOffsets version that supports this spec.
     fn version_min(self) -> i16 {
         match self {
             Self::Latest | Self::Earliest | Self::AtTimestamp(_) => 1,
@@ -54,13 +54,13 @@ impl OffsetSpec {
     }
 }
 
-/// Which records a consumer sees.
+/// The visibility of transactional records (`isolation.level`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationLevel {
-    /// All of them, also those of transactions that are open or were aborted.
+    /// All records, including those of open and aborted transactions.
     #[default]
     ReadUncommitted,
-    /// Only those outside of transactions and of committed ones.
+    /// Only non-transactional records and those of committed transactions.
     ReadCommitted,
 }
 
@@ -73,19 +73,19 @@ impl IsolationLevel {
     }
 }
 
-/// An offset that was asked for.
+/// The result of an offset lookup.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ListedOffset {
     /// The offset, or `None` if no record matches.
     pub offset: Option<Offset>,
-    /// Timestamp of the record there, if the question was about one.
+    /// The record's timestamp, for lookups by timestamp.
     pub timestamp: Option<Timestamp>,
-    /// Leader epoch of the record there, if the broker told.
+    /// The record's leader epoch, if the broker reported it.
     pub leader_epoch: LeaderEpoch,
 }
 
 impl Admin {
-    /// The offset of one partition that `spec` names.
+    /// Looks up the offset that `spec` selects in one partition.
     pub async fn list_offset(
         &self,
         partition: &TopicPartition,
@@ -95,13 +95,13 @@ impl Admin {
         super::topics::only(self.list_offsets(&[(partition.clone(), spec)], isolation_level).await)
     }
 
-    /// An offset of each partition, asked from their leaders.
+    /// Looks up one offset per partition at the partition leaders.
     pub async fn list_offsets(
         &self,
         partitions: &[(TopicPartition, OffsetSpec)],
         isolation_level: IsolationLevel,
     ) -> EachResult<TopicPartition, ListedOffset> {
-        ask_leaders(&self.client, "list offsets", partitions, |leader, group| {
+        send_to_leaders(&self.client, "list offsets", partitions, |leader, group| {
             self.list_offsets_at(leader, group, isolation_level)
         })
         .await
@@ -112,7 +112,7 @@ impl Admin {
         leader: BrokerId,
         group: Vec<(TopicPartition, OffsetSpec)>,
         isolation_level: IsolationLevel,
-    ) -> Result<Answers<ListedOffset>, Error> {
+    ) -> Result<PartitionResults<ListedOffset>, Error> {
         let partition = |(partition_index, spec): (i32, &OffsetSpec)| ListOffsetsPartition {
             partition_index,
             timestamp: spec.wire_timestamp(),
@@ -133,7 +133,7 @@ impl Admin {
         let version = connection.versions().pick_within::<ListOffsetsRequest>(version_min, i16::MAX)?;
         let timeout = connection.options().request_timeout;
         let response = connection.enqueue(&request, version, timeout).await?.response().await?;
-        let mut answers = Answers::new();
+        let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
                 let listed = ListedOffset {
@@ -142,20 +142,20 @@ impl Admin {
                         .filter(|&timestamp| timestamp != Timestamp::NONE),
                     leader_epoch: LeaderEpoch(partition.leader_epoch),
                 };
-                let answer = ApiError::check(partition.error_code, None).map(|()| listed);
-                answers.insert(TopicPartition::new(topic.name.as_str(), partition.partition_index), answer);
+                let result = ApiError::check(partition.error_code, None).map(|()| listed);
+                results.insert(TopicPartition::new(topic.name.as_str(), partition.partition_index), result);
             }
         }
-        Ok(answers)
+        Ok(results)
     }
 
-    /// Deletes the records before an offset of each partition; `None` deletes all up to the high watermark. Returns the new
-    /// log start offset of each.
+    /// Deletes the records before the given offset in each partition, or before the high watermark for
+    /// `None`. Returns the new log start offsets.
     pub async fn delete_records(
         &self,
         partitions: &[(TopicPartition, Option<Offset>)],
     ) -> EachResult<TopicPartition, Offset> {
-        ask_leaders(&self.client, "delete records", partitions, |leader, group| {
+        send_to_leaders(&self.client, "delete records", partitions, |leader, group| {
             self.delete_records_at(leader, group)
         })
         .await
@@ -165,10 +165,10 @@ impl Admin {
         &self,
         leader: BrokerId,
         group: Vec<(TopicPartition, Option<Offset>)>,
-    ) -> Result<Answers<Offset>, Error> {
+    ) -> Result<PartitionResults<Offset>, Error> {
         let partition = |(partition_index, before): (i32, &Option<Offset>)| DeleteRecordsPartition {
             partition_index,
-            // -1 is the high watermark.
+            // -1 selects the high watermark.
             offset: before.unwrap_or(Offset::UNKNOWN).0,
         };
         let topic = |(name, partitions): (&str, Vec<(i32, &Option<Offset>)>)| DeleteRecordsTopic {
@@ -180,14 +180,14 @@ impl Admin {
             timeout_ms: self.timeout_ms(),
         };
         let response = self.client.send_to(leader, &request).await?;
-        let mut answers = Answers::new();
+        let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
-                let answer =
+                let result =
                     ApiError::check(partition.error_code, None).map(|()| Offset(partition.low_watermark));
-                answers.insert(TopicPartition::new(topic.name.as_str(), partition.partition_index), answer);
+                results.insert(TopicPartition::new(topic.name.as_str(), partition.partition_index), result);
             }
         }
-        Ok(answers)
+        Ok(results)
     }
 }

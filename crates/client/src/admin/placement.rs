@@ -1,4 +1,4 @@
-//! Where replicas are and who leads them: reassignments and elections.
+//! Admin operations for partition reassignment and leader election.
 
 use std::collections::BTreeMap;
 
@@ -14,22 +14,23 @@ use super::{Admin, EachResult};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// A partition whose replicas are on their way to other brokers.
+/// A partition reassignment in progress.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reassignment {
-    /// Which partition.
+    /// The partition.
     pub partition: TopicPartition,
-    /// All its replicas, those that come and those that go included.
+    /// All replicas, including those being added and removed.
     pub replicas: Vec<BrokerId>,
     /// Replicas that are being added.
     pub adding: Vec<BrokerId>,
-    /// Replicas that leave when all added ones are in sync.
+    /// Replicas that are removed once all added replicas are in sync.
     pub removing: Vec<BrokerId>,
 }
 
 impl Admin {
-    /// Gives partitions other replicas, the preferred leader first. `None` cancels a reassignment that is under way. The
-    /// results say whether each move has begun, not whether it is done: see [`Admin::list_reassignments`].
+    /// Reassigns partitions to the given replicas, with the preferred leader first. `None` cancels a
+    /// reassignment in progress. Success means that the reassignment has started; use
+    /// [`Admin::list_reassignments`] to track it.
     pub async fn reassign_partitions(
         &self,
         moves: &[(TopicPartition, Option<Vec<BrokerId>>)],
@@ -64,7 +65,7 @@ impl Admin {
         Ok(results.collect())
     }
 
-    /// The reassignments that are under way, by topic and partition.
+    /// Lists the reassignments in progress, sorted by topic and partition.
     pub async fn list_reassignments(&self) -> Result<Vec<Reassignment>, Error> {
         let request = ListPartitionReassignmentsRequest { timeout_ms: self.timeout_ms(), topics: None };
         let response = self.client.send_to_any(&request).await?;
@@ -88,7 +89,8 @@ impl Admin {
         Ok(ongoing)
     }
 
-    /// Gives the leadership of these partitions to their preferred replicas. Where they lead already nothing happens.
+    /// Runs a preferred leader election. It is not an error if the preferred replica already leads a
+    /// partition.
     pub async fn elect_preferred_leaders(
         &self,
         partitions: &[TopicPartition],

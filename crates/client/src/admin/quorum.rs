@@ -1,4 +1,4 @@
-//! The controllers: who leads them, and how far the others are.
+//! Admin operations on the KRaft controller quorum.
 
 use std::time::Duration;
 
@@ -12,47 +12,47 @@ use super::Admin;
 use crate::address::Address;
 use crate::error::{ApiError, Error};
 
-/// The quorum of controllers.
+/// The state of the controller quorum.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumDescription {
     /// The active controller, if there is one.
     pub leader: Option<BrokerId>,
-    /// Where it listens as a controller, if it told.
+    /// The leader's controller listener, if reported.
     pub leader_address: Option<Address>,
-    /// Number of its reign.
+    /// The leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Everything below is committed.
+    /// The high watermark of the metadata log. All earlier offsets are committed.
     pub high_watermark: Offset,
     /// Nodes that vote.
     pub voters: Vec<QuorumReplica>,
-    /// Nodes that follow without a vote.
+    /// Nodes that replicate the log but do not vote.
     pub observers: Vec<QuorumReplica>,
 }
 
-/// One node's copy of the metadata log.
+/// The replication state of one voter or observer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct QuorumReplica {
-    /// Which node.
+    /// The node id.
     pub id: BrokerId,
-    /// The end of its log, if the leader has heard of it.
+    /// The log end offset, if the leader knows it.
     pub log_end_offset: Option<Offset>,
-    /// The directory of its log. Voters that are fixed by `controller.quorum.voters` have none.
+    /// The id of the metadata log directory. Static voters (`controller.quorum.voters`) have none.
     pub directory_id: Option<DirectoryId>,
-    /// How long ago it last fetched, if it has from this leader.
+    /// Time since the replica's last fetch from this leader, if any.
     pub since_fetch: Option<Duration>,
-    /// How long ago it last had all of the leader's log, if it ever had.
+    /// Time since the replica was last caught up with the leader, if ever.
     pub since_caught_up: Option<Duration>,
 }
 
 impl Admin {
-    /// The quorum as its leader sees it.
+    /// Describes the quorum from its leader's point of view.
     ///
-    /// Errors: [`Error::TimedOut`] if it has none for all the time that a call may take.
+    /// Errors: [`Error::TimedOut`] if the quorum has no leader until the API timeout expires.
     pub async fn describe_quorum(&self) -> Result<QuorumDescription, Error> {
         self.client.retry("describe the quorum", || self.describe_quorum_once()).await
     }
 
-    /// Takes a voter out of the quorum (KIP-853). One that is not in it is no error.
+    /// Removes a voter from the quorum (KIP-853). It is not an error if the node is not a voter.
     pub async fn remove_voter(&self, id: BrokerId, directory_id: DirectoryId) -> Result<(), Error> {
         let request =
             RemoveRaftVoterRequest { cluster_id: None, voter_id: id.0, voter_directory_id: directory_id.0 };
@@ -79,7 +79,7 @@ impl Admin {
         let partition = response.topics.into_iter().flat_map(|topic| topic.partitions).next();
         let partition = partition.ok_or(Error::MissingResult)?;
         ApiError::check(partition.error_code, partition.error_message).map_err(failed)?;
-        // The leader's own last fetch is the present by its clock, which ours need not agree with.
+        // Use the leader's own last fetch timestamp as the current time, because the local clock may differ.
         let replicas = partition.current_voters.iter().chain(&partition.observers);
         let now_ms = replicas.map(|state| state.last_fetch_timestamp).max().unwrap_or(0);
         let since = |then_ms: i64| (then_ms >= 0).then(|| Duration::from_millis(now_ms.abs_diff(then_ms)));

@@ -1,4 +1,4 @@
-//! Share groups (KIP-932): their members, and how far they are.
+//! Admin operations on the members and offsets of share groups (KIP-932).
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,18 @@ use ottla_protocol::messages::share_group_describe_response::Member;
 use ottla_protocol::types::{BrokerId, Offset};
 
 use super::by_leader::by_topic;
-use super::group_offsets::each;
+use super::group_offsets::partition_results;
 use super::groups::{GroupDescription, GroupMember};
 use super::{Admin, EachResult};
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// Where a share group stands in a partition.
+/// A share group's progress in one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ShareGroupOffset {
-    /// Everything before is done with.
+    /// The share-partition start offset. All earlier records are complete.
     pub start: Offset,
-    /// Records from there on that are not done with; nothing if the broker cannot tell.
+    /// Number of incomplete records from `start` on, or `None` if the broker does not report it.
     pub lag: Option<i64>,
 }
 
@@ -50,13 +50,14 @@ impl Admin {
         })
     }
 
-    /// How far a share group is in each partition that it has begun.
+    /// Returns the share group's progress in each partition that has a start offset.
     pub async fn list_share_group_offsets(
         &self,
         group: &str,
     ) -> Result<BTreeMap<TopicPartition, ShareGroupOffset>, Error> {
-        let wanted = DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
-        let request = DescribeShareGroupOffsetsRequest { groups: vec![wanted] };
+        let request_group =
+            DescribeShareGroupOffsetsRequestGroup { group_id: group.to_owned(), topics: None };
+        let request = DescribeShareGroupOffsetsRequest { groups: vec![request_group] };
         let what = || format!("list the offsets of group `{group}`");
         self.client
             .retry(&what(), || async {
@@ -67,12 +68,12 @@ impl Admin {
                     .map_err(|error| Error::api(what(), error))?;
                 let mut offsets = BTreeMap::new();
                 for topic in described.topics {
-                    let begun = topic.partitions.into_iter().filter(|it| it.error_code == 0);
-                    for partition in begun.filter(|partition| partition.start_offset >= 0) {
-                        let named = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                    let valid = topic.partitions.into_iter().filter(|it| it.error_code == 0);
+                    for partition in valid.filter(|partition| partition.start_offset >= 0) {
+                        let key = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
                         let lag = Some(partition.lag).filter(|lag| *lag >= 0);
                         let start = Offset(partition.start_offset);
-                        offsets.insert(named, ShareGroupOffset { start, lag });
+                        offsets.insert(key, ShareGroupOffset { start, lag });
                     }
                 }
                 Ok(offsets)
@@ -80,8 +81,8 @@ impl Admin {
             .await
     }
 
-    /// Has the share group begin at these offsets. It must have no members: the coordinator refuses with `NON_EMPTY_GROUP`
-    /// otherwise.
+    /// Sets the share group's start offsets. The group must be empty; otherwise the coordinator returns
+    /// `NON_EMPTY_GROUP`.
     pub async fn alter_share_group_offsets(
         &self,
         group: &str,
@@ -111,11 +112,11 @@ impl Admin {
         let mut codes = BTreeMap::new();
         for topic in response.responses {
             for partition in topic.partitions {
-                let named = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
-                codes.insert(named, partition.error_code);
+                let key = TopicPartition::new(topic.topic_name.as_str(), partition.partition_index);
+                codes.insert(key, partition.error_code);
             }
         }
-        Ok(each(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
+        Ok(partition_results(offsets.iter().map(|(partition, _)| partition), &codes, "set the offset of"))
     }
 }
 

@@ -1,4 +1,4 @@
-//! Streams groups (KIP-1071): their members, and the partitions that their tasks read.
+//! Description of streams groups (KIP-1071): their members and the input partitions of their tasks.
 
 use std::collections::BTreeMap;
 
@@ -37,7 +37,7 @@ impl Admin {
     }
 }
 
-/// The topics that a subtopology reads.
+/// Returns the input topics of a subtopology.
 fn sources(subtopology: Subtopology) -> Vec<String> {
     let repartitioned = subtopology.repartition_source_topics.into_iter().map(|topic| topic.name);
     subtopology.source_topics.into_iter().chain(repartitioned).collect()
@@ -47,7 +47,7 @@ fn member(member: Member, sources: &BTreeMap<String, Vec<String>>) -> GroupMembe
     let mut assignment = Vec::new();
     for tasks in member.assignment.active_tasks {
         for topic in sources.get(&tasks.subtopology_id).into_iter().flatten() {
-            // A task reads the partition of its own number of each topic.
+            // Task N reads partition N of each input topic.
             assignment
                 .extend(tasks.partitions.iter().map(|&index| TopicPartition::new(topic.as_str(), index)));
         }

@@ -1,4 +1,4 @@
-//! Creating, listing, describing, growing and deleting topics.
+//! Admin operations that create, list, describe and delete topics, and add partitions.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use crate::client::AutoCreate;
 use crate::cluster::Topic;
 use crate::error::{ApiError, Error};
 
-/// A topic to create. What is not set is left to the brokers (`num.partitions`, `default.replication.factor`).
+/// A topic to create. Unset fields use the broker defaults (`num.partitions`, `default.replication.factor`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use = "the topic is not created yet"]
 pub struct NewTopic {
@@ -28,7 +28,7 @@ pub struct NewTopic {
 }
 
 impl NewTopic {
-    /// A topic of this name.
+    /// Creates the specification of a topic named `name`.
     pub fn new(name: impl Into<String>) -> Self {
         Self {
             name: name.into(),
@@ -39,26 +39,26 @@ impl NewTopic {
         }
     }
 
-    /// Number of partitions.
+    /// Sets the number of partitions.
     pub fn partitions(mut self, count: i32) -> Self {
         self.partitions = count;
         self
     }
 
-    /// Number of replicas of each partition.
+    /// Sets the replication factor.
     pub fn replication_factor(mut self, factor: i16) -> Self {
         self.replication_factor = factor;
         self
     }
 
-    /// The brokers of one partition, the preferred leader first. All partitions need one then, and neither count nor
-    /// replication factor may be set.
+    /// Assigns the replicas of one partition, with the preferred leader first. If this is used, every
+    /// partition needs an assignment, and the partition count and replication factor must stay unset.
     pub fn assign(mut self, partition: i32, brokers: impl IntoIterator<Item = BrokerId>) -> Self {
         self.assignments.insert(partition, brokers.into_iter().collect());
         self
     }
 
-    /// A topic config such as `retention.ms`.
+    /// Sets a topic config such as `retention.ms`.
     pub fn config(mut self, name: impl Into<String>, value: impl Into<String>) -> Self {
         self.configs.insert(name.into(), value.into());
         self
@@ -83,14 +83,14 @@ impl NewTopic {
     }
 }
 
-/// A topic that was created (or would be).
+/// A topic that was created or validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CreatedTopic {
-    /// Its id; zero from brokers older than Kafka 2.8, and when it was only validated.
+    /// The topic id. Zero from brokers older than Kafka 2.8, and if the topic was only validated.
     pub id: TopicId,
-    /// Number of partitions, if the broker told.
+    /// Number of partitions, if reported.
     pub partitions: Option<i32>,
-    /// Replicas of each partition, if the broker told.
+    /// The replication factor, if reported.
     pub replication_factor: Option<i16>,
 }
 
@@ -102,7 +102,7 @@ impl Admin {
         only(self.create_topics(std::slice::from_ref(topic)).await?)
     }
 
-    /// Creates topics, each for itself: some may fail and others not.
+    /// Creates several topics. Each succeeds or fails independently.
     pub async fn create_topics(
         &self,
         topics: &[NewTopic],
@@ -110,7 +110,7 @@ impl Admin {
         self.create(topics, false).await
     }
 
-    /// Says what [`Admin::create_topics`] would, without creating anything.
+    /// Returns the results that [`Admin::create_topics`] would return, without creating anything.
     pub async fn validate_topics(
         &self,
         topics: &[NewTopic],
@@ -132,18 +132,18 @@ impl Admin {
             .retry("create topics", || async {
                 let response = self.client.send_to_any(&request).await?;
                 let results = response.topics.into_iter().map(|topic| (topic.name.clone(), created(topic)));
-                retriable_first(results.collect())
+                fail_if_all_retriable(results.collect())
             })
             .await
     }
 
-    /// All topics, the brokers' own included, by name.
+    /// Lists all topics, including internal ones, sorted by name.
     pub async fn list_topics(&self) -> Result<Vec<Arc<Topic>>, Error> {
         let cluster = self.client.refresh_all().await?;
         Ok(cluster.topics.values().cloned().collect())
     }
 
-    /// The named topics as they are at the moment.
+    /// Returns freshly fetched metadata for the named topics.
     pub async fn describe_topics(&self, names: &[&str]) -> Result<EachResult<String, Arc<Topic>>, Error> {
         let mut described = Vec::with_capacity(names.len());
         self.client.refresh(names, AutoCreate::Forbidden).await?;
@@ -153,7 +153,7 @@ impl Admin {
         Ok(described)
     }
 
-    /// Raises the number of partitions of `topic` to `total`. Keys may land in other partitions from then on.
+    /// Increases the partition count of `topic` to `total`. Keys may map to different partitions afterwards.
     pub async fn create_partitions(&self, topic: &str, total: i32) -> Result<(), Error> {
         let request = CreatePartitionsRequest {
             topics: vec![CreatePartitionsTopic { name: topic.to_owned(), count: total, assignments: None }],
@@ -164,7 +164,7 @@ impl Admin {
             .retry("create partitions", || async {
                 let response = self.client.send_to_any(&request).await?;
                 response.results.into_iter().try_for_each(|result| {
-                    let what = format!("grow topic `{topic}` to {total} partitions");
+                    let what = format!("increase the partition count of topic `{topic}` to {total}");
                     ApiError::check(result.error_code, result.error_message)
                         .map_err(|error| Error::api(what, error))
                 })
@@ -176,7 +176,7 @@ impl Admin {
     pub async fn delete_topics(&self, names: &[&str]) -> Result<EachResult<String, ()>, Error> {
         let state = |&name: &&str| DeleteTopicState { name: Some(name.to_owned()), ..Default::default() };
         let request = DeleteTopicsRequest {
-            // Version 6 reads the first field, older ones the second.
+            // Version 6 reads `topics`, and older versions read `topic_names`.
             topics: names.iter().map(state).collect(),
             topic_names: names.iter().map(|&name| name.to_owned()).collect(),
             timeout_ms: self.timeout_ms(),
@@ -191,7 +191,7 @@ impl Admin {
                         .map_err(|error| Error::api(what, error));
                     (name, outcome)
                 });
-                retriable_first(results.collect())
+                fail_if_all_retriable(results.collect())
             })
             .await
     }
@@ -207,8 +207,9 @@ fn created(topic: CreatableTopicResult) -> Result<CreatedTopic, Error> {
     })
 }
 
-/// The results, or an error that is worth another try if all of them failed with such.
-fn retriable_first<V>(results: EachResult<String, V>) -> Result<EachResult<String, V>, Error> {
+/// Returns the first error if every item failed with a retriable error, so that the call is retried.
+/// Otherwise returns `results`.
+fn fail_if_all_retriable<V>(results: EachResult<String, V>) -> Result<EachResult<String, V>, Error> {
     let is_retriable = |result: &Result<V, Error>| {
         result.as_ref().is_err_and(|error| {
             error.code() != Some(ottla_protocol::error::ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
@@ -224,7 +225,7 @@ fn retriable_first<V>(results: EachResult<String, V>) -> Result<EachResult<Strin
     }
 }
 
-/// The one result of an operation on one thing.
+/// Unwraps the result of a batch operation with a single item.
 pub(super) fn only<K, V>(results: EachResult<K, V>) -> Result<V, Error> {
     results.into_iter().next().map_or(Err(Error::MissingResult), |(_, result)| result)
 }

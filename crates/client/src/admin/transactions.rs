@@ -1,4 +1,4 @@
-//! Transactions: listing, describing, finding those that hang, and ending them by hand.
+//! Admin operations that list and describe transactions, and find and abort hanging ones.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
@@ -13,22 +13,22 @@ use ottla_protocol::messages::write_txn_markers_request::{
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{BrokerId, Offset, ProducerEpoch, ProducerId};
 
-use super::by_leader::{Answers, ask_leaders, by_topic};
+use super::by_leader::{PartitionResults, by_topic, send_to_leaders};
 use super::{Admin, EachResult};
 use crate::client::AutoCreate;
 use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 
-/// Which transactions are listed; the default lists all.
+/// A filter for [`Admin::list_transactions`]. The default matches all transactions.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TransactionFilter {
-    /// Only these states (`Ongoing`, `PrepareCommit`, ...), if there are any.
+    /// States to match (`Ongoing`, `PrepareCommit`, ...). Empty matches all.
     pub states: Vec<String>,
-    /// Only these producers, if there are any.
+    /// Producer ids to match. Empty matches all.
     pub producer_ids: Vec<ProducerId>,
-    /// Only those that were begun longer ago than this.
+    /// Matches only transactions that started longer ago than this.
     pub longer_than: Option<Duration>,
-    /// Only ids that match this regular expression as a whole.
+    /// A regular expression that must match the whole transactional id.
     pub pattern: Option<String>,
 }
 
@@ -37,9 +37,9 @@ pub struct TransactionFilter {
 pub struct TransactionListing {
     /// `transactional.id`.
     pub transactional_id: String,
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: BrokerId,
-    /// The producer that has it.
+    /// The current producer id.
     pub producer_id: ProducerId,
     /// `Ongoing`, `CompleteCommit`, ...
     pub state: String,
@@ -50,52 +50,52 @@ pub struct TransactionListing {
 pub struct TransactionDescription {
     /// `transactional.id`.
     pub transactional_id: String,
-    /// The broker that coordinates it.
+    /// The transaction coordinator.
     pub coordinator: BrokerId,
-    /// The producer that has it.
+    /// The current producer id.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The current producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// `Ongoing`, `CompleteCommit`, ...
     pub state: String,
-    /// How long a transaction may be open.
+    /// The transaction timeout.
     pub timeout: Duration,
-    /// When the last transaction was begun.
+    /// Start time of the last transaction.
     pub started: Option<Timestamp>,
-    /// The partitions that it writes to, and that are not told of its end yet.
+    /// The partitions in the transaction that have not received a transaction marker yet.
     pub partitions: Vec<TopicPartition>,
 }
 
-/// A producer as a partition remembers it.
+/// The state of one producer in one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ProducerState {
-    /// The producer.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its last epoch.
+    /// The latest producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// Sequence of its last record.
+    /// Sequence number of the producer's last record.
     pub last_sequence: i32,
-    /// Time of its last batch.
+    /// Timestamp of the producer's last batch.
     pub last_timestamp: Timestamp,
-    /// Epoch of the coordinator that ended its last transaction here.
+    /// Coordinator epoch of the producer's last transaction marker in this partition.
     pub coordinator_epoch: Option<i32>,
-    /// First offset of its open transaction.
+    /// First offset of the producer's open transaction.
     pub transaction_start: Option<Offset>,
 }
 
-/// A transaction that is open on a partition and that nobody will end: its coordinator does not know of it.
+/// A transaction that is open in a partition but unknown to its coordinator, and so will never complete.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HangingTransaction {
-    /// Where it is open.
+    /// The partition in which the transaction is open.
     pub partition: TopicPartition,
-    /// Whose it is.
+    /// The producer that started the transaction.
     pub producer: ProducerState,
-    /// First offset of it.
+    /// First offset of the transaction.
     pub start_offset: Offset,
 }
 
 impl Admin {
-    /// The transactional ids of all brokers, by id.
+    /// Lists the matching transactional ids of all brokers, sorted by id.
     pub async fn list_transactions(
         &self,
         filter: &TransactionFilter,
@@ -106,7 +106,7 @@ impl Admin {
             duration_filter: filter.longer_than.map_or(-1, |age| millis(age).0),
             transactional_id_pattern: filter.pattern.clone(),
         };
-        // Older versions would leave the filter out.
+        // Older versions would silently drop the filter.
         let min = if filter.pattern.is_some() { 2 } else { i16::from(filter.longer_than.is_some()) };
         let cluster = self.client.refresh(&[], AutoCreate::Forbidden).await?;
         let mut listed = Vec::new();
@@ -132,9 +132,9 @@ impl Admin {
         Ok(listed)
     }
 
-    /// A transactional id with its last transaction.
+    /// Describes a transactional id and its last transaction.
     ///
-    /// Errors: [`Error::Api`] with `TRANSACTIONAL_ID_NOT_FOUND` if nobody has the id.
+    /// Errors: [`Error::Api`] with `TRANSACTIONAL_ID_NOT_FOUND` if the id is unknown.
     pub async fn describe_transaction(
         &self,
         transactional_id: &str,
@@ -166,30 +166,30 @@ impl Admin {
         })
     }
 
-    /// The producers that partitions remember.
+    /// Returns the producer states of each partition.
     pub async fn describe_producers(
         &self,
         partitions: &[TopicPartition],
     ) -> EachResult<TopicPartition, Vec<ProducerState>> {
         let items: Vec<_> = partitions.iter().map(|partition| (partition.clone(), ())).collect();
-        ask_leaders(&self.client, "describe the producers", &items, |leader, items| async move {
-            self.ask_producers(leader, &items).await
+        send_to_leaders(&self.client, "describe the producers", &items, |leader, items| async move {
+            self.describe_producers_at(leader, &items).await
         })
         .await
     }
 
-    async fn ask_producers(
+    async fn describe_producers_at(
         &self,
         leader: BrokerId,
         items: &[(TopicPartition, ())],
-    ) -> Result<Answers<Vec<ProducerState>>, Error> {
+    ) -> Result<PartitionResults<Vec<ProducerState>>, Error> {
         let topics = by_topic(items).into_iter().map(|(topic, partitions)| TopicRequest {
             name: topic.to_string(),
             partition_indexes: partitions.into_iter().map(|(index, _)| index).collect(),
         });
         let request = DescribeProducersRequest { topics: topics.collect() };
         let response = self.client.send_to(leader, &request).await?;
-        let mut answers = Answers::new();
+        let mut results = PartitionResults::new();
         for topic in response.topics {
             for partition in topic.partitions {
                 let checked = ApiError::check(partition.error_code, partition.error_message);
@@ -203,17 +203,17 @@ impl Admin {
                         .filter(|offset| *offset >= Offset::ZERO),
                 });
                 let key = TopicPartition::new(topic.name.as_str(), partition.partition_index);
-                answers.insert(key, checked.map(|()| states.collect()));
+                results.insert(key, checked.map(|()| states.collect()));
             }
         }
-        Ok(answers)
+        Ok(results)
     }
 
-    /// Transactions that are open on some of these partitions for longer than `older_than` since their last record, and of
-    /// which no coordinator knows. `older_than` must be at least the longest that a client may keep a transaction open
-    /// (`transaction.max.timeout.ms`), or one that is still being written to may seem to hang.
+    /// Finds open transactions in `partitions` whose last record is older than `older_than` and that no
+    /// coordinator knows. `older_than` must be at least `transaction.max.timeout.ms`, or an active
+    /// transaction may be reported as hanging.
     ///
-    /// Errors: a broker cannot be asked.
+    /// Errors: a request to a broker failed.
     pub async fn find_hanging_transactions(
         &self,
         partitions: &[TopicPartition],
@@ -242,7 +242,7 @@ impl Admin {
         Ok(open)
     }
 
-    /// The partitions of the transactions that coordinators know of, by producer.
+    /// Returns, by producer id, the partitions of the transactions that the coordinators know.
     async fn known_partitions(
         &self,
         open: &[HangingTransaction],
@@ -257,7 +257,7 @@ impl Admin {
                 Ok(described) => {
                     known.entry(described.producer_id).or_default().extend(described.partitions);
                 }
-                // It was forgotten meanwhile.
+                // The transactional id was removed after it was listed.
                 Err(error) if error.code() == Some(ErrorCode::TRANSACTIONAL_ID_NOT_FOUND) => {}
                 Err(error) => return Err(error),
             }
@@ -265,10 +265,10 @@ impl Admin {
         Ok(known)
     }
 
-    /// Ends the transaction that is open on a partition since `start_offset`, without anything of it counting: for one that
-    /// hangs. The other partitions of a transaction whose coordinator knows it are not told.
+    /// Aborts the hanging transaction that starts at `start_offset` in `partition`. The marker is written
+    /// only to this partition, even if the transaction spans others.
     ///
-    /// Errors: [`Error::Api`] with `INVALID_TXN_STATE` if no transaction began there, or it has ended.
+    /// Errors: [`Error::Api`] with `INVALID_TXN_STATE` if no open transaction starts at that offset.
     pub async fn abort_transaction(
         &self,
         partition: &TopicPartition,
@@ -280,7 +280,7 @@ impl Admin {
         let mut producers = producers?.into_iter();
         let producer = producers.find(|producer| producer.transaction_start == Some(start_offset));
         let producer = producer.ok_or_else(|| {
-            let message = Some("no open transaction begins there".to_owned());
+            let message = Some("no open transaction starts at this offset".to_owned());
             Error::api(what.clone(), ApiError { code: ErrorCode::INVALID_TXN_STATE, message })
         })?;
         let marker = WritableTxnMarker {
@@ -296,7 +296,7 @@ impl Admin {
         };
         let request = WriteTxnMarkersRequest { markers: vec![marker] };
         let items = [(partition.clone(), ())];
-        let aborted = ask_leaders(&self.client, "abort a transaction", &items, |leader, items| {
+        let aborted = send_to_leaders(&self.client, "abort a transaction", &items, |leader, items| {
             let request = &request;
             async move {
                 let response = self.client.send_to(leader, request).await?;

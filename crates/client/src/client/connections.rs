@@ -1,4 +1,4 @@
-//! The open connections, one to each address.
+//! The connection pool, with one connection per address.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -10,7 +10,7 @@ use crate::connection::{Connection, ConnectionOptions};
 use crate::error::ConnectError;
 use crate::random::Random;
 
-/// A connection that is open or being opened. Who comes while it is being opened waits for the same one.
+/// A connection that is open or being opened. Concurrent callers share one connection attempt.
 type Slot = Arc<OnceCell<Arc<Connection>>>;
 
 #[derive(Debug)]
@@ -26,7 +26,7 @@ impl Default for Connections {
 }
 
 impl Connections {
-    /// The open connection to `address`, or a new one.
+    /// Returns the open connection to `address`, connecting if necessary.
     pub(super) async fn get(
         &self,
         address: &Address,
@@ -40,14 +40,15 @@ impl Connections {
                 return Ok(Arc::clone(connection));
             }
             let mut slots = self.slots();
-            // Unless someone else has replaced it already.
+            // Remove the closed connection, unless another caller has already replaced it.
             if slots.get(address).is_some_and(|current| Arc::ptr_eq(current, &slot)) {
                 slots.remove(address);
             }
         }
     }
 
-    /// Puts addresses with an open connection first, and each part in random order so that clients spread.
+    /// Shuffles `addresses` to balance clients over brokers, then moves those with an open connection to the
+    /// front.
     pub(super) fn spread(&self, addresses: &mut [&Address]) {
         {
             let mut random = self.random.lock().unwrap_or_else(PoisonError::into_inner);

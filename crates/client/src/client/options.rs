@@ -1,4 +1,4 @@
-//! How a client behaves.
+//! Client options and their builder.
 
 use std::time::Duration;
 
@@ -7,19 +7,19 @@ use crate::address::Address;
 use crate::connection::ConnectionOptions;
 use crate::error::Error;
 
-/// Options of a [`Client`]. The defaults are those of Kafka's own clients.
+/// Options of a [`Client`]. The defaults match Kafka's Java clients.
 #[derive(Clone, Debug)]
 pub struct ClientOptions {
     /// Options of each connection.
     pub connection: ConnectionOptions,
-    /// Wait before the first retry (`retry.backoff.ms`, 100 ms); it doubles with each further one.
+    /// Initial retry backoff (`retry.backoff.ms`, 100 ms). It doubles with each retry.
     pub retry_backoff: Duration,
-    /// Longest wait between retries (`retry.backoff.max.ms`, 1 s).
+    /// Maximum retry backoff (`retry.backoff.max.ms`, 1 s).
     pub retry_backoff_max: Duration,
-    /// Time for a whole call with all its retries (`default.api.timeout.ms`, 60 s).
+    /// Timeout of a call, including all retries (`default.api.timeout.ms`, 60 s).
     pub api_timeout: Duration,
-    /// How long a topic or partition that does not exist may take to appear (5 s): it may have been created a moment ago, or
-    /// be created by the question.
+    /// Maximum time to wait for an unknown topic or partition to appear (5 s). It may have just been created,
+    /// possibly by this client's own Metadata request.
     pub unknown_topic_wait: Duration,
 }
 
@@ -35,7 +35,7 @@ impl Default for ClientOptions {
     }
 }
 
-/// Sets the options of a [`Client`] and connects it.
+/// A builder that configures and connects a [`Client`].
 ///
 /// ```no_run
 /// # async fn example() -> Result<(), ottla_client::Error> {
@@ -61,45 +61,45 @@ impl ClientBuilder {
         Self { bootstrap, options: ClientOptions::default() }
     }
 
-    /// All options at once.
+    /// Replaces all options.
     pub fn options(mut self, options: ClientOptions) -> Self {
         self.options = options;
         self
     }
 
-    /// Name that brokers see (`client.id`).
+    /// Sets the name that identifies this client to brokers (`client.id`).
     pub fn client_id(mut self, client_id: impl Into<String>) -> Self {
         self.options.connection.client_id = client_id.into();
         self
     }
 
-    /// Time for a TCP connection and its version negotiation.
+    /// Sets the timeout for connecting and negotiating versions.
     pub fn connect_timeout(mut self, timeout: Duration) -> Self {
         self.options.connection.connect_timeout = timeout;
         self
     }
 
-    /// Time until a response must have come (`request.timeout.ms`).
+    /// Sets the maximum time to wait for a response (`request.timeout.ms`).
     pub fn request_timeout(mut self, timeout: Duration) -> Self {
         self.options.connection.request_timeout = timeout;
         self
     }
 
-    /// Time for a whole call with all its retries (`default.api.timeout.ms`).
+    /// Sets the timeout of a call, including all retries (`default.api.timeout.ms`).
     pub fn api_timeout(mut self, timeout: Duration) -> Self {
         self.options.api_timeout = timeout;
         self
     }
 
-    /// How long a topic that does not exist may take to appear.
+    /// Sets the maximum time to wait for an unknown topic to appear.
     pub fn unknown_topic_wait(mut self, wait: Duration) -> Self {
         self.options.unknown_topic_wait = wait;
         self
     }
 
-    /// Connects to the first address that answers and learns the cluster's brokers from it.
+    /// Connects to the first bootstrap address that responds and fetches the broker list from it.
     ///
-    /// Errors: [`Error::Address`] if the list cannot be read, [`Error::NoBroker`] if no address answers.
+    /// Errors: [`Error::Address`] if the list is malformed, [`Error::NoBroker`] if no address responds.
     pub async fn connect(self) -> Result<Client, Error> {
         Client::start(Address::parse_list(&self.bootstrap)?, self.options).await
     }

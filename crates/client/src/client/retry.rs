@@ -1,4 +1,4 @@
-//! Trying again: with growing waits, within the time of the whole call, and with fresh metadata where that may help.
+//! Retries with exponential backoff and metadata refresh, bounded by the API timeout.
 
 use std::time::Duration;
 
@@ -9,7 +9,7 @@ use super::{AutoCreate, Client};
 use crate::backoff::Backoff;
 use crate::error::Error;
 
-/// Longer timeouts are no different, and cannot be added to an instant.
+/// Cap on timeouts. Longer ones make no practical difference and could overflow an `Instant`.
 const FOREVER: Duration = Duration::from_secs(u32::MAX as u64);
 
 impl Client {
@@ -17,8 +17,8 @@ impl Client {
         Backoff::new(self.options().retry_backoff, self.options().retry_backoff_max)
     }
 
-    /// What `attempt` returns, tried again while its error is retriable and `api_timeout` is not over. An attempt that is
-    /// under way then is given up: the broker may still act on it.
+    /// Runs `attempt` until it succeeds, fails with a non-retriable error, or `api_timeout` expires. An
+    /// attempt in flight at the deadline is canceled, but the broker may still process it.
     pub(crate) async fn retry<T, F: Future<Output = Result<T, Error>>>(
         &self,
         what: &str,
@@ -29,7 +29,7 @@ impl Client {
         let mut backoff = self.backoff();
         let deadline = started + after.min(FOREVER);
         let timed_out = |last| Error::TimedOut { what: what.to_owned(), after, last: Box::new(last) };
-        let mut last = Error::Unanswered;
+        let mut last = Error::NoResponse;
         loop {
             let error = match timeout_at(deadline, attempt()).await {
                 Ok(Ok(value)) => return Ok(value),
@@ -41,7 +41,8 @@ impl Client {
             if is_unknown_topic && started.elapsed() >= self.options().unknown_topic_wait {
                 return Err(error);
             }
-            // Nothing answers at all: whoever starts a command against a broker that is down wants to know at once.
+            // No broker was ever reached. Fail fast, so that a command run against a stopped broker does not
+            // hang.
             if matches!(error, Error::NoBroker { .. }) && self.cluster().brokers.is_empty() {
                 return Err(error);
             }
@@ -49,10 +50,10 @@ impl Client {
             if started.elapsed() + wait >= after {
                 return Err(timed_out(error));
             }
-            tracing::debug!(%error, ?wait, "{what}: trying again");
+            tracing::debug!(%error, ?wait, operation = what, "request failed; retrying");
             tokio::time::sleep(wait).await;
-            if refreshes_metadata(&error) {
-                // A failure here shows in the next attempt.
+            if needs_metadata_refresh(&error) {
+                // A failed refresh shows up as an error in the next attempt.
                 let _ = timeout_at(deadline, self.refresh(&[], AutoCreate::Forbidden)).await;
             }
             last = error;
@@ -60,8 +61,8 @@ impl Client {
     }
 }
 
-/// Whether fresher metadata may lead to another answer.
-fn refreshes_metadata(error: &Error) -> bool {
+/// Returns `true` if a metadata refresh may resolve `error`.
+fn needs_metadata_refresh(error: &Error) -> bool {
     match error {
         Error::Api { error, .. } => error.code.retry() == Retry::AfterRefresh,
         Error::Connect(_) | Error::Request(_) | Error::NoLeader { .. } | Error::UnknownBroker(_) => true,

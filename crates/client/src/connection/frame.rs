@@ -1,4 +1,4 @@
-//! Frames of requests and responses.
+//! Framing of requests and responses.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -13,21 +13,22 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 
 use crate::error::{CloseReason, RequestError};
 
-/// Bytes that are enough for most requests without records.
-const USUAL_SIZE: usize = 256;
-/// Room for the next read, in bytes.
+/// Initial buffer capacity in bytes, enough for most requests without records.
+const INITIAL_CAPACITY: usize = 256;
+/// Minimum buffer space to reserve for a read, in bytes.
 const READ_SIZE: usize = 64 << 10;
-/// The same at most, if the last frame was a large one: the next is probably alike.
+/// Maximum of the adaptive read size, in bytes. It grows after a large frame, because the next is probably
+/// similar.
 const READ_SIZE_MAX: usize = 1 << 20;
 
-/// The whole frame of a request, whose body `write` writes. Errors: its size does not fit the length field.
+/// Encodes a request frame whose body `write` writes. Errors: the size overflows the length prefix.
 pub(super) fn encode(
     (api, version): (ApiKey, i16),
     correlation_id: i32,
     client_id: &str,
     write: impl FnOnce(&mut Writer),
 ) -> Result<Vec<u8>, RequestError> {
-    let mut writer = Writer::from(Vec::with_capacity(USUAL_SIZE));
+    let mut writer = Writer::from(Vec::with_capacity(INITIAL_CAPACITY));
     let start = begin_request(&mut writer, api, version, correlation_id, Some(client_id));
     write(&mut writer);
     end_frame(&mut writer, start, 0)
@@ -35,20 +36,21 @@ pub(super) fn encode(
     Ok(writer.into_vec())
 }
 
-/// Cuts what a broker sends into responses.
-pub(super) struct Responses {
+/// A decoder that splits the byte stream from a broker into response frames.
+pub(super) struct FrameDecoder {
     buffer: BytesMut,
-    /// Room for the first read of a response.
+    /// Buffer space to reserve for the first read of a response, in bytes.
     read_size: usize,
     size_max: usize,
 }
 
-impl Responses {
+impl FrameDecoder {
     pub(super) fn new(size_max: usize) -> Self {
         Self { buffer: BytesMut::new(), read_size: READ_SIZE, size_max }
     }
 
-    /// The next response, from its correlation id on. If the last one has been let go of, its memory serves again.
+    /// Reads the next response frame, without its length prefix. Reuses the previous frame's memory if it was
+    /// dropped.
     pub(super) fn poll_next(
         &mut self,
         reader: &mut (impl AsyncRead + Unpin),
@@ -56,17 +58,18 @@ impl Responses {
     ) -> Poll<Result<Bytes, CloseReason>> {
         loop {
             let arrived = self.buffer.len();
-            // The buffer grows with the bytes that have come, never by what a length field claims.
-            let room = match self.frame_end()? {
+            // Grow the buffer in proportion to the bytes received, because the length prefix is untrusted.
+            let reserve_size = match self.frame_end()? {
                 Some(end) if end <= arrived => return Poll::Ready(Ok(self.take(end))),
                 Some(end) => (end - arrived).min(arrived.max(self.read_size)),
                 None => self.read_size,
             };
             if arrived == 0 {
-                // Back to the beginning of the memory, which the processor's caches have. Not if somebody still has a response there.
+                // Rewind to the start of the allocation, which is in the CPU cache. This fails if a response
+                // still references it.
                 let _ = self.buffer.try_reclaim(self.buffer.capacity() + 1);
             }
-            self.buffer.reserve(room);
+            self.buffer.reserve(reserve_size);
             match ready!(pin!(reader.read_buf(&mut self.buffer)).poll(cx)) {
                 Ok(0) => return Poll::Ready(Err(CloseReason::Peer)),
                 Ok(_) => {}
@@ -75,7 +78,7 @@ impl Responses {
         }
     }
 
-    /// Where the first frame ends, if its length has come.
+    /// Returns the end position of the first frame, or `None` if its length prefix is incomplete.
     fn frame_end(&self) -> Result<Option<usize>, CloseReason> {
         let Some(length) = self.buffer.first_chunk().copied().map(i32::from_be_bytes) else {
             return Ok(None);
@@ -90,26 +93,33 @@ impl Responses {
     }
 
     fn take(&mut self, end: usize) -> Bytes {
-        // Twice as large as the last ones were, for a frame that outgrows its room is copied; after a smaller one, a little less.
+        // Reserve twice the recent frame size, because a frame that outgrows the buffer is copied. Decay
+        // slowly after smaller frames.
         self.read_size = (2 * end).max(self.read_size - self.read_size / 8).clamp(READ_SIZE, READ_SIZE_MAX);
         self.buffer.advance(FRAME_LENGTH_SIZE);
         self.buffer.split_to(end - FRAME_LENGTH_SIZE).freeze()
     }
 }
 
-/// The request that `frame` answers: the oldest that waits. Errors: there is none, or it has another correlation id.
-pub(super) fn answered<T>(frame: &[u8], oldest: Option<T>, id_of: fn(&T) -> i32) -> Result<T, CloseReason> {
-    let oldest = oldest.ok_or_else(|| CloseReason::BadResponse("a response to no request".to_owned()))?;
+/// Matches `frame` to the oldest pending request and returns that request. Errors: no request is pending, or
+/// the correlation id differs.
+pub(super) fn match_request<T>(
+    frame: &[u8],
+    oldest: Option<T>,
+    id_of: fn(&T) -> i32,
+) -> Result<T, CloseReason> {
+    let oldest =
+        oldest.ok_or_else(|| CloseReason::BadResponse("a response without a pending request".to_owned()))?;
     let (id, expected) = (frame.first_chunk().copied().map(i32::from_be_bytes), id_of(&oldest));
     if id != Some(expected) {
         return Err(CloseReason::BadResponse(format!(
-            "a response with correlation id {id:?} where {expected} is expected"
+            "a response with correlation id {id:?} instead of {expected}"
         )));
     }
     Ok(oldest)
 }
 
-/// The bytes behind a response's header.
+/// Returns the bytes after the response header.
 pub(super) fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Result<Bytes, RequestError> {
     let mut reader = Reader::new(&frame);
     decode_response_head(&mut reader, api, version).map_err(|error| RequestError::Decode {
@@ -122,8 +132,8 @@ pub(super) fn response_body(mut frame: Bytes, api: ApiKey, version: i16) -> Resu
     Ok(frame)
 }
 
-/// The body of a response frame, header checked off. Bytes after the body are ignored, as Kafka's clients do. A broker that
-/// was connected to is trusted with as much memory as its honest answers need.
+/// Skips the response header and decodes the body. Trailing bytes are ignored, as in Kafka's clients. The
+/// broker is trusted, so the decoder's memory budget does not apply.
 pub(super) fn decode_response<R: Request>(frame: &Bytes, version: i16) -> Result<R::Response, DecodeError> {
     let mut reader = Reader::shared(frame).trusted();
     decode_response_head(&mut reader, R::API_KEY, version)?;

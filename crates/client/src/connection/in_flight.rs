@@ -1,4 +1,4 @@
-//! Requests that were put in line and wait for their responses.
+//! Handles to queued and in-flight requests.
 
 use std::marker::PhantomData;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use super::{Shared, frame};
 use crate::error::{CloseReason, RequestError};
 
-/// A request that was put in line. Dropping it throws the response away.
+/// A handle to an in-flight request. Dropping it discards the response.
 #[derive(Debug)]
 #[must_use = "the response may hold an error"]
 pub struct InFlight<R> {
@@ -34,13 +34,13 @@ impl<R: Request> InFlight<R> {
         frame::decode_response::<R>(&frame, version).map_err(decode)
     }
 
-    /// Waits for the response and returns its bytes as they came, from the correlation id on.
+    /// Waits for the response and returns the raw frame, starting at the correlation id.
     pub async fn frame(self) -> Result<Bytes, RequestError> {
         self.frame.frame().await
     }
 }
 
-/// A request that was put in line, the type of its response forgotten. Dropping it throws the response away.
+/// An untyped handle to an in-flight request. Dropping it discards the response.
 #[derive(Debug)]
 #[must_use = "the response may hold an error"]
 pub struct InFlightFrame {
@@ -52,9 +52,9 @@ pub struct InFlightFrame {
     pub(super) shared: Arc<Shared>,
 }
 
-/// A request that nobody answers, on its way to the socket.
+/// A handle to a queued request that has no response.
 #[derive(Debug)]
-#[must_use = "it may not have left"]
+#[must_use = "the request may not have been written"]
 pub struct OneWay {
     pub(super) written: oneshot::Receiver<()>,
     pub(super) deadline: Instant,
@@ -64,22 +64,23 @@ pub struct OneWay {
 }
 
 impl OneWay {
-    /// Waits until the request was written to the socket. A connection that takes nothing for so long is given up.
+    /// Waits until the request is written to the socket. If the timeout expires first, the connection is
+    /// closed.
     pub async fn written(mut self) -> Result<(), RequestError> {
         match tokio::time::timeout_at(self.deadline, &mut self.written).await {
             Ok(written) => written.map_err(|_| self.shared.closed_error()),
-            Err(_) => Err(overdue(&self.shared, self.api, self.timeout)),
+            Err(_) => Err(timed_out(&self.shared, self.api, self.timeout)),
         }
     }
 }
 
 impl InFlightFrame {
-    /// Waits for the response and returns its bytes as they came, from the correlation id on.
+    /// Waits for the response and returns the raw frame, starting at the correlation id.
     pub async fn frame(mut self) -> Result<Bytes, RequestError> {
         match tokio::time::timeout_at(self.deadline, &mut self.response).await {
             Ok(Ok(frame)) => Ok(frame),
             Ok(Err(_)) => Err(self.shared.closed_error()),
-            Err(_) => Err(self.overdue()),
+            Err(_) => Err(self.timed_out()),
         }
     }
 
@@ -89,14 +90,15 @@ impl InFlightFrame {
         frame::response_body(self.frame().await?, api, version)
     }
 
-    pub(super) fn overdue(&self) -> RequestError {
-        overdue(&self.shared, self.api, self.timeout)
+    pub(super) fn timed_out(&self) -> RequestError {
+        timed_out(&self.shared, self.api, self.timeout)
     }
 }
 
-/// Gives the connection up: what follows would be late, too.
-pub(super) fn overdue(shared: &Shared, api: ApiKey, after: Duration) -> RequestError {
+/// Closes the connection after a request timeout, because later responses would also be late, and returns the
+/// error.
+pub(super) fn timed_out(shared: &Shared, api: ApiKey, after: Duration) -> RequestError {
     let api = api.name();
-    shared.fail(CloseReason::ResponseOverdue { api, after });
+    shared.fail(CloseReason::RequestTimedOut { api, after });
     RequestError::TimedOut { api, after }
 }

@@ -1,4 +1,4 @@
-//! The task that owns a connection's socket: it writes what is queued and hands responses to whoever waits for them.
+//! The I/O task of a connection, which writes queued frames and delivers responses to their callers.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -8,39 +8,39 @@ use bytes::Bytes;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt};
 use tokio::sync::{Notify, OwnedSemaphorePermit, mpsc, oneshot};
 
-use super::frame::{self, Responses};
+use super::frame::{self, FrameDecoder};
 use super::{Expects, Outgoing, Shared};
 use crate::error::CloseReason;
 
-/// Frames up to this size are gathered so that many leave in one system call.
-const GATHER_SIZE: usize = 64 << 10;
+/// Queued frames are coalesced into one write until it reaches this size, in bytes.
+const COALESCE_SIZE: usize = 64 << 10;
 
-/// The requests that were written and not answered, oldest first.
+/// Requests that are written and await a response, oldest first.
 #[derive(Default)]
-struct Waiting {
-    queue: Mutex<VecDeque<Waiter>>,
+struct PendingRequests {
+    queue: Mutex<VecDeque<PendingRequest>>,
     drained: Notify,
 }
 
-struct Waiter {
+struct PendingRequest {
     correlation_id: i32,
     reply: oneshot::Sender<Bytes>,
-    /// Given back when the response has come.
+    /// The in-flight permit, released when the response arrives.
     _permit: OwnedSemaphorePermit,
 }
 
-impl Waiting {
-    fn push(&self, waiter: Waiter) {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(waiter);
+impl PendingRequests {
+    fn push(&self, request: PendingRequest) {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner).push_back(request);
     }
 
-    fn pop(&self) -> Option<Waiter> {
+    fn pop(&self) -> Option<PendingRequest> {
         let mut queue = self.queue.lock().unwrap_or_else(PoisonError::into_inner);
-        let waiter = queue.pop_front();
+        let request = queue.pop_front();
         if queue.is_empty() {
             self.drained.notify_one();
         }
-        waiter
+        request
     }
 
     fn is_empty(&self) -> bool {
@@ -48,7 +48,7 @@ impl Waiting {
     }
 }
 
-/// Runs the connection until one side ends it. Whoever still waits then learns of it by its dropped sender.
+/// Runs the connection until either side closes it. Pending callers then observe their dropped reply senders.
 pub(super) async fn run(
     reader: impl AsyncRead + Unpin,
     writer: impl AsyncWrite + Unpin,
@@ -56,25 +56,26 @@ pub(super) async fn run(
     shared: Arc<Shared>,
     response_size_max: usize,
 ) {
-    let waiting = Waiting::default();
+    let pending = PendingRequests::default();
     let reason = tokio::select! {
-        reason = read(reader, &waiting, response_size_max) => reason,
-        reason = write(writer, frames, &waiting, &shared) => reason,
+        reason = read(reader, &pending, response_size_max) => reason,
+        reason = write(writer, frames, &pending, &shared) => reason,
         () = shared.fail.notified() => CloseReason::Local,
     };
-    // The reason comes first: it is read by those whose reply is dropped with `waiting`.
+    // Set the reason before `pending` is dropped, because the callers woken by the drop read it.
     let _ = shared.closed.set(reason);
     shared.in_flight.close();
 }
 
-/// Writes until the channel or the socket ends. After `finish` it waits for the responses that are due.
+/// Writes frames until the channel closes or the socket fails. After `finish`, waits for the outstanding
+/// responses.
 async fn write(
     mut writer: impl AsyncWrite + Unpin,
     mut frames: mpsc::Receiver<Outgoing>,
-    waiting: &Waiting,
+    pending: &PendingRequests,
     shared: &Shared,
 ) -> CloseReason {
-    let mut gathered = Gathered::default();
+    let mut buffer = WriteBuffer::default();
     let mut finishing = false;
     loop {
         let first = tokio::select! {
@@ -87,32 +88,32 @@ async fn write(
             }
         };
         let Some(first) = first else { break };
-        gathered.add(first, waiting);
-        while gathered.bytes.len() < GATHER_SIZE {
+        buffer.add(first, pending);
+        while buffer.bytes.len() < COALESCE_SIZE {
             let Ok(next) = frames.try_recv() else { break };
-            gathered.add(next, waiting);
+            buffer.add(next, pending);
         }
-        if let Err(error) = gathered.write_to(&mut writer).await {
+        if let Err(error) = buffer.write_to(&mut writer).await {
             return CloseReason::Socket(Arc::new(error));
         }
     }
-    while !waiting.is_empty() {
-        waiting.drained.notified().await;
+    while !pending.is_empty() {
+        pending.drained.notified().await;
     }
-    // The peer may be gone already, which is as good.
+    // An error here is harmless: the peer may have closed already.
     let _ = writer.shutdown().await;
     CloseReason::Local
 }
 
-/// Frames that leave in one write.
+/// Frames coalesced into one write.
 #[derive(Default)]
-struct Gathered {
+struct WriteBuffer {
     bytes: Vec<u8>,
     written: Vec<oneshot::Sender<()>>,
 }
 
-impl Gathered {
-    fn add(&mut self, outgoing: Outgoing, waiting: &Waiting) {
+impl WriteBuffer {
+    fn add(&mut self, outgoing: Outgoing, pending: &PendingRequests) {
         if self.bytes.is_empty() {
             self.bytes = outgoing.frame;
         } else {
@@ -120,7 +121,7 @@ impl Gathered {
         }
         match outgoing.expects {
             Expects::Response { correlation_id, reply } => {
-                waiting.push(Waiter { correlation_id, reply, _permit: outgoing.permit });
+                pending.push(PendingRequest { correlation_id, reply, _permit: outgoing.permit });
             }
             Expects::Nothing { written } => self.written.push(written),
         }
@@ -131,27 +132,27 @@ impl Gathered {
         writer.flush().await?;
         self.bytes.clear();
         for written in self.written.drain(..) {
-            // Nobody waits if the caller was cancelled.
+            // The receiver is gone if the caller was canceled.
             let _ = written.send(());
         }
         Ok(())
     }
 }
 
-/// Reads until the socket ends or the peer breaks the protocol.
-async fn read(mut reader: impl AsyncRead + Unpin, waiting: &Waiting, size_max: usize) -> CloseReason {
-    let mut responses = Responses::new(size_max);
+/// Reads responses until the socket closes or the peer violates the protocol.
+async fn read(mut reader: impl AsyncRead + Unpin, pending: &PendingRequests, size_max: usize) -> CloseReason {
+    let mut responses = FrameDecoder::new(size_max);
     loop {
         let frame = poll_fn(|cx| responses.poll_next(&mut reader, cx)).await;
-        if let Err(reason) = frame.and_then(|frame| deliver(frame, waiting)) {
+        if let Err(reason) = frame.and_then(|frame| deliver(frame, pending)) {
             return reason;
         }
     }
 }
 
-fn deliver(frame: Bytes, waiting: &Waiting) -> Result<(), CloseReason> {
-    let waiter = frame::answered(&frame, waiting.pop(), |waiter| waiter.correlation_id)?;
-    // Nobody waits if the caller was cancelled.
-    let _ = waiter.reply.send(frame);
+fn deliver(frame: Bytes, pending: &PendingRequests) -> Result<(), CloseReason> {
+    let request = frame::match_request(&frame, pending.pop(), |request| request.correlation_id)?;
+    // The receiver is gone if the caller was canceled.
+    let _ = request.reply.send(frame);
     Ok(())
 }

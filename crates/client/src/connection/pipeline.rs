@@ -1,4 +1,4 @@
-//! A connection that has one user, and no task of its own.
+//! A single-owner connection without a background task.
 
 use std::collections::VecDeque;
 use std::future::poll_fn;
@@ -13,27 +13,27 @@ use ottla_protocol::messages::Message;
 use ottla_protocol::wire::Writer;
 use tokio::io::AsyncWrite;
 
-use super::frame::{self, Responses};
+use super::frame::{self, FrameDecoder};
 use super::{ConnectionOptions, establish};
 use crate::address::Address;
 use crate::error::{CloseReason, ConnectError, RequestError};
 use crate::transport::{BoxReader, BoxWriter};
 use crate::versions::{ApiVersions, Negotiation};
 
-/// Requests to one broker, and their responses in the same order. Bytes move while its owner [polls](Self::poll_response), and
-/// nothing passes between tasks, as it does in a [`Connection`](super::Connection). Deadlines, and how many
-/// requests may wait, are the owner's business.
+/// A pipelined connection to one broker that returns responses in request order. I/O happens only while the
+/// owner [polls](Self::poll_response), which avoids the task handoff of a [`Connection`](super::Connection).
+/// The owner must enforce timeouts and the in-flight limit.
 pub struct Pipeline {
     reader: BoxReader,
     writer: BoxWriter,
     client_id: String,
     versions: ApiVersions,
-    responses: Responses,
-    /// Frames that have not left whole, and how much of the first has.
+    responses: FrameDecoder,
+    /// Frames that are not completely written. `sent` counts the written bytes of the first.
     unsent: VecDeque<Vec<u8>>,
     sent: usize,
     /// Correlation id, API and version of the requests without a response, oldest first.
-    unanswered: VecDeque<(i32, ApiKey, i16)>,
+    in_flight: VecDeque<(i32, ApiKey, i16)>,
     correlation_id: i32,
 }
 
@@ -48,16 +48,16 @@ impl Pipeline {
                 writer,
                 client_id: options.client_id.clone(),
                 versions: ApiVersions::default(),
-                responses: Responses::new(options.response_size_max),
+                responses: FrameDecoder::new(options.response_size_max),
                 unsent: VecDeque::new(),
                 sent: 0,
-                unanswered: VecDeque::new(),
+                in_flight: VecDeque::new(),
                 correlation_id: 0,
             };
             let mut negotiation = Negotiation::new();
             loop {
-                let answer = pipeline.ask_versions(&negotiation).await;
-                if let Some(versions) = negotiation.answered(answer)? {
+                let body = pipeline.request_versions(&negotiation).await;
+                if let Some(versions) = negotiation.on_response(body)? {
                     return Ok(Self { versions, ..pipeline });
                 }
             }
@@ -65,21 +65,21 @@ impl Pipeline {
         .await
     }
 
-    async fn ask_versions(&mut self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
-        let (request, version) = negotiation.question();
+    async fn request_versions(&mut self, negotiation: &Negotiation) -> Result<Bytes, RequestError> {
+        let (request, version) = negotiation.next_request();
         self.push(ApiKey::ApiVersions, version, |writer| request.encode(writer, version))?;
         poll_fn(|cx| self.poll_response(cx)).await
     }
 
-    /// The versions and features that the broker told.
+    /// Returns the API versions and features that the broker reported.
     #[must_use]
     pub fn versions(&self) -> &ApiVersions {
         &self.versions
     }
 
-    /// Puts a request in line, whose body `write` writes. It leaves with the next poll.
+    /// Queues a request whose body `write` encodes. The next poll sends it.
     ///
-    /// Errors: [`RequestError::TooLarge`]; the pipeline is as it was.
+    /// Errors: [`RequestError::TooLarge`]. The pipeline is unchanged.
     pub fn push(
         &mut self,
         api: ApiKey,
@@ -87,22 +87,22 @@ impl Pipeline {
         write: impl FnOnce(&mut Writer),
     ) -> Result<(), RequestError> {
         self.unsent.push_back(frame::encode((api, version), self.correlation_id, &self.client_id, write)?);
-        self.unanswered.push_back((self.correlation_id, api, version));
+        self.in_flight.push_back((self.correlation_id, api, version));
         self.correlation_id = self.correlation_id.wrapping_add(1) & i32::MAX;
         Ok(())
     }
 
-    /// Sends what is in line, and yields the body of the response to the oldest request. While there is no request it looks out for
-    /// the end of the connection.
+    /// Writes queued requests and returns the response body for the oldest pending request. If no request is
+    /// pending, it still detects a closed connection.
     ///
-    /// Errors: the connection has ended, or the broker has broken the protocol. The pipeline is of no more use.
+    /// Errors: the connection closed, or the broker violated the protocol. The pipeline is then unusable.
     pub fn poll_response(&mut self, cx: &mut Context<'_>) -> Poll<Result<Bytes, RequestError>> {
-        // A broker may take no more until its responses are read.
+        // Read even if the write is pending: a broker may stop reading until its responses are consumed.
         if let Poll::Ready(Err(error)) = self.poll_send(cx) {
             return Poll::Ready(Err(RequestError::Closed(CloseReason::Socket(Arc::new(error)))));
         }
         let frame = ready!(self.responses.poll_next(&mut self.reader, cx)).map_err(RequestError::Closed)?;
-        let oldest = frame::answered(&frame, self.unanswered.pop_front(), |request| request.0);
+        let oldest = frame::match_request(&frame, self.in_flight.pop_front(), |request| request.0);
         let (_, api, version) = oldest.map_err(RequestError::Closed)?;
         Poll::Ready(frame::response_body(frame, api, version))
     }

@@ -1,11 +1,11 @@
-//! The range assignor: each topic's partitions are dealt out in contiguous ranges (`RangeAssignor`).
+//! The range assignor, which splits each topic's partitions into contiguous ranges (Kafka's `RangeAssignor`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use crate::partition::TopicPartition;
 
-/// A member of a group, as its leader sees it.
+/// A group member's subscription, as received by the group leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Subscriber {
     pub(super) member_id: String,
@@ -14,11 +14,11 @@ pub(super) struct Subscriber {
     pub(super) topics: Vec<String>,
 }
 
-/// The partitions of each member, by member id. `partition_counts` holds the topics that exist.
+/// Returns the assignment of each member, by member id. `partition_counts` contains only existing topics.
 ///
-/// Of each topic, the members that subscribe to it get equal ranges in the order of their ids, the first ones one partition
-/// more if it does not come out even. Static members come first, in the order of their instance ids, so that a restart
-/// changes nothing.
+/// The subscribers of each topic get equal ranges in member id order, and the first ones get one extra
+/// partition if there is a remainder. Static members come first, in instance id order, so that a restart does
+/// not change the assignment.
 pub(super) fn assign_ranges(
     subscribers: &[Subscriber],
     partition_counts: &BTreeMap<Arc<str>, i32>,
@@ -32,10 +32,10 @@ pub(super) fn assign_ranges(
         let members: Vec<&&Subscriber> =
             ordered.iter().filter(|member| member.topics.iter().any(|name| **name == **topic)).collect();
         let mut next = 0;
-        for (member, left) in members.iter().zip((1..=members.len()).rev()) {
-            // What is left, dealt to those who are left, rounded up: the first ones get the odd ones.
+        for (member, members_left) in members.iter().zip((1..=members.len()).rev()) {
+            // Rounding up gives the remainder to the first members.
             let remaining = usize::try_from(count - next).unwrap_or(0);
-            let size = i32::try_from(remaining.div_ceil(left)).unwrap_or(0);
+            let size = i32::try_from(remaining.div_ceil(members_left)).unwrap_or(0);
             let range =
                 (next..next + size).map(|partition| TopicPartition::new(Arc::clone(topic), partition));
             assignments.entry(member.member_id.clone()).or_default().extend(range);
@@ -49,7 +49,8 @@ pub(super) fn assign_ranges(
 mod tests {
     use super::*;
 
-    /// Members as `id:topic,topic` or `id/instance:topic`, topics as `name=count`; gives `id: topic-0 ..`.
+    /// Checks an assignment. Members are written `id:topic,topic` or `id/instance:topic`, and results `id:
+    /// topic-0 ..`.
     fn check(members: &[&str], topics: &[(&str, i32)], expected: &[&str]) {
         let subscribers: Vec<Subscriber> = members
             .iter()
@@ -76,23 +77,23 @@ mod tests {
     }
 
     #[test]
-    fn each_topic_is_dealt_out_in_ranges_and_the_first_members_get_the_odd_ones() {
+    fn topics_are_split_into_ranges_with_remainder_to_first_members() {
         check(&["b:s,t", "a:s,t"], &[("s", 3), ("t", 4)], &["a: s-0 s-1 t-0 t-1", "b: s-2 t-2 t-3"]);
         check(&["a:t", "b:t", "c:t"], &[("t", 7)], &["a: t-0 t-1 t-2", "b: t-3 t-4", "c: t-5 t-6"]);
     }
 
     #[test]
-    fn members_get_only_what_they_subscribe_to_and_what_exists() {
+    fn members_get_only_subscribed_existing_topics() {
         check(&["a:s", "b:t", "c:s,nope"], &[("s", 2), ("t", 1)], &["a: s-0", "b: t-0", "c: s-1"]);
     }
 
     #[test]
-    fn members_beyond_the_partitions_get_none() {
+    fn surplus_members_get_no_partitions() {
         check(&["a:t", "b:t", "c:t"], &[("t", 2)], &["a: t-0", "b: t-1", "c: "]);
     }
 
     #[test]
-    fn static_members_come_first_in_the_order_of_their_instance_ids() {
+    fn static_members_come_first_in_instance_id_order() {
         check(&["a:t", "z/1:t", "y/2:t"], &[("t", 3)], &["a: t-2", "y: t-1", "z: t-0"]);
     }
 }

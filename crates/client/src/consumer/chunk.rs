@@ -1,4 +1,4 @@
-//! What a fetch brought of one partition: whole batches, turned into records one batch at a time.
+//! The fetched batches of one partition, decoded one batch at a time (Kafka's `CompletedFetch`).
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,53 +12,55 @@ use ottla_protocol::types::{Offset, ProducerId};
 
 use crate::record::{ConsumerRecord, Header};
 
-/// Why a batch cannot be read.
+/// The reason that a batch cannot be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BatchFault {
-    /// Its bytes are not those that were written.
-    #[error("its CRC is {stored:#010x}, that of its bytes {computed:#010x}")]
+    /// The CRC check failed.
+    #[error("CRC mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Crc {
-        /// The CRC in its header.
+        /// The CRC in the batch header.
         stored: u32,
-        /// The CRC of its bytes.
+        /// The CRC computed from the batch.
         computed: u32,
     },
-    /// It is no batch of this version of the format.
+    /// The batch header is invalid or has an unsupported format version.
     #[error(transparent)]
     Batch(#[from] BatchError),
-    /// Its records cannot be decompressed.
+    /// The records cannot be decompressed.
     #[error(transparent)]
     Compression(#[from] CompressionError),
-    /// Its records are malformed.
+    /// A record is malformed.
     #[error(transparent)]
     Record(#[from] RecordError),
 }
 
-/// How batches are read.
+/// Parameters for decoding batches.
 #[derive(Clone, Debug)]
-pub(super) struct Reading {
+pub(super) struct ReadOptions {
     pub(super) topic: Arc<str>,
     pub(super) partition: i32,
-    /// Records before this offset are left out: a batch may begin before the offset that was asked for.
+    /// Records before this offset are skipped, because a batch may start before the fetch offset.
     pub(super) from: Offset,
     pub(super) checks_crcs: bool,
     pub(super) batch_bytes_max: usize,
     pub(super) is_read_committed: bool,
 }
 
-/// Whole batches of one response.
+/// The complete batches of one partition in one fetch response.
 #[derive(Debug)]
 pub(super) struct Chunk {
     bytes: Bytes,
-    /// Aborted transactions that overlap these batches and begin behind what was read, the last one first.
+    /// Aborted transactions that overlap these batches and start after the read position, by descending first
+    /// offset.
     aborted: Vec<AbortedTransaction>,
-    /// Producers whose records, here, belong to an aborted transaction.
+    /// Producers that are in an aborted transaction at the read position.
     aborted_producers: BTreeSet<ProducerId>,
 }
 
 impl Chunk {
-    /// The whole batches in `bytes`, and the offset after the last of them. A batch that was cut off at the end, as brokers do
-    /// to stay within the size that was asked for, is left out. `None` if there is no whole batch.
+    /// Returns the complete batches in `bytes` and the offset after the last one, or `None` if there is no
+    /// complete batch. A trailing partial batch, which brokers send when they reach the fetch size limit, is
+    /// dropped.
     pub(super) fn new(
         bytes: &Bytes,
         aborted: Vec<AbortedTransaction>,
@@ -70,7 +72,7 @@ impl Chunk {
             match batch {
                 Ok(batch) => next_offset = Some(batch.header().next_offset()),
                 Err(BatchError::Incomplete { .. }) => break,
-                // What comes before it can still be read.
+                // The batches before the invalid one are still readable.
                 Err(_) if next_offset.is_some() => break,
                 Err(error) => return Err(error),
             }
@@ -83,22 +85,22 @@ impl Chunk {
         Ok(Some((chunk, next_offset)))
     }
 
-    /// Bytes that were not read yet.
+    /// Returns the number of unread bytes.
     pub(super) fn size(&self) -> usize {
         self.bytes.len()
     }
 
-    /// The records of the next batch that `reading` wants, and the offset after the batch; `None` at the end. A batch that
-    /// cannot be read stays.
+    /// Decodes the next batch and returns its visible records and the offset after it, or `None` at the end.
+    /// An invalid batch is not consumed.
     pub(super) fn next_batch(
         &mut self,
-        reading: &Reading,
+        read_options: &ReadOptions,
     ) -> Option<Result<(Vec<ConsumerRecord>, Offset), BatchFault>> {
         if self.bytes.is_empty() {
             return None;
         }
         let (result, size) = match BatchView::first_of(&self.bytes) {
-            Ok(batch) => (self.read(&batch, reading), batch.bytes().len()),
+            Ok(batch) => (self.read(&batch, read_options), batch.bytes().len()),
             Err(error) => (Err(error.into()), 0),
         };
         match result {
@@ -111,16 +113,16 @@ impl Chunk {
         }
     }
 
-    fn read(&self, batch: &BatchView<'_>, reading: &Reading) -> Result<ReadBatch, BatchFault> {
+    fn read(&self, batch: &BatchView<'_>, read_options: &ReadOptions) -> Result<ReadBatch, BatchFault> {
         let header = batch.header();
         let next_offset = header.next_offset();
-        if reading.checks_crcs {
+        if read_options.checks_crcs {
             batch.verify_crc().map_err(|e| BatchFault::Crc { stored: e.stored, computed: e.computed })?;
         }
         let mut change = AbortedChange::Begins(next_offset);
-        let is_wanted = next_offset > reading.from;
+        let is_wanted = next_offset > read_options.from;
         if header.attributes.is_control() {
-            let uncompressed = batch.uncompressed_records(reading.batch_bytes_max)?;
+            let uncompressed = batch.uncompressed_records(read_options.batch_bytes_max)?;
             let first = records(&uncompressed, header.record_count).next().transpose()?;
             let kind = first.map(|record| ControlRecordType::from_key(record.key));
             if matches!(kind, Some(Ok(Some(ControlRecordType::Abort)))) {
@@ -128,11 +130,11 @@ impl Chunk {
             }
             return Ok((Vec::new(), change, next_offset));
         }
-        if !is_wanted || (reading.is_read_committed && self.is_aborted(header)) {
+        if !is_wanted || (read_options.is_read_committed && self.is_aborted(header)) {
             return Ok((Vec::new(), change, next_offset));
         }
         let owned = if header.attributes.is_compressed() {
-            Bytes::from(batch.uncompressed_records(reading.batch_bytes_max)?.into_owned())
+            Bytes::from(batch.uncompressed_records(read_options.batch_bytes_max)?.into_owned())
         } else {
             self.bytes.slice_ref(batch.records_bytes())
         };
@@ -140,14 +142,15 @@ impl Chunk {
         let mut out = Vec::with_capacity(capacity);
         for record in records(&owned, header.record_count) {
             let record = record?;
-            if record.offset(header) >= reading.from {
-                out.push(to_owned(&record, header, &owned, reading));
+            if record.offset(header) >= read_options.from {
+                out.push(to_owned(&record, header, &owned, read_options));
             }
         }
         Ok((out, change, next_offset))
     }
 
-    /// Whether the batch belongs to a transaction that was aborted. Source: Kafka `CompletedFetch.isBatchAborted`.
+    /// Returns `true` if the batch belongs to an aborted transaction. Source: Kafka
+    /// `CompletedFetch.isBatchAborted`.
     fn is_aborted(&self, header: &BatchHeader) -> bool {
         let begins = |transaction: &&AbortedTransaction| transaction.first_offset <= header.last_offset().0;
         header.attributes.is_transactional()
@@ -173,12 +176,12 @@ impl Chunk {
 
 type ReadBatch = (Vec<ConsumerRecord>, AbortedChange, Offset);
 
-/// What a batch that ends before the offset does to the set of producers in an aborted transaction.
+/// The effect of a batch on `aborted_producers`. Each variant holds the offset after the batch.
 #[derive(Clone, Copy, Debug)]
 enum AbortedChange {
-    /// Transactions that begin before the offset are under way.
+    /// Adds the producers whose aborted transactions start before the offset.
     Begins(Offset),
-    /// The same, and then the producer's transaction is over.
+    /// Like `Begins`, then removes the producer, because the batch is its abort marker.
     Ends(ProducerId, Offset),
 }
 
@@ -186,11 +189,11 @@ fn to_owned(
     record: &RecordView<'_>,
     header: &BatchHeader,
     bytes: &Bytes,
-    reading: &Reading,
+    read_options: &ReadOptions,
 ) -> ConsumerRecord {
     ConsumerRecord {
-        topic: Arc::clone(&reading.topic),
-        partition: reading.partition,
+        topic: Arc::clone(&read_options.topic),
+        partition: read_options.partition,
         offset: record.offset(header),
         leader_epoch: header.leader_epoch,
         timestamp: record.timestamp(header),
@@ -214,8 +217,8 @@ mod tests {
     use ottla_protocol::time::Timestamp;
     use ottla_protocol::types::ProducerEpoch;
 
-    fn reading(from: i64) -> Reading {
-        Reading {
+    fn read_options(from: i64) -> ReadOptions {
+        ReadOptions {
             topic: "t".into(),
             partition: 0,
             from: Offset(from),
@@ -225,7 +228,7 @@ mod tests {
         }
     }
 
-    /// A batch of two records at `base_offset` whose values are their offsets.
+    /// Builds a batch of two records at `base_offset` whose values are their offsets.
     fn batch(base_offset: i64, producer: Option<i64>, compression: Compression) -> Vec<u8> {
         let mut options =
             BatchOptions { base_offset: Offset(base_offset), compression, ..Default::default() };
@@ -258,15 +261,15 @@ mod tests {
         builder.build()
     }
 
-    /// All offsets that are read of `parts`, each checked against its record's value.
-    fn read_all(parts: &[Vec<u8>], aborted: &[(i64, i64)], reading: &Reading) -> Vec<i64> {
+    /// Decodes `parts` and returns the offsets of the visible records, checking each against its value.
+    fn read_all(parts: &[Vec<u8>], aborted: &[(i64, i64)], read_options: &ReadOptions) -> Vec<i64> {
         let aborted = aborted
             .iter()
             .map(|&(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
             .collect();
         let (mut chunk, _) = Chunk::new(&Bytes::from(parts.concat()), aborted).unwrap().unwrap();
         let mut offsets = Vec::new();
-        while let Some(batch) = chunk.next_batch(reading) {
+        while let Some(batch) = chunk.next_batch(read_options) {
             for record in batch.unwrap().0 {
                 assert_eq!(record.value.unwrap(), record.offset.to_string());
                 offsets.push(record.offset.0);
@@ -276,18 +279,18 @@ mod tests {
     }
 
     #[test]
-    fn records_before_the_position_are_left_out_in_every_codec() {
+    fn records_before_position_are_skipped_with_every_codec() {
         for compression in Compression::ALL {
             let parts = [batch(10, None, compression), batch(12, None, compression)];
-            assert_eq!(read_all(&parts, &[], &reading(11)), [11, 12, 13], "{compression}");
+            assert_eq!(read_all(&parts, &[], &read_options(11)), [11, 12, 13], "{compression}");
         }
     }
 
     #[test]
-    fn a_batch_that_is_cut_off_is_left_for_the_next_fetch() {
+    fn partial_batch_is_left_for_next_fetch() {
         let whole = batch(10, None, Compression::None);
-        for cut in 0..whole.len() {
-            let bytes = Bytes::from([whole.as_slice(), &whole[..cut]].concat());
+        for length in 0..whole.len() {
+            let bytes = Bytes::from([whole.as_slice(), &whole[..length]].concat());
             let (chunk, next_offset) = Chunk::new(&bytes, Vec::new()).unwrap().unwrap();
             assert_eq!((chunk.size(), next_offset), (whole.len(), Offset(12)));
         }
@@ -295,7 +298,7 @@ mod tests {
     }
 
     #[test]
-    fn aborted_transactions_and_markers_are_not_seen_by_read_committed() {
+    fn read_committed_skips_aborted_transactions_and_markers() {
         let none = Compression::None;
         let parts = [
             batch(0, Some(7), none),
@@ -306,13 +309,13 @@ mod tests {
             marker(9, 8, ControlRecordType::Commit),
             marker(10, 7, ControlRecordType::Commit),
         ];
-        assert_eq!(read_all(&parts, &[(7, 0)], &reading(0)), [2, 3, 4, 5, 7, 8]);
-        let uncommitted = Reading { is_read_committed: false, ..reading(0) };
+        assert_eq!(read_all(&parts, &[(7, 0)], &read_options(0)), [2, 3, 4, 5, 7, 8]);
+        let uncommitted = ReadOptions { is_read_committed: false, ..read_options(0) };
         assert_eq!(read_all(&parts, &[], &uncommitted), [0, 1, 2, 3, 4, 5, 7, 8]);
     }
 
     #[test]
-    fn a_transaction_may_be_aborted_twice_in_one_chunk() {
+    fn two_aborted_transactions_of_one_producer_are_skipped() {
         let none = Compression::None;
         let parts = [
             batch(0, Some(7), none),
@@ -322,16 +325,16 @@ mod tests {
             batch(6, Some(7), none),
             marker(8, 7, ControlRecordType::Abort),
         ];
-        assert_eq!(read_all(&parts, &[(7, 6), (7, 0)], &reading(0)), [3, 4]);
+        assert_eq!(read_all(&parts, &[(7, 6), (7, 0)], &read_options(0)), [3, 4]);
     }
 
     #[test]
-    fn a_flipped_bit_is_found_and_the_batch_stays() {
+    fn corrupt_batch_fails_crc_and_is_not_consumed() {
         let mut bytes = batch(0, None, Compression::None);
         *bytes.last_mut().unwrap() ^= 1;
         let (mut chunk, _) = Chunk::new(&Bytes::from(bytes), Vec::new()).unwrap().unwrap();
         for _ in 0..2 {
-            assert!(matches!(chunk.next_batch(&reading(0)), Some(Err(BatchFault::Crc { .. }))));
+            assert!(matches!(chunk.next_batch(&read_options(0)), Some(Err(BatchFault::Crc { .. }))));
         }
     }
 }

@@ -1,4 +1,4 @@
-//! Fetch requests: one under way to each broker that leads an assigned partition.
+//! The fetcher, which keeps one Fetch request in flight to each leader of an assigned partition.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -10,29 +10,30 @@ use ottla_protocol::types::{BrokerId, TopicId, Uuid};
 use tokio::task::JoinSet;
 
 use super::options::ConsumerOptions;
-use super::session::{FetchSession, SessionRequest, Want};
+use super::session::{FetchParams, FetchSession, SessionRequest};
 use super::state::{PartitionState, Position};
 use crate::admin::{EachResult, ListedOffset};
 use crate::client::Client;
 use crate::error::Error;
 use crate::partition::TopicPartition;
 
-/// First version that names topics by id alone.
+/// First Fetch version that identifies topics only by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-pub(super) type Fetched = Result<FetchResponse, Error>;
+pub(super) type FetchResult = Result<FetchResponse, Error>;
 
-/// Something that was waited for.
+/// The result of one of the consumer's background requests.
 #[derive(Debug)]
 pub(super) enum Event {
-    Fetched(BrokerId, BTreeMap<TopicPartition, u64>, Fetched),
+    Fetched(BrokerId, BTreeMap<TopicPartition, u64>, FetchResult),
     Resolved(BTreeMap<TopicPartition, u64>, EachResult<TopicPartition, ListedOffset>),
     Refreshed(Result<(), Error>),
 }
 
 #[derive(Debug)]
 pub(super) struct Fetcher {
-    /// Has connections of its own: fetches wait at the broker, and whatever is behind them in a connection with them.
+    /// A client with its own connections, because a long-polling fetch blocks later requests on its
+    /// connection.
     client: Client,
     options: Arc<ConsumerOptions>,
     brokers: BTreeMap<BrokerId, BrokerFetch>,
@@ -41,8 +42,8 @@ pub(super) struct Fetcher {
 #[derive(Debug)]
 struct BrokerFetch {
     session: FetchSession,
-    is_under_way: bool,
-    /// Names of the topics by id, of the request under way and before.
+    is_in_flight: bool,
+    /// Topic names by id, for the partitions of the latest request.
     names: BTreeMap<TopicId, Arc<str>>,
 }
 
@@ -55,14 +56,14 @@ impl Fetcher {
         self.client.close().await;
     }
 
-    /// Whether a partition that should be fetched has no known leader.
+    /// Returns `true` if an assigned partition has no known leader.
     pub(super) fn lacks_leader(&self, partitions: &BTreeMap<TopicPartition, PartitionState>) -> bool {
         let cluster = self.client.cluster();
         partitions.keys().any(|key| cluster.leader(&key.topic, key.partition).is_none())
     }
 
-    /// Sends a fetch to every leader that has none under way and whose fetched bytes are few. Whether a partition has no
-    /// known leader.
+    /// Sends a fetch to each leader that has none in flight and is below the buffer limit. Returns `true` if
+    /// a partition has no known leader.
     pub(super) fn fetch(
         &mut self,
         partitions: &BTreeMap<TopicPartition, PartitionState>,
@@ -70,7 +71,7 @@ impl Fetcher {
     ) -> bool {
         let cluster = self.client.cluster();
         let mut lacks_leader = false;
-        let mut brokers: BTreeMap<BrokerId, (usize, BTreeMap<TopicPartition, Want>)> = BTreeMap::new();
+        let mut brokers: BTreeMap<BrokerId, (usize, BTreeMap<TopicPartition, FetchParams>)> = BTreeMap::new();
         let mut generations: BTreeMap<TopicPartition, u64> = BTreeMap::new();
         for (key, state) in partitions {
             let topic = cluster.topics.get(&*key.topic);
@@ -89,7 +90,7 @@ impl Fetcher {
                 let bytes_max = self.options.fetch_partition_bytes_max;
                 wanted.insert(
                     key.clone(),
-                    Want { topic_id, offset, leader_epoch: partition.leader_epoch, bytes_max },
+                    FetchParams { topic_id, offset, leader_epoch: partition.leader_epoch, bytes_max },
                 );
                 generations.insert(key.clone(), state.generation);
             }
@@ -105,22 +106,22 @@ impl Fetcher {
     fn fetch_from(
         &mut self,
         id: BrokerId,
-        wanted: BTreeMap<TopicPartition, Want>,
+        wanted: BTreeMap<TopicPartition, FetchParams>,
         generations: &BTreeMap<TopicPartition, u64>,
         events: &mut JoinSet<Event>,
     ) {
         let broker = self.brokers.entry(id).or_insert_with(|| BrokerFetch {
             session: FetchSession::new(self.options.uses_sessions),
-            is_under_way: false,
+            is_in_flight: false,
             names: BTreeMap::new(),
         });
-        if broker.is_under_way {
+        if broker.is_in_flight {
             return;
         }
-        broker.is_under_way = true;
+        broker.is_in_flight = true;
         let generations: BTreeMap<_, _> =
             wanted.keys().filter_map(|key| Some((key.clone(), *generations.get(key)?))).collect();
-        broker.names = wanted.iter().map(|(key, want)| (want.topic_id, Arc::clone(&key.topic))).collect();
+        broker.names = wanted.iter().map(|(key, params)| (params.topic_id, Arc::clone(&key.topic))).collect();
         let have_ids = !broker.names.contains_key(&TopicId(Uuid::ZERO));
         let version_max = if have_ids { i16::MAX } else { TOPIC_IDS_FROM - 1 };
         let request = request(broker.session.next(wanted), &self.options);
@@ -137,58 +138,61 @@ impl Fetcher {
         });
     }
 
-    /// Takes a broker's answer apart. `None` if there is none and it must be asked again.
-    pub(super) fn fetched(
+    /// Splits a fetch response into per-partition data. Returns `None` if the fetch failed and must be
+    /// retried.
+    pub(super) fn on_response(
         &mut self,
         id: BrokerId,
-        result: Fetched,
+        result: FetchResult,
     ) -> Option<Vec<(TopicPartition, PartitionData)>> {
         let broker = self.brokers.get_mut(&id)?;
-        broker.is_under_way = false;
+        broker.is_in_flight = false;
         let response = match result {
             Ok(response) => response,
             Err(error) => {
-                tracing::debug!(%error, broker = id.0, "a fetch failed");
-                broker.session.failed();
+                tracing::debug!(%error, broker = id.0, "fetch request failed");
+                broker.session.on_failure();
                 return None;
             }
         };
         let code = ErrorCode(response.error_code);
-        broker.session.answered(response.session_id, code);
+        broker.session.on_response(response.session_id, code);
         if code.is_error() {
-            tracing::debug!(%code, broker = id.0, "a fetch was refused");
+            tracing::debug!(%code, broker = id.0, "fetch request rejected");
             return None;
         }
-        let mut answers = Vec::new();
+        let mut partitions = Vec::new();
         for topic in response.responses {
             let name = match broker.names.get(&TopicId(topic.topic_id)) {
                 Some(name) if topic.topic_id != Uuid::ZERO => Arc::clone(name),
                 _ => topic.topic.into(),
             };
             for data in topic.partitions {
-                answers.push((TopicPartition::new(Arc::clone(&name), data.partition_index), data));
+                partitions.push((TopicPartition::new(Arc::clone(&name), data.partition_index), data));
             }
         }
-        Some(answers)
+        Some(partitions)
     }
 }
 
 fn request(session: SessionRequest, options: &ConsumerOptions) -> FetchRequest {
     let mut topics: Vec<FetchTopic> = Vec::new();
-    for (key, want) in session.send {
+    for (key, params) in session.send {
         let partition = FetchPartition {
             partition: key.partition,
-            current_leader_epoch: want.leader_epoch.0,
-            fetch_offset: want.offset.0,
-            partition_max_bytes: want.bytes_max,
+            current_leader_epoch: params.leader_epoch.0,
+            fetch_offset: params.offset.0,
+            partition_max_bytes: params.bytes_max,
             ..Default::default()
         };
-        match topics.last_mut().filter(|topic| topic.topic == *key.topic && topic.topic_id == want.topic_id.0)
+        match topics
+            .last_mut()
+            .filter(|topic| topic.topic == *key.topic && topic.topic_id == params.topic_id.0)
         {
             Some(topic) => topic.partitions.push(partition),
             None => topics.push(FetchTopic {
                 topic: key.topic.to_string(),
-                topic_id: want.topic_id.0,
+                topic_id: params.topic_id.0,
                 partitions: vec![partition],
             }),
         }

@@ -1,13 +1,14 @@
-//! Membership of a group by the classic protocol: a task joins, gets its partitions, and keeps the membership alive.
+//! Group membership with the classic protocol. A background task joins the group, receives the assignment and
+//! sends heartbeats.
 //!
 //! ```text
 //!   find coordinator -> join -> (leader: assign) -> sync -> committed offsets -> heartbeats
 //!         ^               ^                                                        |
-//!         |               +------ the consumer has let its partitions go <---------+ rebalance
+//!         |               +------ the consumer has revoked its partitions <--------+ rebalance
 //!         +------------------------ the coordinator moved or is gone <-------------+
 //! ```
 //!
-//! The protocol is the eager one: before each join all partitions are given up. Source: Kafka `AbstractCoordinator`,
+//! Rebalances are eager: all partitions are revoked before each join. Source: Kafka `AbstractCoordinator`,
 //! `ConsumerCoordinator`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -39,32 +40,32 @@ use crate::error::{ApiError, Error};
 use crate::partition::TopicPartition;
 use crate::producer::GroupMetadata;
 
-/// Name of the assignor that this client knows, by which members agree.
+/// Name of the only assignor that this client supports. All members must agree on it.
 const PROTOCOL: &str = "range";
 const PROTOCOL_TYPE: &str = "consumer";
-/// Version of subscriptions and assignments that are written. Readers of any version understand it.
+/// Version in which subscriptions and assignments are encoded. Clients of any version can read it.
 const EMBEDDED_VERSION: i16 = 1;
 
-/// How a group is joined.
+/// Options for joining a consumer group.
 #[derive(Clone, Debug)]
 pub struct GroupOptions {
-    /// The group's id (`group.id`).
+    /// The group id (`group.id`).
     pub group_id: String,
-    /// Makes the member a static one, whose restart does not rebalance the group (`group.instance.id`).
+    /// Enables static membership, so that a restart does not trigger a rebalance (`group.instance.id`).
     pub instance_id: Option<String>,
-    /// Silence after which the coordinator takes the member for dead (`session.timeout.ms`, 45 s).
+    /// Time without heartbeats after which the coordinator removes the member (`session.timeout.ms`, 45 s).
     pub session_timeout: Duration,
     /// Time between heartbeats (`heartbeat.interval.ms`, 3 s).
     pub heartbeat_interval: Duration,
-    /// Longest time between polls, and so the time that a rebalance may take (`max.poll.interval.ms`, 5 min).
+    /// Maximum time between polls, which is also the rebalance timeout (`max.poll.interval.ms`, 5 min).
     pub rebalance_timeout: Duration,
-    /// How often positions are committed without being asked (`auto.commit.interval.ms`, 5 s); `None` to leave that to
+    /// The auto-commit interval (`auto.commit.interval.ms`, 5 s). If `None`, the application must call
     /// [`Consumer::commit`](super::Consumer::commit).
     pub auto_commit: Option<Duration>,
 }
 
 impl GroupOptions {
-    /// The defaults of Kafka's consumer, for this group.
+    /// Returns options for `group_id` with the defaults of Kafka's Java consumer.
     pub fn new(group_id: impl Into<String>) -> Self {
         Self {
             group_id: group_id.into(),
@@ -79,25 +80,27 @@ impl GroupOptions {
 
 pub(super) type Positions = BTreeMap<TopicPartition, Offset>;
 
-/// What the task tells the consumer.
+/// An event from the membership task to the consumer.
 #[derive(Debug)]
 pub(super) enum GroupEvent {
-    /// To this member in this generation these partitions belong, to be read from where the group stands.
+    /// The member's assignment in a new generation, with the committed offset of each partition.
     Assigned(GroupMetadata, Vec<(TopicPartition, Option<Offset>)>),
-    /// All partitions must be let go. The consumer answers with the positions to commit first.
+    /// All partitions must be revoked. The consumer replies with the positions to commit before rejoining.
     Revoke(oneshot::Sender<Positions>),
-    /// All partitions are gone: the group went on without this member. Nothing can be committed any more.
+    /// All partitions are lost, because the member was removed from the group. Their offsets can no longer be
+    /// committed.
     Lost,
-    /// The membership has failed for good.
+    /// The membership failed with a fatal error.
     Failed(Error),
 }
 
-/// What the consumer asks of the task.
+/// A command from the consumer to the membership task.
 #[derive(Debug)]
 pub(super) enum GroupCommand {
-    /// Positions in the partitions of a generation. Those of an earlier one may be another member's by now.
-    Commit { generation_id: i32, positions: Positions, answer: oneshot::Sender<Result<(), Error>> },
-    /// Commit, leave and end.
+    /// Commits positions. Fails if `generation_id` is stale, because another member may own the partitions by
+    /// now.
+    Commit { generation_id: i32, positions: Positions, reply: oneshot::Sender<Result<(), Error>> },
+    /// Commits positions, leaves the group and stops the task.
     Leave { generation_id: i32, positions: Positions },
 }
 
@@ -111,35 +114,36 @@ pub(super) struct Membership {
     coordinator: Option<BrokerId>,
     member_id: String,
     generation_id: i32,
-    /// What the partitions were dealt out by, if this member leads the group.
-    dealt: Option<Dealt>,
+    /// The metadata that the assignment is based on, if this member is the group leader.
+    snapshot: Option<AssignmentSnapshot>,
 }
 
-/// Topics that members of the group want, and how many partitions those had that there were.
-struct Dealt {
+/// The topics that the group subscribes to, and the partition counts of those that existed at assignment
+/// time.
+struct AssignmentSnapshot {
     topics: Vec<String>,
     counts: PartitionCounts,
 }
 
 type PartitionCounts = BTreeMap<Arc<str>, i32>;
 
-/// How often the group's leader looks whether there are more partitions than it dealt out.
-const LOOK_INTERVAL: Duration = Duration::from_secs(30);
-/// The same while a topic is missing.
-const LOOK_INTERVAL_MISSING: Duration = Duration::from_secs(1);
-/// How long a commit is tried again when the member leaves.
-const LAST_COMMIT_PATIENCE: Duration = Duration::from_secs(2);
+/// Interval at which the group leader checks for changed partition counts.
+const METADATA_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+/// Interval of the same check while a subscribed topic does not exist.
+const MISSING_TOPIC_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// Maximum time to retry the final commit before a rebalance or before leaving the group.
+const FINAL_COMMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a membership goes back to an earlier step.
+/// The reason that the member's current generation ended.
 enum Interruption {
-    /// The group rebalances.
+    /// The group is rebalancing.
     Rebalance,
-    /// The coordinator does not know the member (any more).
-    Unknown,
-    /// The consumer wants to leave, or is gone.
+    /// The coordinator does not recognize the member id or generation.
+    UnknownMember,
+    /// The consumer is leaving the group or was dropped.
     Leave(Positions),
-    /// The program has not polled for so long that another member had better do its work.
-    Idle,
+    /// The application exceeded `max.poll.interval.ms`, so other members should take over its partitions.
+    PollTimeout,
     Failed(Error),
 }
 
@@ -147,7 +151,7 @@ impl From<Error> for Interruption {
     fn from(error: Error) -> Self {
         match error.code() {
             Some(ErrorCode::REBALANCE_IN_PROGRESS) => Self::Rebalance,
-            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Self::Unknown,
+            Some(ErrorCode::UNKNOWN_MEMBER_ID | ErrorCode::ILLEGAL_GENERATION) => Self::UnknownMember,
             _ => Self::Failed(error),
         }
     }
@@ -173,71 +177,73 @@ impl Membership {
             coordinator: None,
             member_id,
             generation_id: -1,
-            dealt: None,
+            snapshot: None,
         }
     }
 
-    /// Runs until the consumer leaves or the membership fails for good.
+    /// Runs until the consumer leaves or a fatal error occurs.
     pub(super) async fn run(mut self) {
-        let positions = self.live_until_gone().await;
+        let positions = self.run_generations().await;
         self.leave(&positions).await;
         self.client.close().await;
     }
 
-    /// Lives through generations until the consumer is gone, or has left with these positions to commit.
-    async fn live_until_gone(&mut self) -> Positions {
+    /// Runs one generation after another until the consumer leaves or is dropped. Returns the positions to
+    /// commit.
+    async fn run_generations(&mut self) -> Positions {
         let mut backoff = self.client.backoff();
         loop {
-            let Err(interruption) = self.live().await else { continue };
-            let is_heard = match interruption {
+            let Err(interruption) = self.run_generation().await else { continue };
+            let is_consumer_alive = match interruption {
                 Interruption::Leave(positions) => return positions,
                 Interruption::Rebalance => {
                     backoff = self.client.backoff();
                     let positions = self.revoke().await;
-                    // If it fails, the records since the last commit are read again, which is what a crash does too.
-                    let _ = self.commit(&positions.clone().unwrap_or_default(), LAST_COMMIT_PATIENCE).await;
+                    // If the commit fails, the records since the last commit are consumed again, as after a
+                    // crash.
+                    let _ = self.commit(&positions.clone().unwrap_or_default(), FINAL_COMMIT_TIMEOUT).await;
                     positions.is_some()
                 }
-                Interruption::Idle => {
+                Interruption::PollTimeout => {
                     self.leave(&Positions::new()).await;
-                    self.forget_membership();
+                    self.reset_generation();
                     self.events.send(GroupEvent::Lost).await.is_ok() && self.last_poll.changed().await.is_ok()
                 }
-                Interruption::Unknown => {
-                    self.forget_membership();
+                Interruption::UnknownMember => {
+                    self.reset_generation();
                     self.events.send(GroupEvent::Lost).await.is_ok()
                 }
-                Interruption::Failed(error) if error.is_passing() => {
-                    tracing::debug!(%error, group = self.options.group_id, "joining again");
+                Interruption::Failed(error) if error.is_transient() => {
+                    tracing::debug!(%error, group = self.options.group_id, "membership failed; rejoining");
                     self.coordinator = None;
-                    let is_heard = self.events.send(GroupEvent::Lost).await.is_ok();
+                    let is_consumer_alive = self.events.send(GroupEvent::Lost).await.is_ok();
                     tokio::time::sleep(backoff.next_wait()).await;
-                    is_heard
+                    is_consumer_alive
                 }
                 Interruption::Failed(error) => {
                     let _ = self.events.send(GroupEvent::Failed(error)).await;
                     false
                 }
             };
-            if !is_heard {
+            if !is_consumer_alive {
                 return Positions::new();
             }
         }
     }
 
-    fn forget_membership(&mut self) {
+    fn reset_generation(&mut self) {
         self.member_id.clear();
         self.generation_id = -1;
     }
 
-    /// One generation: joins, and stays until something interrupts.
-    async fn live(&mut self) -> Result<(), Interruption> {
+    /// Joins the group and stays in that generation until it is interrupted.
+    async fn run_generation(&mut self) -> Result<(), Interruption> {
         let events = self.events.clone();
         let assigned = tokio::select! {
-            assigned = self.enter() => assigned?,
-            // The consumer is gone, and does not wait for other members to join.
+            assigned = self.join_and_sync() => assigned?,
+            // The consumer is gone, so do not wait for the other members to join.
             () = events.closed() => {
-                // What is sent behind the join would wait for it too.
+                // Use new connections, because requests queued after the JoinGroup would block on it.
                 self.client = self.client.with_own_connections();
                 return Err(Interruption::Leave(Positions::new()));
             }
@@ -251,11 +257,11 @@ impl Membership {
         if self.events.send(GroupEvent::Assigned(metadata, assigned)).await.is_err() {
             return Err(Interruption::Leave(Positions::new()));
         }
-        self.stay().await
+        self.run_stable().await
     }
 
-    /// Joins; gives this member's partitions, and where the group stands in each.
-    async fn enter(&mut self) -> Result<Vec<(TopicPartition, Option<Offset>)>, Error> {
+    /// Joins and syncs. Returns the assigned partitions with their committed offsets.
+    async fn join_and_sync(&mut self) -> Result<Vec<(TopicPartition, Option<Offset>)>, Error> {
         let joined = self.join().await?;
         let assigned = self.sync(&joined).await?;
         let committed = self.client.admin().list_stable_group_offsets(&self.options.group_id).await?;
@@ -266,71 +272,76 @@ impl Membership {
         Ok(assigned.into_iter().map(at).collect())
     }
 
-    /// Has the consumer let its partitions go; gives the positions to commit. The membership is kept alive meanwhile. `None`
-    /// if the consumer is gone.
+    /// Makes the consumer revoke its partitions, sending heartbeats while it waits. Returns the positions to
+    /// commit, or `None` if the consumer is gone.
     async fn revoke(&mut self) -> Option<Positions> {
-        let (answer, mut positions) = oneshot::channel();
-        self.events.send(GroupEvent::Revoke(answer)).await.ok()?;
+        let (reply, mut positions) = oneshot::channel();
+        self.events.send(GroupEvent::Revoke(reply)).await.ok()?;
         let deadline = Instant::now() + self.options.rebalance_timeout;
-        let mut beats = tokio::time::interval(self.options.heartbeat_interval);
+        let mut heartbeats = tokio::time::interval(self.options.heartbeat_interval);
         while Instant::now() < deadline {
             tokio::select! {
-                // An answer that does not come means that the consumer has other things to do, such as to leave.
+                // The consumer drops the sender without replying if, for example, it is leaving the group.
                 positions = &mut positions => return Some(positions.unwrap_or_default()),
-                // It says that the group rebalances, which is known.
-                _ = beats.tick() => drop(self.heartbeat().await),
+                // Ignore the result: it only reports the rebalance that is already known.
+                _ = heartbeats.tick() => drop(self.heartbeat().await),
             }
         }
         Some(Positions::new())
     }
 
-    /// Heartbeats and commits.
-    async fn stay(&mut self) -> Result<(), Interruption> {
+    /// Sends heartbeats and handles commands while the group is stable.
+    async fn run_stable(&mut self) -> Result<(), Interruption> {
         let period = self.options.heartbeat_interval;
-        let mut beats = interval_at(Instant::now() + period, period);
-        let mut silent_since = Instant::now();
-        let mut look = self.next_look();
+        let mut heartbeats = interval_at(Instant::now() + period, period);
+        let mut last_heartbeat = Instant::now();
+        let mut check_at = self.next_metadata_check();
         loop {
             tokio::select! {
-                () = sleep_until(look.unwrap_or_else(Instant::now)), if look.is_some() => {
-                    if self.has_other_partitions().await {
+                () = sleep_until(check_at.unwrap_or_else(Instant::now)), if check_at.is_some() => {
+                    if self.partition_counts_changed().await {
                         return Err(Interruption::Rebalance);
                     }
-                    look = self.next_look();
+                    check_at = self.next_metadata_check();
                 }
-                _ = beats.tick() => {
+                _ = heartbeats.tick() => {
                     if self.last_poll.borrow_and_update().elapsed() > self.options.rebalance_timeout {
-                        return Err(Interruption::Idle);
+                        return Err(Interruption::PollTimeout);
                     }
                     match self.heartbeat().await {
-                        Ok(()) => silent_since = Instant::now(),
-                        // A coordinator that cannot be reached may come back before it misses us.
-                        Err(error) if error.is_retriable() && silent_since.elapsed() < self.options.session_timeout => {
-                            tracing::debug!(%error, group = self.options.group_id, "a heartbeat failed");
+                        Ok(()) => last_heartbeat = Instant::now(),
+                        // An unreachable coordinator may come back before the session times out.
+                        Err(error)
+                            if error.is_retriable() && last_heartbeat.elapsed() < self.options.session_timeout =>
+                        {
+                            tracing::debug!(%error, group = self.options.group_id, "heartbeat failed");
                             self.coordinator = None;
                         }
                         Err(error) => return Err(error.into()),
                     }
                 }
                 command = self.commands.recv() => match command {
-                    Some(GroupCommand::Commit { generation_id, positions, answer }) => {
+                    Some(GroupCommand::Commit { generation_id, positions, reply }) => {
                         let result = match self.check_generation(generation_id) {
                             Ok(()) => self.commit(&positions, self.options.session_timeout / 3).await,
                             Err(error) => {
-                                let _ = answer.send(Err(error));
+                                let _ = reply.send(Err(error));
                                 continue;
                             }
                         };
                         let interruption = result.as_ref().err().cloned().map(Interruption::from);
-                        // Nobody waits for automatic commits.
-                        let _ = answer.send(result);
-                        if let Some(interruption @ (Interruption::Rebalance | Interruption::Unknown)) = interruption {
+                        // Auto-commits drop the receiver.
+                        let _ = reply.send(result);
+                        if let Some(interruption @ (Interruption::Rebalance | Interruption::UnknownMember)) =
+                            interruption
+                        {
                             return Err(interruption);
                         }
                     }
                     Some(GroupCommand::Leave { generation_id, positions }) => {
-                        let is_ours = self.check_generation(generation_id).is_ok();
-                        return Err(Interruption::Leave(if is_ours { positions } else { Positions::new() }));
+                        let is_current = self.check_generation(generation_id).is_ok();
+                        let positions = if is_current { positions } else { Positions::new() };
+                        return Err(Interruption::Leave(positions));
                     }
                     None => return Err(Interruption::Leave(Positions::new())),
                 },
@@ -355,8 +366,8 @@ impl Membership {
                 }],
                 reason: None,
             };
-            // The coordinator answers when every member has joined or the rebalance timeout is over.
-            let response = self.ask(&request, self.options.rebalance_timeout).await?;
+            // The coordinator responds once every member has joined or the rebalance timeout expires.
+            let response = self.send_to_coordinator(&request, self.options.rebalance_timeout).await?;
             match ErrorCode(response.error_code) {
                 ErrorCode::NONE => {
                     self.member_id.clone_from(&response.member_id);
@@ -371,7 +382,7 @@ impl Membership {
 
     async fn sync(&mut self, joined: &JoinGroupResponse) -> Result<Vec<TopicPartition>, Error> {
         let is_leader = joined.leader == joined.member_id && !joined.skip_assignment;
-        self.dealt = None;
+        self.snapshot = None;
         let request = SyncGroupRequest {
             group_id: self.options.group_id.clone(),
             generation_id: self.generation_id,
@@ -381,14 +392,14 @@ impl Membership {
             protocol_name: Some(PROTOCOL.to_owned()),
             assignments: if is_leader { self.assign(joined).await? } else { Vec::new() },
         };
-        let response = self.ask(&request, self.options.rebalance_timeout).await?;
+        let response = self.send_to_coordinator(&request, self.options.rebalance_timeout).await?;
         if response.error_code != 0 {
             return Err(self.error("sync", response.error_code));
         }
         decode_assignment(&response.assignment).ok_or(Error::MissingResult)
     }
 
-    /// Deals the partitions out, as the group's leader.
+    /// Computes the group's assignment. Only the group leader does this.
     async fn assign(&mut self, joined: &JoinGroupResponse) -> Result<Vec<SyncGroupRequestAssignment>, Error> {
         let mut subscribers = Vec::new();
         for member in &joined.members {
@@ -402,7 +413,8 @@ impl Membership {
         let names: Vec<&str> = topics.into_iter().collect();
         let counts = self.partition_counts(&names, AutoCreate::Allowed).await?;
         let assignments = assign_ranges(&subscribers, &counts);
-        self.dealt = Some(Dealt { topics: names.into_iter().map(str::to_owned).collect(), counts });
+        self.snapshot =
+            Some(AssignmentSnapshot { topics: names.into_iter().map(str::to_owned).collect(), counts });
         let embedded = assignments.into_iter().map(|(member_id, partitions)| SyncGroupRequestAssignment {
             member_id,
             assignment: embed(&assignment(&partitions)),
@@ -420,19 +432,23 @@ impl Membership {
         Ok(topics.map(|topic| (Arc::clone(&topic.name), topic.partition_count())).collect())
     }
 
-    /// When to look for other partitions. Source: Kafka `ConsumerCoordinator.rejoinNeededOrPending`.
-    fn next_look(&self) -> Option<Instant> {
-        let dealt = self.dealt.as_ref()?;
-        let is_complete = dealt.topics.len() == dealt.counts.len();
-        Some(Instant::now() + if is_complete { LOOK_INTERVAL } else { LOOK_INTERVAL_MISSING })
+    /// Returns the time of the next partition count check, if this member is the group leader. Source: Kafka
+    /// `ConsumerCoordinator.rejoinNeededOrPending`.
+    fn next_metadata_check(&self) -> Option<Instant> {
+        let snapshot = self.snapshot.as_ref()?;
+        let is_complete = snapshot.topics.len() == snapshot.counts.len();
+        Some(
+            Instant::now() + if is_complete { METADATA_CHECK_INTERVAL } else { MISSING_TOPIC_CHECK_INTERVAL },
+        )
     }
 
-    /// Whether there are other partitions than this member has dealt out: only another round of joining gives them to somebody.
-    async fn has_other_partitions(&self) -> bool {
-        let Some(dealt) = &self.dealt else { return false };
-        let topics: Vec<&str> = dealt.topics.iter().map(String::as_str).collect();
+    /// Returns `true` if the partition counts changed since the assignment. Only a rebalance assigns new
+    /// partitions.
+    async fn partition_counts_changed(&self) -> bool {
+        let Some(snapshot) = &self.snapshot else { return false };
+        let topics: Vec<&str> = snapshot.topics.iter().map(String::as_str).collect();
         let counts = self.partition_counts(&topics, AutoCreate::Forbidden).await;
-        counts.is_ok_and(|counts| counts != dealt.counts)
+        counts.is_ok_and(|counts| counts != snapshot.counts)
     }
 
     async fn heartbeat(&mut self) -> Result<(), Error> {
@@ -442,8 +458,12 @@ impl Membership {
             member_id: self.member_id.clone(),
             group_instance_id: self.options.instance_id.clone(),
         };
-        let response = self.ask(&request, Duration::ZERO).await?;
-        if response.error_code == 0 { Ok(()) } else { Err(self.error("stay in", response.error_code)) }
+        let response = self.send_to_coordinator(&request, Duration::ZERO).await?;
+        if response.error_code == 0 {
+            Ok(())
+        } else {
+            Err(self.error("send a heartbeat to", response.error_code))
+        }
     }
 
     fn check_generation(&mut self, generation_id: i32) -> Result<(), Error> {
@@ -453,16 +473,16 @@ impl Membership {
         Err(self.error("commit to", ErrorCode::ILLEGAL_GENERATION.0))
     }
 
-    /// Commits, and tries again for so long: the coordinator may have moved.
-    async fn commit(&mut self, positions: &Positions, patience: Duration) -> Result<(), Error> {
+    /// Commits `positions`, retrying transient errors such as a coordinator move for up to `timeout`.
+    async fn commit(&mut self, positions: &Positions, timeout: Duration) -> Result<(), Error> {
         if positions.is_empty() {
             return Ok(());
         }
-        let (mut backoff, deadline) = (self.client.backoff(), Instant::now() + patience);
+        let (mut backoff, deadline) = (self.client.backoff(), Instant::now() + timeout);
         loop {
             match self.commit_once(positions).await {
-                Err(error) if error.is_passing() && Instant::now() < deadline => {
-                    tracing::debug!(%error, group = self.options.group_id, "committing again");
+                Err(error) if error.is_transient() && Instant::now() < deadline => {
+                    tracing::debug!(%error, group = self.options.group_id, "offset commit failed; retrying");
                     tokio::time::sleep(backoff.next_wait()).await;
                 }
                 result => return result,
@@ -491,7 +511,7 @@ impl Membership {
             topics: topics.into_iter().map(topic).collect(),
             ..Default::default()
         };
-        let response = self.ask(&request, Duration::ZERO).await?;
+        let response = self.send_to_coordinator(&request, Duration::ZERO).await?;
         let codes =
             response.topics.iter().flat_map(|topic| &topic.partitions).map(|partition| partition.error_code);
         match codes.into_iter().find(|&code| code != 0) {
@@ -501,9 +521,9 @@ impl Membership {
     }
 
     async fn leave(&mut self, positions: &Positions) {
-        // The group goes on without us either way: at the latest when the session times out.
-        let _ = self.commit(positions, LAST_COMMIT_PATIENCE).await;
-        // Static members stay, so that they can come back to their partitions.
+        // Errors are ignored: the coordinator removes the member when its session times out at the latest.
+        let _ = self.commit(positions, FINAL_COMMIT_TIMEOUT).await;
+        // Static members do not send LeaveGroup, so that they keep their partitions across a restart.
         if self.options.instance_id.is_some() || self.member_id.is_empty() {
             return;
         }
@@ -512,24 +532,28 @@ impl Membership {
             member_id: self.member_id.clone(),
             members: vec![MemberIdentity { member_id: self.member_id.clone(), ..Default::default() }],
         };
-        let _ = self.ask(&request, Duration::ZERO).await;
+        let _ = self.send_to_coordinator(&request, Duration::ZERO).await;
     }
 
-    /// Asks the coordinator, which may take `longer` than an ordinary request.
-    async fn ask<R: Request>(&mut self, request: &R, longer: Duration) -> Result<R::Response, Error> {
+    /// Sends `request` to the group coordinator, with the request timeout extended by `extra_timeout`.
+    async fn send_to_coordinator<R: Request>(
+        &mut self,
+        request: &R,
+        extra_timeout: Duration,
+    ) -> Result<R::Response, Error> {
         let coordinator = match self.coordinator {
             Some(coordinator) => coordinator,
             None => self.client.group_coordinator(&self.options.group_id).await?,
         };
         self.coordinator = Some(coordinator);
-        let asking = async {
+        let exchange = async {
             let connection = self.client.connection(coordinator).await?;
-            // Version 10 of OffsetCommit names topics by id alone.
+            // OffsetCommit version 10 identifies topics only by id.
             let version = connection.versions().pick_within::<R>(i16::MIN, 9)?;
-            let timeout = connection.options().request_timeout + longer;
+            let timeout = connection.options().request_timeout + extra_timeout;
             Ok(connection.enqueue(request, version, timeout).await?.response().await?)
         };
-        let result: Result<R::Response, Error> = asking.await;
+        let result: Result<R::Response, Error> = exchange.await;
         if result.is_err() {
             self.coordinator = None;
         }
@@ -546,7 +570,7 @@ impl Membership {
     }
 }
 
-/// A version, then the message in it: how clients put things of their own into group requests.
+/// Encodes a consumer protocol message for embedding in a group request: a version followed by the message.
 fn embed<M: Message>(message: &M) -> Bytes {
     let mut writer = Writer::new();
     writer.i16(EMBEDDED_VERSION);

@@ -1,4 +1,4 @@
-//! The rules of a membership, against a scripted coordinator.
+//! Tests of group membership against a mock coordinator.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -29,30 +29,30 @@ use super::{Consumer, GroupOptions, OffsetReset};
 use crate::client::Client;
 use crate::connection::ConnectionOptions;
 use crate::record::ConsumerRecord;
-use crate::test_broker::{Asked, Reply, TestBroker, metadata};
+use crate::test_broker::{ReceivedRequest, Reply, TestBroker, metadata};
 
-/// A coordinator whose group has one member. It writes down what it is asked.
+/// A mock coordinator of a single-member group. It logs the requests that it receives.
 #[derive(Default)]
 struct Group {
     log: Vec<String>,
     generation: i32,
-    /// Answer of the next heartbeats, the next last.
+    /// Error codes for the next heartbeats, popped from the end.
     heartbeats: Vec<ErrorCode>,
-    /// Answer of the next commits, the next last.
+    /// Error codes for the next commits, popped from the end.
     commits: Vec<ErrorCode>,
-    /// How many partitions more than two the topic has by now.
+    /// Number of partitions added to the topic's initial two.
     new_partitions: i32,
 }
 
 impl Group {
-    fn answer(&mut self, asked: &Asked<'_>) -> Option<Reply> {
-        Some(match asked.key {
+    fn respond(&mut self, received: &ReceivedRequest<'_>) -> Option<Reply> {
+        Some(match received.key {
             ApiKey::FindCoordinator => {
                 let coordinator =
                     Coordinator { node_id: 1, host: "b".to_owned(), port: 1, ..Default::default() };
                 let response =
                     FindCoordinatorResponse { coordinators: vec![coordinator], ..Default::default() };
-                Reply::with(&response, asked)
+                Reply::with(&response, received)
             }
             ApiKey::Metadata => {
                 let mut response = metadata();
@@ -61,35 +61,35 @@ impl Group {
                     let partition = partitions[0].clone();
                     partitions.push(MetadataResponsePartition { partition_index: index, ..partition });
                 }
-                Reply::with(&response, asked)
+                Reply::with(&response, received)
             }
-            ApiKey::JoinGroup => self.join(asked),
+            ApiKey::JoinGroup => self.join(received),
             ApiKey::SyncGroup => {
-                let request: SyncGroupRequest = asked.decode();
+                let request: SyncGroupRequest = received.decode();
                 self.log.push(format!("sync {}", request.generation_id));
                 let assignment = request.assignments[0].assignment.clone();
-                Reply::with(&SyncGroupResponse { assignment, ..Default::default() }, asked)
+                Reply::with(&SyncGroupResponse { assignment, ..Default::default() }, received)
             }
-            ApiKey::OffsetFetch => Reply::with(&committed(), asked),
-            ApiKey::OffsetCommit => self.commit(asked),
+            ApiKey::OffsetFetch => Reply::with(&committed(), received),
+            ApiKey::OffsetCommit => self.commit(received),
             ApiKey::Heartbeat => {
                 let error_code = self.heartbeats.pop().unwrap_or_default().into();
-                Reply::with(&HeartbeatResponse { error_code, ..Default::default() }, asked)
+                Reply::with(&HeartbeatResponse { error_code, ..Default::default() }, received)
             }
             ApiKey::LeaveGroup => {
                 self.log.push("leave".to_owned());
-                Reply::with(&LeaveGroupResponse::default(), asked)
+                Reply::with(&LeaveGroupResponse::default(), received)
             }
             ApiKey::Fetch => Reply::Later(
                 Duration::from_millis(500),
-                ottla_protocol::messages::Message::to_vec(&FetchResponse::default(), asked.version),
+                ottla_protocol::messages::Message::to_vec(&FetchResponse::default(), received.version),
             ),
             _ => return None,
         })
     }
 
-    fn join(&mut self, asked: &Asked<'_>) -> Reply {
-        let request: JoinGroupRequest = asked.decode();
+    fn join(&mut self, received: &ReceivedRequest<'_>) -> Reply {
+        let request: JoinGroupRequest = received.decode();
         self.log.push(format!("join as `{}`", request.member_id));
         let mut response = JoinGroupResponse { member_id: "m".to_owned(), ..Default::default() };
         if request.member_id.is_empty() {
@@ -105,11 +105,11 @@ impl Group {
                 ..Default::default()
             }];
         }
-        Reply::with(&response, asked)
+        Reply::with(&response, received)
     }
 
-    fn commit(&mut self, asked: &Asked<'_>) -> Reply {
-        let request: OffsetCommitRequest = asked.decode();
+    fn commit(&mut self, received: &ReceivedRequest<'_>) -> Reply {
+        let request: OffsetCommitRequest = received.decode();
         let topic = &request.topics[0];
         let offsets: Vec<String> = topic
             .partitions
@@ -127,11 +127,11 @@ impl Group {
             partitions: topic.partitions.iter().map(partition).collect(),
             ..Default::default()
         }];
-        Reply::with(&OffsetCommitResponse { topics, ..Default::default() }, asked)
+        Reply::with(&OffsetCommitResponse { topics, ..Default::default() }, received)
     }
 }
 
-/// The group stands at 5 in partition 0 and nowhere in partition 1.
+/// Returns committed offset 5 for partition 0, and none for partition 1.
 fn committed() -> OffsetFetchResponse {
     let partitions = vec![
         OffsetFetchResponsePartitions { partition_index: 0, committed_offset: 5, ..Default::default() },
@@ -147,16 +147,16 @@ fn committed() -> OffsetFetchResponse {
 async fn consumer(heartbeats: &[ErrorCode]) -> (Arc<Mutex<Group>>, Consumer) {
     let heartbeats = heartbeats.iter().rev().copied().collect();
     let group = Arc::new(Mutex::new(Group { heartbeats, ..Default::default() }));
-    let of_script = Arc::clone(&group);
-    let broker = TestBroker::new(move |asked| of_script.lock().unwrap().answer(asked));
+    let shared = Arc::clone(&group);
+    let broker = TestBroker::new(move |received| shared.lock().unwrap().respond(received));
     let mut options = crate::ClientOptions::default();
     options.connection = ConnectionOptions { transport: Some(Arc::new(broker)), ..options.connection };
     let client = Client::builder("b:1").options(options).connect().await.unwrap();
     let mut consumer = Consumer::builder(&client).offset_reset(OffsetReset::Fail).build();
     consumer.subscribe(GroupOptions::new("g"), ["t"]).await;
-    // Partition 1 has no committed offset, and the consumer fails then: it reads partition 0 alone.
+    // Partition 1 has no committed offset and the reset policy is `Fail`, so only partition 0 is assigned.
     let error = consumer.poll(Duration::from_secs(1)).await.unwrap_err();
-    assert_eq!(error.to_string(), "the group has committed no offset of t-1");
+    assert_eq!(error.to_string(), "no committed offset for t-1");
     (group, consumer)
 }
 
@@ -165,7 +165,7 @@ fn log(group: &Arc<Mutex<Group>>) -> Vec<String> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_joins_reads_from_the_committed_offset_commits_and_leaves() {
+async fn member_joins_resumes_at_committed_offset_commits_and_leaves() {
     let (group, mut consumer) = consumer(&[]).await;
     assert_eq!(consumer.assignment().map(ToString::to_string).collect::<Vec<_>>(), ["t-0"]);
     assert_eq!(consumer.position(&("t", 0).into()), Some(Offset(5)));
@@ -176,15 +176,15 @@ async fn a_member_joins_reads_from_the_committed_offset_commits_and_leaves() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn in_a_rebalance_positions_are_committed_before_the_member_joins_again() {
+async fn rebalance_commits_positions_before_rejoining() {
     let (group, mut consumer) = consumer(&[ErrorCode::NONE, ErrorCode::REBALANCE_IN_PROGRESS]).await;
     let error = consumer.poll(Duration::from_secs(10)).await.unwrap_err();
-    assert_eq!(error.to_string(), "the group has committed no offset of t-1");
+    assert_eq!(error.to_string(), "no committed offset for t-1");
     assert_eq!(log(&group)[3..], ["commit t-0@5", "join as `m`", "sync 2"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_has_fetched_much_takes_part_in_a_rebalance_at_its_next_poll() {
+async fn member_with_buffered_records_rejoins_at_next_poll() {
     let (group, mut consumer) = consumer(&[ErrorCode::NONE, ErrorCode::REBALANCE_IN_PROGRESS]).await;
     let record = |offset| ConsumerRecord {
         topic: "t".into(),
@@ -200,19 +200,19 @@ async fn a_member_that_has_fetched_much_takes_part_in_a_rebalance_at_its_next_po
     consumer.decoded.extend((5..10).map(record));
     tokio::time::sleep(Duration::from_secs(10)).await;
     let error = consumer.poll(Duration::from_secs(10)).await.unwrap_err();
-    assert_eq!(error.to_string(), "the group has committed no offset of t-1");
+    assert_eq!(error.to_string(), "no committed offset for t-1");
     assert_eq!(log(&group)[3..], ["commit t-0@5", "join as `m`", "sync 2"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_member_that_the_group_has_forgotten_joins_as_a_new_one_and_commits_nothing() {
+async fn unknown_member_rejoins_with_new_id_without_commit() {
     let (group, mut consumer) = consumer(&[ErrorCode::UNKNOWN_MEMBER_ID]).await;
     consumer.poll(Duration::from_secs(10)).await.unwrap_err();
     assert_eq!(log(&group)[3..], ["join as ``", "join as `m`", "sync 2"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_program_that_does_not_poll_leaves_the_group_until_it_does() {
+async fn poll_timeout_leaves_group_until_next_poll() {
     let (group, mut consumer) = consumer(&[]).await;
     tokio::time::sleep(Duration::from_secs(400)).await;
     assert_eq!(log(&group)[3..], ["leave"]);
@@ -221,7 +221,7 @@ async fn a_program_that_does_not_poll_leaves_the_group_until_it_does() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn positions_are_committed_without_being_asked() {
+async fn auto_commit_commits_positions() {
     let (group, mut consumer) = consumer(&[]).await;
     for _ in 0..3 {
         consumer.poll(Duration::from_secs(2)).await.unwrap();
@@ -231,20 +231,20 @@ async fn positions_are_committed_without_being_asked() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_commit_is_tried_again_while_the_coordinator_moves() {
+async fn commit_is_retried_while_coordinator_moves() {
     let (group, mut consumer) = consumer(&[]).await;
     group.lock().unwrap().commits = vec![ErrorCode::COORDINATOR_LOAD_IN_PROGRESS, ErrorCode::NOT_COORDINATOR];
     consumer.commit().await.unwrap();
     assert_eq!(log(&group)[3..], ["commit t-0@5"; 3]);
 }
 
-/// Nobody else would: the partition would have no reader.
+/// Only the group leader detects new partitions. Without a rebalance they would never be consumed.
 #[tokio::test(start_paused = true)]
-async fn the_leader_has_the_group_join_again_when_there_are_more_partitions() {
+async fn leader_triggers_rebalance_when_partitions_are_added() {
     let (group, mut consumer) = consumer(&[]).await;
     group.lock().unwrap().new_partitions = 1;
     let error = consumer.poll(Duration::from_secs(60)).await.unwrap_err();
-    assert_eq!(error.to_string(), "the group has committed no offset of t-1");
+    assert_eq!(error.to_string(), "no committed offset for t-1");
     let log = log(&group);
     assert_eq!(log[log.len() - 2..], ["join as `m`", "sync 2"]);
 }

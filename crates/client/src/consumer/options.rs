@@ -1,4 +1,4 @@
-//! How a consumer behaves.
+//! Consumer options and their builder.
 
 use std::time::Duration;
 
@@ -6,44 +6,47 @@ use super::Consumer;
 use crate::admin::IsolationLevel;
 use crate::client::Client;
 
-/// What a consumer does when its position is no longer (or not yet) in the log (`auto.offset.reset`).
+/// The policy for a position that is out of range, or a missing committed offset (`auto.offset.reset`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OffsetReset {
-    /// Goes on at the first offset that is there.
+    /// Resets to the log start offset.
     Earliest,
-    /// Goes on at the end.
+    /// Resets to the end of the log.
     #[default]
     Latest,
     /// Reports an error.
     Fail,
 }
 
-/// Options of a [`Consumer`]. The defaults are those of Kafka's consumer.
+/// Options of a [`Consumer`]. The defaults match Kafka's Java consumer.
 #[derive(Clone, Debug)]
 pub struct ConsumerOptions {
-    /// Which records are seen (all).
+    /// Visibility of transactional records (`isolation.level`, `read_uncommitted`).
     pub isolation_level: IsolationLevel,
-    /// What happens when a position is outside of the log (it goes on at the end).
+    /// The offset reset policy (`auto.offset.reset`, `latest`).
     pub offset_reset: OffsetReset,
-    /// How long a broker waits until it has `fetch_bytes_min` to send (`fetch.max.wait.ms`, 500 ms).
+    /// Maximum time that a broker waits to accumulate `fetch_bytes_min` (`fetch.max.wait.ms`, 500 ms).
     pub fetch_wait_max: Duration,
-    /// Bytes for which a broker waits (`fetch.min.bytes`, 1).
+    /// Minimum number of bytes that a broker waits for before responding (`fetch.min.bytes`, 1).
     pub fetch_bytes_min: i32,
-    /// Most bytes of one response, unless the first batch is larger (`fetch.max.bytes`, 50 MiB).
+    /// Maximum bytes per response, unless the first batch is larger (`fetch.max.bytes`, 50 MiB).
     pub fetch_bytes_max: i32,
-    /// Most bytes of one partition in a response, unless its first batch is larger (`max.partition.fetch.bytes`, 1 MiB).
+    /// Maximum bytes per partition in a response, unless its first batch is larger
+    /// (`max.partition.fetch.bytes`, 1 MiB).
     pub fetch_partition_bytes_max: i32,
-    /// Fetched bytes of one broker above which nothing more is fetched from it until some are read (16 MiB).
+    /// Maximum buffered bytes per broker (16 MiB). At this limit, fetching from the broker pauses until
+    /// records are consumed.
     pub buffer_bytes_max: usize,
-    /// Most records that one poll returns (`max.poll.records`, 500). More stay for the next.
+    /// Maximum number of records per poll (`max.poll.records`, 500). The rest stay buffered.
     pub poll_records_max: usize,
     /// Whether the CRC of each batch is checked (`check.crcs`, yes).
     pub checks_crcs: bool,
-    /// Whether fetch sessions are used, with which a request names only what changed (yes; KIP-227).
+    /// Whether to use incremental fetch sessions, in which a request lists only changed partitions (yes;
+    /// KIP-227).
     pub uses_sessions: bool,
-    /// Most bytes that one batch may decompress to (256 MiB).
+    /// Maximum decompressed size of a batch, in bytes (256 MiB).
     pub batch_bytes_max: usize,
-    /// Age at which metadata is fetched again without need (`metadata.max.age.ms`, 5 min).
+    /// Age at which metadata is refreshed even without errors (`metadata.max.age.ms`, 5 min).
     pub metadata_age_max: Duration,
 }
 
@@ -66,7 +69,7 @@ impl Default for ConsumerOptions {
     }
 }
 
-/// Sets the options of a [`Consumer`].
+/// A builder that configures a [`Consumer`].
 ///
 /// ```no_run
 /// # async fn example(client: ottla_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -88,55 +91,55 @@ impl ConsumerBuilder {
         Self { client, options: ConsumerOptions::default() }
     }
 
-    /// All options at once.
+    /// Replaces all options.
     pub fn options(mut self, options: ConsumerOptions) -> Self {
         self.options = options;
         self
     }
 
-    /// Which records are seen.
+    /// Sets the isolation level.
     pub fn isolation_level(mut self, isolation_level: IsolationLevel) -> Self {
         self.options.isolation_level = isolation_level;
         self
     }
 
-    /// What happens when a position is outside of the log.
+    /// Sets the offset reset policy.
     pub fn offset_reset(mut self, offset_reset: OffsetReset) -> Self {
         self.options.offset_reset = offset_reset;
         self
     }
 
-    /// How long a broker waits until it has enough to send.
+    /// Sets the maximum time that a broker waits to accumulate data.
     pub fn fetch_wait_max(mut self, wait: Duration) -> Self {
         self.options.fetch_wait_max = wait;
         self
     }
 
-    /// Most bytes of one response.
+    /// Sets the maximum bytes per response.
     pub fn fetch_bytes_max(mut self, bytes: i32) -> Self {
         self.options.fetch_bytes_max = bytes;
         self
     }
 
-    /// Most bytes of one partition in a response.
+    /// Sets the maximum bytes per partition in a response.
     pub fn fetch_partition_bytes_max(mut self, bytes: i32) -> Self {
         self.options.fetch_partition_bytes_max = bytes;
         self
     }
 
-    /// Most records that one poll returns.
+    /// Sets the maximum number of records per poll.
     pub fn poll_records_max(mut self, count: usize) -> Self {
         self.options.poll_records_max = count;
         self
     }
 
-    /// Names every partition in every fetch.
+    /// Disables fetch sessions, so that every fetch lists every partition.
     pub fn without_sessions(mut self) -> Self {
         self.options.uses_sessions = false;
         self
     }
 
-    /// The consumer, which has no partitions yet.
+    /// Creates the consumer, with an empty assignment.
     #[must_use]
     pub fn build(self) -> Consumer {
         Consumer::new(&self.client, self.options)

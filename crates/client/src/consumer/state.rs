@@ -1,4 +1,4 @@
-//! One assigned partition: where it is read and where it is fetched, which is further on.
+//! The state of an assigned partition: its consumed position and its fetch position, which runs ahead.
 
 use std::collections::VecDeque;
 
@@ -7,44 +7,44 @@ use ottla_protocol::messages::fetch_response::PartitionData;
 use ottla_protocol::types::Offset;
 
 use super::StartOffset;
-use super::chunk::{BatchFault, Chunk, Reading};
+use super::chunk::{BatchFault, Chunk, ReadOptions};
 use super::options::ConsumerOptions;
 use crate::admin::IsolationLevel;
 use crate::error::ApiError;
 use crate::partition::TopicPartition;
 use crate::record::ConsumerRecord;
 
-/// Where the next fetch begins.
+/// The fetch position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Position {
-    /// The offset must be asked for.
+    /// The offset must be resolved with ListOffsets.
     Unresolved(StartOffset),
-    /// This one.
+    /// The next fetch starts at this offset.
     At(Offset),
 }
 
 #[derive(Debug)]
 pub(super) struct PartitionState {
     pub(super) position: Position,
-    /// Records before this were returned, or are waiting in the consumer.
+    /// Records before this offset were returned, or are decoded and buffered in the consumer.
     consumed: Option<Offset>,
     pub(super) is_paused: bool,
     pub(super) end_offset: Option<Offset>,
-    /// Answers to questions of another generation do not count.
+    /// Responses to requests of a different generation are stale and ignored.
     pub(super) generation: u64,
     chunks: VecDeque<Chunk>,
 }
 
-/// Why a fetch brought nothing.
+/// A partition-level fetch error.
 #[derive(Debug)]
-pub(super) enum Refusal {
-    /// The offset is not in the log.
+pub(super) enum FetchError {
+    /// The fetch offset is out of range.
     OutOfRange(Offset),
-    /// Another try may do, with fresh metadata.
+    /// A retriable error, which requires a metadata refresh.
     Retry,
-    /// Another try would not do.
+    /// A non-retriable error.
     Fatal(ApiError),
-    /// What came at this offset is no batch.
+    /// The data at this offset is not a valid batch.
     Batch(Offset, BatchFault),
 }
 
@@ -61,12 +61,13 @@ impl PartitionState {
         self.consumed
     }
 
-    /// Bytes that were fetched and not decoded.
+    /// Returns the number of bytes that are fetched but not decoded.
     pub(super) fn buffered_size(&self) -> usize {
         self.chunks.iter().map(Chunk::size).sum()
     }
 
-    /// The offset that was asked for; `None` stands for the end of a log, where no record was found.
+    /// Applies a ListOffsets result. `None` means that no record matched, and falls back to the end of the
+    /// log.
     pub(super) fn resolve(&mut self, offset: Option<Offset>) {
         self.position = match offset {
             Some(offset) => {
@@ -77,30 +78,31 @@ impl PartitionState {
         };
     }
 
-    /// Reads again from `offset` on.
+    /// Resets both positions to `offset`.
     pub(super) fn rewind(&mut self, offset: Offset, generation: u64) {
         self.position = Position::At(offset);
         self.consumed = Some(offset);
         self.generation = generation;
     }
 
-    /// Forgets what was fetched and not decoded.
+    /// Discards the batches that are fetched but not decoded.
     pub(super) fn drop_chunks(&mut self) {
         self.chunks.clear();
     }
 
-    /// Takes what a fetch brought. `true` if there are batches to decode which were not there before.
-    pub(super) fn fetched(
+    /// Handles this partition's part of a fetch response. Returns `true` if the buffer was empty and now has
+    /// batches.
+    pub(super) fn on_partition_data(
         &mut self,
         data: PartitionData,
         options: &ConsumerOptions,
-    ) -> Result<bool, Refusal> {
+    ) -> Result<bool, FetchError> {
         let Position::At(offset) = self.position else { return Ok(false) };
         match ErrorCode(data.error_code) {
             ErrorCode::NONE => {}
-            ErrorCode::OFFSET_OUT_OF_RANGE => return Err(Refusal::OutOfRange(offset)),
-            code if code.is_retriable() => return Err(Refusal::Retry),
-            code => return Err(Refusal::Fatal(ApiError { code, message: None })),
+            ErrorCode::OFFSET_OUT_OF_RANGE => return Err(FetchError::OutOfRange(offset)),
+            code if code.is_retriable() => return Err(FetchError::Retry),
+            code => return Err(FetchError::Fatal(ApiError { code, message: None })),
         }
         let end_offset = match options.isolation_level {
             IsolationLevel::ReadUncommitted => data.high_watermark,
@@ -109,7 +111,8 @@ impl PartitionState {
         self.end_offset = Some(Offset(end_offset));
         let Some(records) = data.records.filter(|records| !records.is_empty()) else { return Ok(false) };
         let chunk = Chunk::new(&records, data.aborted_transactions.unwrap_or_default());
-        let Some((chunk, next_offset)) = chunk.map_err(|error| Refusal::Batch(offset, error.into()))? else {
+        let Some((chunk, next_offset)) = chunk.map_err(|error| FetchError::Batch(offset, error.into()))?
+        else {
             return Ok(false);
         };
         let is_first = self.chunks.is_empty();
@@ -118,14 +121,14 @@ impl PartitionState {
         Ok(is_first)
     }
 
-    /// The records of the next batch, which may be none; `None` if no batch is left.
+    /// Decodes the next batch, which may yield no records. Returns `None` if no batch is buffered.
     pub(super) fn next_batch(
         &mut self,
         partition: &TopicPartition,
         options: &ConsumerOptions,
     ) -> Option<Result<Vec<ConsumerRecord>, (Offset, BatchFault)>> {
         let from = self.consumed?;
-        let reading = Reading {
+        let read_options = ReadOptions {
             topic: partition.topic.clone(),
             partition: partition.partition,
             from,
@@ -134,7 +137,7 @@ impl PartitionState {
             is_read_committed: options.isolation_level == IsolationLevel::ReadCommitted,
         };
         loop {
-            match self.chunks.front_mut()?.next_batch(&reading) {
+            match self.chunks.front_mut()?.next_batch(&read_options) {
                 Some(Ok((records, next_offset))) => {
                     self.consumed = Some(next_offset.max(from));
                     return Some(Ok(records));

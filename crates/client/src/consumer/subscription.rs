@@ -1,4 +1,4 @@
-//! The consumer's side of a group: partitions come and go, positions are committed.
+//! The consumer's side of group membership: applying assignments and committing offsets.
 
 use std::time::Duration;
 
@@ -13,25 +13,26 @@ use crate::partition::TopicPartition;
 use crate::producer::GroupMetadata;
 use crate::task::Task;
 
-/// Commands that may wait for the membership.
+/// Capacity of the command queue to the membership task.
 const COMMANDS_MAX: usize = 16;
 
-/// A membership, seen from the consumer.
+/// The consumer's handle to its membership task.
 #[derive(Debug)]
 pub(super) struct Subscription {
     commands: mpsc::Sender<GroupCommand>,
     pub(super) events: mpsc::Receiver<GroupEvent>,
     task: Task<()>,
     last_poll: watch::Sender<Instant>,
-    /// Whose the partitions are that are assigned; `None` between two generations.
+    /// The member id and generation of the current assignment, or `None` between generations.
     metadata: Option<GroupMetadata>,
     auto_commit: Option<Duration>,
     commit_due: Option<Instant>,
 }
 
 impl Consumer {
-    /// Joins a group that reads `topics` together: each partition is read by one member. Partitions come with later calls of
-    /// [`Consumer::poll`], which must go on being called, and replace what is assigned.
+    /// Joins a consumer group that subscribes to `topics`. Each partition is assigned to one member. Later
+    /// calls of [`Consumer::poll`] receive the assignment, which replaces the current one. The application
+    /// must keep polling to stay in the group.
     ///
     /// ```no_run
     /// # async fn example(client: ottla_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -58,7 +59,7 @@ impl Consumer {
         let (last_poll, watch_polls) = watch::channel(Instant::now());
         let auto_commit = options.auto_commit;
         let membership = Membership::new(
-            // Joins wait at the coordinator, and would hold up other requests of the same connection.
+            // JoinGroup blocks at the coordinator and would delay other requests on a shared connection.
             self.admin.client().with_own_connections(),
             options,
             topics.into_iter().map(Into::into).collect(),
@@ -78,15 +79,16 @@ impl Consumer {
         });
     }
 
-    /// Commits the positions of all partitions, so that the group goes on there.
+    /// Commits the current positions of all assigned partitions.
     ///
-    /// Errors: [`ConsumeError::NotSubscribed`] without a group; one that [`ConsumeError::is_rebalance`] tells of if the group
-    /// has gone on without this member.
+    /// Errors: [`ConsumeError::NotSubscribed`] without a group. If the group has rebalanced, an error for
+    /// which [`ConsumeError::is_rebalance`] returns `true`.
     pub async fn commit(&mut self) -> Result<(), ConsumeError> {
         self.commit_offsets(self.positions()).await
     }
 
-    /// Commits these offsets, each that of the next record to read. Errors as [`Consumer::commit`].
+    /// Commits the given offsets, each of which is the next offset to read. Errors: as for
+    /// [`Consumer::commit`].
     pub async fn commit_offsets(
         &mut self,
         offsets: impl IntoIterator<Item = (TopicPartition, Offset)>,
@@ -94,10 +96,11 @@ impl Consumer {
         let Some(subscription) = &mut self.subscription else { return Err(ConsumeError::NotSubscribed) };
         let Some(metadata) = &subscription.metadata else { return Err(ConsumeError::Rebalancing) };
         let generation_id = metadata.generation_id;
-        let (answer, result) = oneshot::channel();
+        let (reply, result) = oneshot::channel();
         let positions = offsets.into_iter().collect();
-        let command = GroupCommand::Commit { generation_id, positions, answer };
-        // A membership that rebalances has no ear for it, and the partitions may be another member's already.
+        let command = GroupCommand::Commit { generation_id, positions, reply };
+        // The task does not read commands during a rebalance, and the partitions may already belong to
+        // another member.
         match subscription.commands.try_send(command) {
             Ok(()) => {}
             Err(mpsc::error::TrySendError::Full(_)) => return Err(ConsumeError::Rebalancing),
@@ -112,25 +115,26 @@ impl Consumer {
         }
     }
 
-    /// Who this consumer is in its group, for [`Transaction::send_offsets`](crate::Transaction::send_offsets); `None` while
-    /// it has no partitions.
+    /// Returns the group metadata for [`Transaction::send_offsets`](crate::Transaction::send_offsets), or
+    /// `None` while the consumer has no assignment from its group.
     #[must_use]
     pub fn group_metadata(&self) -> Option<GroupMetadata> {
         self.subscription.as_ref()?.metadata.clone()
     }
 
-    /// Commits, if that is automatic, and leaves the group.
+    /// Commits the positions if auto-commit is enabled, and leaves the group.
     pub(super) async fn leave_group(&mut self) {
         let positions = self.positions();
         let Some(subscription) = self.subscription.take() else { return };
         let positions = if subscription.auto_commit.is_some() { positions } else { Positions::new() };
         let Subscription { commands, mut events, task, metadata, .. } = subscription;
         let generation_id = metadata.map_or(-1, |metadata| metadata.generation_id);
-        // A membership that does not live in a generation has no ear for it, and sees that nobody hears it any more.
+        // Between generations the task does not read commands. It stops when it sees the closed event channel
+        // instead.
         let _ = commands.try_send(GroupCommand::Leave { generation_id, positions });
         drop(commands);
         events.close();
-        // A question that came before is not answered.
+        // Drop queued events, so that the task does not wait for a reply to `Revoke`.
         while events.recv().await.is_some() {}
         task.join().await;
         self.unassign_all();
@@ -156,12 +160,12 @@ impl Consumer {
                     subscription.commit_due = subscription.auto_commit.map(|period| Instant::now() + period);
                 }
             }
-            GroupEvent::Revoke(answer) => {
+            GroupEvent::Revoke(reply) => {
                 let is_automatic =
                     self.subscription.as_ref().is_some_and(|group| group.auto_commit.is_some());
                 let positions = if is_automatic { self.positions() } else { Positions::new() };
                 self.unassign_all();
-                let _ = answer.send(positions);
+                let _ = reply.send(positions);
             }
             GroupEvent::Lost => self.unassign_all(),
             GroupEvent::Failed(error) => {
@@ -172,8 +176,8 @@ impl Consumer {
         }
     }
 
-    /// Tells the membership that the program is alive, and commits the positions if it is time to. What was returned by
-    /// earlier polls counts as done.
+    /// Resets the poll timer and auto-commits if the interval has elapsed. Records returned by earlier polls
+    /// count as processed.
     pub(super) fn begin_poll(&mut self, now: Instant) {
         if let Some(subscription) = &self.subscription {
             let _ = subscription.last_poll.send(now);
@@ -188,9 +192,9 @@ impl Consumer {
             subscription.commit_due = subscription.auto_commit.map(|period| now + period);
             let Some(metadata) = &subscription.metadata else { return };
             let generation_id = metadata.generation_id;
-            let (answer, _nobody_waits) = oneshot::channel();
-            // If the membership is busy rebalancing, it commits then.
-            let _ = subscription.commands.try_send(GroupCommand::Commit { generation_id, positions, answer });
+            let (reply, _receiver) = oneshot::channel();
+            // If the queue is full, the task is rebalancing and commits as part of that.
+            let _ = subscription.commands.try_send(GroupCommand::Commit { generation_id, positions, reply });
         }
     }
 
@@ -205,12 +209,12 @@ impl Consumer {
             subscription.commit_due = None;
         }
         self.partitions.clear();
-        self.turns.clear();
+        self.ready_partitions.clear();
         self.decoded.clear();
     }
 }
 
-/// The next event of the membership; never, without one.
+/// Waits for the next membership event. Never completes without a subscription.
 pub(super) async fn next_event(subscription: Option<&mut Subscription>) -> GroupEvent {
     let Some(subscription) = subscription else { return std::future::pending().await };
     subscription.events.recv().await.unwrap_or(GroupEvent::Failed(Error::Closed))

@@ -1,4 +1,4 @@
-//! The rules of the consumer as a whole, against a scripted broker.
+//! Tests of [`Consumer`] against a mock broker.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
@@ -16,23 +16,23 @@ use ottla_protocol::record::{BatchBuilder, BatchOptions};
 
 use super::*;
 use crate::connection::ConnectionOptions;
-use crate::test_broker::{Asked, Reply, TestBroker};
+use crate::test_broker::{ReceivedRequest, Reply, TestBroker};
 
-/// A partition's log in the broker: batches of two records, whose values are their offsets, from `start` to `end`.
+/// A mock log from `start` to `end`, with batches of two records whose values are their offsets.
 #[derive(Clone, Copy, Debug)]
 struct Log {
     start: i64,
     end: i64,
 }
 
-/// A broker with fetch sessions. It sends one batch of each partition in each answer.
+/// A mock leader with fetch sessions. Each response has at most one batch per partition.
 #[derive(Default)]
 struct Leader {
     logs: BTreeMap<i32, Log>,
     /// Next fetch offset of each partition in the session.
     session: BTreeMap<i32, i64>,
     fetches: Vec<Vec<i32>>,
-    /// Answers that come before the true ones.
+    /// Faults to inject into the next responses, popped from the end.
     faults: Vec<Fault>,
 }
 
@@ -45,25 +45,28 @@ enum Fault {
 }
 
 impl Leader {
-    fn fetch(&mut self, asked: &Asked<'_>) -> Reply {
-        let request: FetchRequest = asked.decode();
+    fn fetch(&mut self, received: &ReceivedRequest<'_>) -> Reply {
+        let request: FetchRequest = received.decode();
         if request.session_epoch == 0 {
             self.session.clear();
         }
-        let mut named = Vec::new();
+        let mut requested = Vec::new();
         for partition in request.topics.iter().flat_map(|topic| &topic.partitions) {
-            named.push(partition.partition);
+            requested.push(partition.partition);
             self.session.insert(partition.partition, partition.fetch_offset);
         }
         for forgotten in request.forgotten_topics_data.iter().flat_map(|topic| &topic.partitions) {
             self.session.remove(forgotten);
         }
-        self.fetches.push(named);
+        self.fetches.push(requested);
         let fault = self.faults.pop();
         match fault {
             Some(Fault::Close) => return Reply::Close,
             Some(Fault::Session(code)) => {
-                return Reply::with(&FetchResponse { error_code: code.into(), ..Default::default() }, asked);
+                return Reply::with(
+                    &FetchResponse { error_code: code.into(), ..Default::default() },
+                    received,
+                );
             }
             _ => {}
         }
@@ -80,9 +83,12 @@ impl Leader {
         };
         if response.responses[0].partitions.is_empty() {
             let wait = Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap());
-            return Reply::Later(wait, ottla_protocol::messages::Message::to_vec(&response, asked.version));
+            return Reply::Later(
+                wait,
+                ottla_protocol::messages::Message::to_vec(&response, received.version),
+            );
         }
-        Reply::with(&response, asked)
+        Reply::with(&response, received)
     }
 
     fn partition(&self, index: i32, offset: i64, fault: Option<Fault>) -> Option<PartitionData> {
@@ -116,8 +122,8 @@ impl Leader {
         Some(data)
     }
 
-    fn list_offsets(&self, asked: &Asked<'_>) -> Reply {
-        let request: ListOffsetsRequest = asked.decode();
+    fn list_offsets(&self, received: &ReceivedRequest<'_>) -> Reply {
+        let request: ListOffsetsRequest = received.decode();
         let topics = request.topics.iter().map(|topic| ListOffsetsTopicResponse {
             name: topic.name.clone(),
             partitions: topic
@@ -134,42 +140,42 @@ impl Leader {
                 })
                 .collect(),
         });
-        Reply::with(&ListOffsetsResponse { topics: topics.collect(), ..Default::default() }, asked)
+        Reply::with(&ListOffsetsResponse { topics: topics.collect(), ..Default::default() }, received)
     }
 }
 
-struct Scene {
+struct Fixture {
     leader: Arc<Mutex<Leader>>,
     client: Client,
 }
 
-/// A broker with these logs, start and end of each partition.
-async fn scene(logs: &[(i64, i64)]) -> Scene {
+/// Starts a mock broker with the given start and end offset for each partition.
+async fn fixture(logs: &[(i64, i64)]) -> Fixture {
     let logs = (0..).zip(logs).map(|(index, &(start, end))| (index, Log { start, end })).collect();
     let leader = Arc::new(Mutex::new(Leader { logs, ..Default::default() }));
-    let of_script = Arc::clone(&leader);
-    let broker = TestBroker::new(move |asked| {
-        let mut leader = of_script.lock().unwrap();
-        match asked.key {
-            ApiKey::Fetch => Some(leader.fetch(asked)),
-            ApiKey::ListOffsets => Some(leader.list_offsets(asked)),
+    let shared = Arc::clone(&leader);
+    let broker = TestBroker::new(move |received| {
+        let mut leader = shared.lock().unwrap();
+        match received.key {
+            ApiKey::Fetch => Some(leader.fetch(received)),
+            ApiKey::ListOffsets => Some(leader.list_offsets(received)),
             _ => None,
         }
     });
     let mut options = crate::ClientOptions::default();
     options.connection = ConnectionOptions { transport: Some(Arc::new(broker)), ..options.connection };
     let client = Client::builder("b:1").options(options).connect().await.unwrap();
-    Scene { leader, client }
+    Fixture { leader, client }
 }
 
-/// Polls until `count` records have come; gives their offsets by partition.
+/// Polls until `count` records have arrived, and returns their offsets by partition.
 async fn read(consumer: &mut Consumer, count: usize) -> BTreeMap<i32, Vec<i64>> {
     let mut offsets: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
     let mut left = count;
     while left > 0 {
         let records = consumer.poll(Duration::from_secs(5)).await.unwrap();
-        assert!(!records.is_empty(), "{left} records do not come; there are {offsets:?}");
-        left = left.checked_sub(records.len()).expect("more records than there are");
+        assert!(!records.is_empty(), "{left} records are missing; received {offsets:?}");
+        left = left.checked_sub(records.len()).expect("received more records than expected");
         for record in records {
             assert_eq!(record.value.unwrap(), record.offset.to_string());
             offsets.entry(record.partition).or_default().push(record.offset.0);
@@ -183,9 +189,9 @@ fn ranges(ranges: &[(i32, std::ops::Range<i64>)]) -> BTreeMap<i32, Vec<i64>> {
 }
 
 #[tokio::test(start_paused = true)]
-async fn every_partition_is_read_from_its_start_in_order() {
-    let scene = scene(&[(0, 10), (4, 8)]).await;
-    let mut consumer = Consumer::builder(&scene.client).build();
+async fn partitions_are_read_in_order_from_log_start() {
+    let fixture = fixture(&[(0, 10), (4, 8)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).build();
     consumer.assign_topic("t", StartOffset::Earliest).await.unwrap();
     assert_eq!(read(&mut consumer, 14).await, ranges(&[(0, 0..10), (1, 4..8)]));
     assert_eq!(consumer.position(&("t", 0).into()), Some(Offset(10)));
@@ -194,9 +200,9 @@ async fn every_partition_is_read_from_its_start_in_order() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn reading_begins_at_an_offset_within_a_batch() {
-    let scene = scene(&[(0, 10), (0, 0)]).await;
-    let mut consumer = Consumer::builder(&scene.client).build();
+async fn consumption_can_start_inside_batch() {
+    let fixture = fixture(&[(0, 10), (0, 0)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).build();
     consumer.assign(("t", 0), StartOffset::At(Offset(7)));
     assert_eq!(read(&mut consumer, 3).await, ranges(&[(0, 7..10)]));
     consumer.seek(&("t", 0).into(), StartOffset::At(Offset(3))).unwrap();
@@ -205,17 +211,17 @@ async fn reading_begins_at_an_offset_within_a_batch() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_session_names_only_partitions_that_moved() {
-    let scene = scene(&[(0, 4), (0, 0)]).await;
-    let mut consumer = Consumer::builder(&scene.client).build();
+async fn incremental_fetch_lists_only_advanced_partitions() {
+    let fixture = fixture(&[(0, 4), (0, 0)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).build();
     consumer.assign_topic("t", StartOffset::Earliest).await.unwrap();
     read(&mut consumer, 4).await;
     assert!(consumer.poll(Duration::from_secs(1)).await.unwrap().is_empty());
-    assert_eq!(scene.leader.lock().unwrap().fetches[..4], [vec![0, 1], vec![0], vec![0], vec![]]);
+    assert_eq!(fixture.leader.lock().unwrap().fetches[..4], [vec![0, 1], vec![0], vec![0], vec![]]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn after_any_fault_reading_goes_on_where_it_was() {
+async fn consumer_resumes_at_position_after_fetch_errors() {
     let faults = [
         Fault::Close,
         Fault::Session(ErrorCode::FETCH_SESSION_ID_NOT_FOUND),
@@ -225,11 +231,11 @@ async fn after_any_fault_reading_goes_on_where_it_was() {
         Fault::Partition(ErrorCode::UNKNOWN_TOPIC_ID),
     ];
     for fault in faults {
-        let scene = scene(&[(0, 10), (0, 10)]).await;
-        let mut consumer = Consumer::builder(&scene.client).build();
+        let fixture = fixture(&[(0, 10), (0, 10)]).await;
+        let mut consumer = Consumer::builder(&fixture.client).build();
         consumer.assign_topic("t", StartOffset::Earliest).await.unwrap();
         let first = consumer.poll(Duration::from_secs(5)).await.unwrap();
-        scene.leader.lock().unwrap().faults = vec![fault, fault];
+        fixture.leader.lock().unwrap().faults = vec![fault, fault];
         let rest = read(&mut consumer, 20 - first.len()).await;
         let mut all = ranges(&[(first[0].partition, 0..i64::try_from(first.len()).unwrap())]);
         for (partition, offsets) in rest {
@@ -240,27 +246,27 @@ async fn after_any_fault_reading_goes_on_where_it_was() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_position_outside_of_the_log_is_reset_as_told() {
+async fn out_of_range_position_follows_reset_policy() {
     let at = StartOffset::At(Offset(2));
-    let scene = scene(&[(6, 10), (0, 0)]).await;
-    let mut consumer = Consumer::builder(&scene.client).offset_reset(OffsetReset::Earliest).build();
+    let fixture = fixture(&[(6, 10), (0, 0)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).offset_reset(OffsetReset::Earliest).build();
     consumer.assign(("t", 0), at);
     assert_eq!(read(&mut consumer, 4).await, ranges(&[(0, 6..10)]));
-    let mut consumer = Consumer::builder(&scene.client).offset_reset(OffsetReset::Latest).build();
+    let mut consumer = Consumer::builder(&fixture.client).offset_reset(OffsetReset::Latest).build();
     consumer.assign(("t", 0), at);
     assert!(consumer.poll(Duration::from_secs(1)).await.unwrap().is_empty());
     assert_eq!(consumer.position(&("t", 0).into()), Some(Offset(10)));
-    let mut consumer = Consumer::builder(&scene.client).offset_reset(OffsetReset::Fail).build();
+    let mut consumer = Consumer::builder(&fixture.client).offset_reset(OffsetReset::Fail).build();
     consumer.assign(("t", 0), at);
     let error = consumer.poll(Duration::from_secs(1)).await.unwrap_err();
-    assert_eq!(error.to_string(), "offset 2 of t-0 is not in the log");
+    assert_eq!(error.to_string(), "offset 2 of t-0 is out of range");
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_corrupt_batch_is_reported_and_can_be_passed_by() {
-    let scene = scene(&[(0, 6), (0, 0)]).await;
-    scene.leader.lock().unwrap().faults = vec![Fault::Corrupt];
-    let mut consumer = Consumer::builder(&scene.client).build();
+async fn corrupt_batch_is_reported_and_seek_skips_it() {
+    let fixture = fixture(&[(0, 6), (0, 0)]).await;
+    fixture.leader.lock().unwrap().faults = vec![Fault::Corrupt];
+    let mut consumer = Consumer::builder(&fixture.client).build();
     consumer.assign(("t", 0), StartOffset::Earliest);
     for _ in 0..2 {
         let error = consumer.poll(Duration::from_secs(1)).await.unwrap_err();
@@ -274,9 +280,9 @@ async fn a_corrupt_batch_is_reported_and_can_be_passed_by() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_paused_partition_waits_and_loses_nothing() {
-    let scene = scene(&[(0, 10), (0, 10)]).await;
-    let mut consumer = Consumer::builder(&scene.client).build();
+async fn paused_partition_resumes_without_loss() {
+    let fixture = fixture(&[(0, 10), (0, 10)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).build();
     consumer.assign_topic("t", StartOffset::Earliest).await.unwrap();
     let mut read_so_far: BTreeMap<i32, Vec<i64>> = BTreeMap::new();
     for record in consumer.poll(Duration::from_secs(5)).await.unwrap() {
@@ -284,36 +290,36 @@ async fn a_paused_partition_waits_and_loses_nothing() {
     }
     let paused = ("t", 0).into();
     consumer.pause(&paused).unwrap();
-    let of_paused = read_so_far.get(&0).map_or(0, Vec::len);
-    let of_other = read_so_far.get(&1).map_or(0, Vec::len);
-    let rest = read(&mut consumer, 10 - of_other).await;
+    let paused_count = read_so_far.get(&0).map_or(0, Vec::len);
+    let other_count = read_so_far.get(&1).map_or(0, Vec::len);
+    let rest = read(&mut consumer, 10 - other_count).await;
     assert_eq!(rest.keys().collect::<Vec<_>>(), [&1]);
     assert!(consumer.poll(Duration::from_secs(1)).await.unwrap().is_empty());
     consumer.resume(&paused).unwrap();
-    let start = i64::try_from(of_paused).unwrap();
-    assert_eq!(read(&mut consumer, 10 - of_paused).await, ranges(&[(0, start..10)]));
+    let start = i64::try_from(paused_count).unwrap();
+    assert_eq!(read(&mut consumer, 10 - paused_count).await, ranges(&[(0, start..10)]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_a_fetch_brings_that_was_under_way_waits_with_the_paused_partition() {
-    let scene = scene(&[(0, 2), (0, 0)]).await;
-    let mut consumer = Consumer::builder(&scene.client).build();
+async fn pause_withholds_records_of_in_flight_fetch() {
+    let fixture = fixture(&[(0, 2), (0, 0)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).build();
     let partition = ("t", 0).into();
     consumer.assign(("t", 0), StartOffset::Earliest);
     assert_eq!(read(&mut consumer, 2).await, ranges(&[(0, 0..2)]));
-    // Nothing more is there: a fetch waits.
+    // The log is exhausted, so a fetch stays in flight.
     assert!(consumer.poll(Duration::from_millis(10)).await.unwrap().is_empty());
     consumer.pause(&partition).unwrap();
-    scene.leader.lock().unwrap().logs.get_mut(&0).unwrap().end = 4;
+    fixture.leader.lock().unwrap().logs.get_mut(&0).unwrap().end = 4;
     assert!(consumer.poll(Duration::from_secs(5)).await.unwrap().is_empty());
     consumer.resume(&partition).unwrap();
     assert_eq!(read(&mut consumer, 2).await, ranges(&[(0, 2..4)]));
 }
 
 #[tokio::test(start_paused = true)]
-async fn few_records_at_a_time_are_still_all_of_them() {
-    let scene = scene(&[(0, 9), (0, 0)]).await;
-    let mut consumer = Consumer::builder(&scene.client).poll_records_max(1).build();
+async fn small_poll_limit_returns_all_records() {
+    let fixture = fixture(&[(0, 9), (0, 0)]).await;
+    let mut consumer = Consumer::builder(&fixture.client).poll_records_max(1).build();
     consumer.assign(("t", 0), StartOffset::Earliest);
     for offset in 0..9 {
         assert_eq!(consumer.position(&("t", 0).into()).unwrap_or(Offset::ZERO), Offset(offset));

@@ -1,4 +1,4 @@
-//! The records that wait to be delivered: a queue for each partition, shared by those who send and the sender.
+//! The record accumulator: one queue of batches per partition, shared by the application and the sender task.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::ops::Bound;
@@ -19,16 +19,16 @@ use crate::partitioner::{StickyPartitioner, partition_for_key};
 use crate::random::Random;
 use crate::record::Record;
 
-/// What is kept of a record until it is delivered.
+/// Per-record state that is kept until the record is delivered or fails.
 #[derive(Debug)]
-pub(super) struct Ticket {
+pub(super) struct PendingRecord {
     pub(super) sender: oneshot::Sender<Result<RecordMetadata, ProduceError>>,
     pub(super) timestamp: Timestamp,
-    /// Given back to the buffer with the ticket.
+    /// The record's buffer memory, released when this is dropped.
     _permit: OwnedSemaphorePermit,
 }
 
-pub(super) type Queue = PartitionQueue<Ticket, ProduceError>;
+pub(super) type Queue = PartitionQueue<PendingRecord, ProduceError>;
 
 #[derive(Debug)]
 pub(super) struct Accumulator {
@@ -36,21 +36,22 @@ pub(super) struct Accumulator {
     state: Mutex<State>,
 }
 
-/// What is behind the lock. It is never held across an await.
+/// The accumulator's mutable state. Its lock is never held across an await.
 #[derive(Debug, Default)]
 pub(super) struct State {
-    /// A queue for every partition that was ever sent to: it holds the sequence.
+    /// One queue per partition ever written to. Empty queues are kept, because they hold the sequence number.
     pub(super) queues: BTreeMap<TopicPartition, Queue>,
     /// The partitions whose queue is not empty.
     pub(super) active: BTreeSet<TopicPartition>,
     topics: HashMap<Arc<str>, TopicState>,
     next_batch_id: BatchId,
-    /// Flushes and senders without memory that wait: open batches go at once.
-    hurrying: usize,
+    /// Number of flushes in progress plus callers waiting for memory. While it is nonzero, batches do not
+    /// linger.
+    flush_count: usize,
     pub(super) is_closed: bool,
-    /// Set when no record can ever be delivered: the producer gets no id.
+    /// Set if no producer id can be obtained, so that no record can ever be delivered.
     pub(super) fatal: Option<ProduceError>,
-    /// Under which transactions are written; other producers get an identity when they need one.
+    /// The id and epoch of a transactional producer. Other producers request an id on demand.
     identity: Option<ProducerIdentity>,
 }
 
@@ -62,8 +63,8 @@ struct TopicState {
     sticky: StickyPartitioner,
 }
 
-/// A record on its way into a batch.
-pub(super) struct Appending<'a> {
+/// The arguments of [`Accumulator::append`].
+pub(super) struct AppendArgs<'a> {
     pub(super) record: Record,
     pub(super) size: usize,
     pub(super) topic: &'a Arc<Topic>,
@@ -79,8 +80,8 @@ impl Accumulator {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn append(&self, appending: Appending<'_>) -> Result<(Delivery, Appended), ProduceError> {
-        let Appending { record, size, topic, permit } = appending;
+    pub(super) fn append(&self, args: AppendArgs<'_>) -> Result<(Delivery, Appended), ProduceError> {
+        let AppendArgs { record, size, topic, permit } = args;
         let timestamp = record.timestamp.unwrap_or_else(wall_clock);
         let (sender, delivery) = Delivery::new();
         let mut state = self.lock();
@@ -104,8 +105,8 @@ impl Accumulator {
                 queue
             }
         };
-        let ticket = Ticket { sender, timestamp, _permit: permit };
-        let appended = queue.append(ticket, size, id, Instant::now(), |builder| {
+        let pending_record = PendingRecord { sender, timestamp, _permit: permit };
+        let appended = queue.append(pending_record, size, id, Instant::now(), |builder| {
             let headers: Vec<RecordHeader<'_>> = record
                 .headers
                 .iter()
@@ -113,7 +114,7 @@ impl Accumulator {
                 .collect();
             builder.append(timestamp, record.key.as_deref(), record.value.as_deref(), &headers).is_ok()
         });
-        if appended == Appended::Refused {
+        if appended == Appended::Invalid {
             return Err(ProduceError::InvalidTimestamp(timestamp));
         }
         if appended == Appended::InNewBatch {
@@ -122,19 +123,19 @@ impl Accumulator {
         Ok((delivery, appended))
     }
 
-    /// Makes open batches go at once until [`Self::end_flush`]. Gives what to ask [`Self::is_finished`] for.
+    /// Disables lingering until [`Self::end_flush`]. Returns the batch id to pass to [`Self::is_finished`].
     pub(super) fn begin_flush(&self) -> BatchId {
         let mut state = self.lock();
-        state.hurrying += 1;
+        state.flush_count += 1;
         state.new_batch_id()
     }
 
     pub(super) fn end_flush(&self) {
         let mut state = self.lock();
-        state.hurrying = state.hurrying.saturating_sub(1);
+        state.flush_count = state.flush_count.saturating_sub(1);
     }
 
-    /// Whether every batch that was begun before `up_to` was given out has ended.
+    /// Returns `true` if every batch created before `up_to` was allocated has finished.
     pub(super) fn is_finished(&self, up_to: BatchId) -> bool {
         let state = self.lock();
         state.active.iter().all(|key| {
@@ -142,19 +143,19 @@ impl Accumulator {
         })
     }
 
-    /// Makes open batches go at once while the guard lives.
-    pub(super) fn starve(&self) -> Starving<'_> {
-        self.lock().hurrying += 1;
-        Starving(self)
+    /// Disables lingering until the returned guard is dropped.
+    pub(super) fn flush_guard(&self) -> FlushGuard<'_> {
+        self.lock().flush_count += 1;
+        FlushGuard(self)
     }
 
-    /// Gives up every record that is not on its way.
-    pub(super) fn give_up_all(&self, error: &ProduceError) -> Vec<Finished<Ticket, ProduceError>> {
+    /// Fails every record that is not in flight.
+    pub(super) fn fail_all(&self, error: &ProduceError) -> Vec<Finished<PendingRecord, ProduceError>> {
         let mut state = self.lock();
         let mut finished = Vec::new();
         let now = Instant::now();
         for queue in state.queues.values_mut() {
-            queue.give_up_all(error, now, &mut finished);
+            queue.fail_all(error, now, &mut finished);
         }
         let state = &mut *state;
         let queues = &state.queues;
@@ -162,7 +163,7 @@ impl Accumulator {
         finished
     }
 
-    /// The next transaction is written under this identity. Nothing of the last one is left.
+    /// Sets the id and epoch for the next transaction. All queues must be empty.
     pub(super) fn restart(&self, identity: ProducerIdentity) {
         let mut state = self.lock();
         state.identity = Some(identity);
@@ -176,17 +177,17 @@ impl Accumulator {
     }
 }
 
-/// Someone waits for memory.
-pub(super) struct Starving<'a>(&'a Accumulator);
+/// A guard that disables lingering while a caller waits for buffer memory.
+pub(super) struct FlushGuard<'a>(&'a Accumulator);
 
-impl Drop for Starving<'_> {
+impl Drop for FlushGuard<'_> {
     fn drop(&mut self) {
         self.0.end_flush();
     }
 }
 
 impl Appended {
-    /// Whether the sender has something new to do: a batch to send, or a linger time to wait for.
+    /// Returns `true` if the sender has new work: a full batch to send, or a linger timer to start.
     pub(super) fn wakes_sender(self) -> bool {
         matches!(self, Self::InNewBatch | Self::Full)
     }
@@ -198,16 +199,16 @@ impl State {
         self.next_batch_id
     }
 
-    /// The partitions with batches: those after `cursor`, then the others.
+    /// Returns the partitions with batches in round-robin order, starting after `cursor`.
     pub(super) fn active_from(&self, cursor: Option<&TopicPartition>) -> Vec<TopicPartition> {
         let Some(cursor) = cursor else { return self.active.iter().cloned().collect() };
         let after = self.active.range((Bound::Excluded(cursor), Bound::Unbounded));
         after.chain(self.active.range(..=cursor)).cloned().collect()
     }
 
-    /// Whether open batches go at once.
-    pub(super) fn is_hurrying(&self) -> bool {
-        self.hurrying > 0 || self.is_closed
+    /// Returns `true` if open batches must be sent without lingering.
+    pub(super) fn is_flushing(&self) -> bool {
+        self.flush_count > 0 || self.is_closed
     }
 
     fn choose_partition(
@@ -239,10 +240,10 @@ impl State {
             state.available = available(topic);
             state.metadata = Arc::clone(topic);
         }
-        // Without any leader a partition may get one before the record is given up.
-        let everywhere = || (0..count).collect::<Vec<_>>();
+        // If no partition has a leader, pick any: it may get one before the delivery timeout.
+        let all_partitions = || (0..count).collect::<Vec<_>>();
         let chosen = match state.available.as_slice() {
-            [] => state.sticky.next(&everywhere(), size),
+            [] => state.sticky.next(&all_partitions(), size),
             available => state.sticky.next(available, size),
         };
         chosen.ok_or_else(|| ProduceError::NoLeader(topic.name.to_string()))

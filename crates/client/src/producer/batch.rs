@@ -1,24 +1,24 @@
-//! A producer's batch as bytes: stamped with the producer's sequence before each send, split when the broker finds it too
-//! large.
+//! Operations on encoded batches: setting the producer state before each send, and splitting a batch that is
+//! too large.
 
 use ottla_protocol::record::header::{NO_SEQUENCE, RECORD_BATCH_OVERHEAD};
 use ottla_protocol::record::records::{RecordHeader, RecordView, records};
 use ottla_protocol::record::{BatchBuilder, BatchHeader, BatchOptions, BatchView, Compression};
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
-/// Most bytes that a batch of our own can decompress to.
+/// Maximum decompressed size of a batch built by this producer, in bytes.
 const UNCOMPRESSED_MAX: usize = 1 << 30;
 
-/// Who sends: the producer's id and the epoch in use for one partition.
+/// The producer id and epoch in use for one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct ProducerIdentity {
     pub(crate) id: ProducerId,
     pub(crate) epoch: ProducerEpoch,
-    /// Whether what is sent is part of a transaction.
+    /// Whether the batches are transactional.
     pub(crate) is_transactional: bool,
 }
 
-/// How batches are compressed.
+/// The compression type and level.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Codec {
     pub(crate) compression: Compression,
@@ -26,17 +26,17 @@ pub(crate) struct Codec {
 }
 
 impl Codec {
-    pub(crate) fn builder(self, room: usize) -> BatchBuilder {
+    pub(crate) fn builder(self, capacity: usize) -> BatchBuilder {
         let options = BatchOptions {
             compression: self.compression,
             compression_level: self.level,
             ..BatchOptions::default()
         };
-        BatchBuilder::with_capacity(options, room)
+        BatchBuilder::with_capacity(options, capacity)
     }
 }
 
-/// Writes producer id, epoch and sequence into the header of a whole batch, and the CRC that covers them.
+/// Writes the producer id, epoch and base sequence into the header of an encoded batch, and updates the CRC.
 pub(crate) fn stamp(batch: &mut [u8], identity: Option<ProducerIdentity>, base_sequence: i32) {
     let Ok(mut header) = BatchHeader::parse(batch) else { return };
     let identity = identity.unwrap_or(ProducerIdentity {
@@ -61,8 +61,8 @@ pub(crate) fn stamp(batch: &mut [u8], identity: Option<ProducerIdentity>, base_s
     head.copy_from_slice(&header.to_bytes());
 }
 
-/// The first and the second half of a batch's records as two batches, with the number of records in the first. `None` if
-/// there is only one record.
+/// Splits a batch into two halves, and returns them with the record count of the first. Returns `None` if the
+/// batch has only one record.
 pub(crate) fn split(batch: &[u8], codec: Codec) -> Option<(Vec<u8>, Vec<u8>, i32)> {
     let view = BatchView::first_of(batch).ok()?;
     let header = view.header();
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_stamp_changes_the_producers_fields_and_keeps_the_crc_right() {
+    fn stamp_sets_producer_fields_and_updates_crc() {
         let codec = Codec { compression: Compression::Zstd, level: None };
         let mut stamped = batch(codec, &["a", "b"]);
         let before = stamped.clone();
@@ -131,7 +131,7 @@ mod tests {
     }
 
     #[test]
-    fn a_split_keeps_every_record_in_order() {
+    fn split_preserves_records_and_order() {
         for compression in Compression::ALL {
             let codec = Codec { compression, level: None };
             let whole = batch(codec, &["a", "b", "c", "d", "e"]);
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_batch_of_one_record_cannot_be_split() {
+    fn single_record_batch_cannot_be_split() {
         assert_eq!(split(&batch(Codec::default(), &["a"]), Codec::default()), None);
     }
 }

@@ -1,4 +1,4 @@
-//! What came of a record.
+//! The result of sending a record.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -11,77 +11,79 @@ use tokio::sync::oneshot;
 
 use crate::error::{ApiError, Error, RequestError};
 
-/// Where a record is.
+/// The location and timestamp of a delivered record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RecordMetadata {
-    /// Partition that it went to.
+    /// The partition that the record was written to.
     pub partition: i32,
-    /// Its offset; `None` with acks=0, and for a duplicate that the broker no longer remembers the offset of.
+    /// The record's offset. `None` with acks=0, and for a duplicate whose offset the broker no longer has.
     pub offset: Option<Offset>,
-    /// Its time, which the broker sets in `LogAppendTime` topics.
+    /// The record's timestamp, which the broker sets in `LogAppendTime` topics.
     pub timestamp: Timestamp,
 }
 
-/// Why a record was not delivered, or is not known to be.
+/// The reason that a record was not delivered, or that its delivery is uncertain.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ProduceError {
-    /// The topic's metadata could not be had.
+    /// Fetching the topic's metadata failed.
     #[error(transparent)]
     Metadata(Box<Error>),
     /// The topic has no such partition.
-    #[error("topic `{topic}` has {count} partitions, and no partition {partition}")]
+    #[error("unknown partition {partition}: topic `{topic}` has {count} partitions")]
     UnknownPartition {
         /// Topic.
         topic: String,
-        /// The partition that was asked for.
+        /// The requested partition.
         partition: i32,
-        /// How many there are.
+        /// The topic's partition count.
         count: i32,
     },
     /// No partition of the topic has a leader.
     #[error("no partition of topic `{0}` has a leader")]
     NoLeader(String),
-    /// The record does not fit a request, or the buffer.
-    #[error("the record takes {size} bytes, more than the {size_max} that a request may have")]
+    /// The record exceeds the maximum request size or the buffer memory.
+    #[error("record too large: {size} bytes exceed the limit of {size_max}")]
     TooLarge {
-        /// Size of the record.
+        /// Upper bound of the record's size, in bytes.
         size: usize,
-        /// Largest that is allowed.
+        /// The limit, in bytes.
         size_max: usize,
     },
     /// The record cannot be encoded: its timestamp is negative.
     #[error("the record's timestamp {0} is negative")]
     InvalidTimestamp(Timestamp),
-    /// The buffer stayed full.
-    #[error("the buffer stayed full for {after:?}: the brokers take records too slowly")]
+    /// No buffer memory became available within `max_block`.
+    #[error("timed out after {after:?} waiting for buffer memory: the brokers accept records too slowly")]
     BufferFull {
-        /// How long it was waited for.
+        /// The timeout that expired.
         after: Duration,
     },
-    /// The broker refused the batch that the record was in.
-    #[error("the broker refused the record: {0}")]
-    Refused(ApiError),
-    /// A request could not be sent or got no answer.
+    /// The broker rejected the record's batch.
+    #[error("the broker rejected the record: {0}")]
+    Rejected(ApiError),
+    /// The request could not be sent or received no response.
     #[error(transparent)]
     Request(RequestError),
-    /// A broker could not be reached or gave no producer id.
+    /// A broker was unreachable or did not provide a producer id.
     #[error(transparent)]
     Cluster(Box<Error>),
-    /// The record was not delivered in time. If it was sent and the last error is not a refusal, it may be in the log.
-    #[error("the record was not delivered within {after:?}{}", because(.last))]
+    /// The delivery timeout expired. The record may be in the log if it was sent and the last error is not a
+    /// rejection.
+    #[error("delivery timed out after {after:?}{}", cause_suffix(.last))]
     Expired {
         /// `delivery_timeout`.
         after: Duration,
-        /// The last error of its batch.
+        /// The last error of the record's batch.
         last: Option<Box<Self>>,
     },
-    /// A batch before this one was lost, and this one was sent: it may or may not be in the log.
-    #[error("it is not known whether the broker has the record{}", because(.last))]
+    /// The batch was sent, but an earlier batch failed and the sequence was reset. The record may or may not
+    /// be in the log.
+    #[error("delivery outcome unknown{}", cause_suffix(.last))]
     OutcomeUnknown {
-        /// The last error of its batch.
+        /// The last error of the record's batch.
         last: Option<Box<Self>>,
     },
-    /// The transaction that the record was part of was aborted before it was sent.
+    /// The record's transaction was aborted before the record was sent.
     #[error("the transaction was aborted")]
     Aborted,
     /// The producer was closed or dropped.
@@ -89,13 +91,13 @@ pub enum ProduceError {
     Closed,
 }
 
-fn because(last: &Option<Box<ProduceError>>) -> String {
+fn cause_suffix(last: &Option<Box<ProduceError>>) -> String {
     last.as_ref().map(|error| format!(": {error}")).unwrap_or_default()
 }
 
-/// Tells, once awaited, what came of a record. Dropping it does not take the record back.
+/// A future that resolves to the result of sending a record. Dropping it does not cancel the send.
 #[derive(Debug)]
-#[must_use = "it tells whether the record was delivered"]
+#[must_use = "the delivery may have failed"]
 pub struct Delivery(oneshot::Receiver<Result<RecordMetadata, ProduceError>>);
 
 impl Delivery {
@@ -104,7 +106,7 @@ impl Delivery {
         (sender, Self(receiver))
     }
 
-    /// What came of the record, or `None` if that is not known yet.
+    /// Returns the result without waiting, or `None` if it is not available yet.
     pub fn try_result(&mut self) -> Option<Result<RecordMetadata, ProduceError>> {
         match self.0.try_recv() {
             Ok(result) => Some(result),

@@ -1,4 +1,4 @@
-//! How a producer behaves.
+//! Producer options and their builder.
 
 use std::time::Duration;
 
@@ -10,14 +10,15 @@ use super::queue::Limits;
 use super::transaction::{TransactionError, TransactionalProducer};
 use crate::client::Client;
 
-/// When a record counts as delivered (`acks`).
+/// The acknowledgment required for a record to count as delivered (`acks`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Acks {
-    /// When it is written to the socket. The broker does not answer, errors are not seen, nothing is retried.
+    /// None: the record only has to be written to the socket. The broker sends no response, so its errors are
+    /// neither reported nor retried.
     None,
-    /// When the leader has it.
+    /// The leader has appended the record.
     Leader,
-    /// When all in-sync replicas have it.
+    /// All in-sync replicas have the record.
     #[default]
     All,
 }
@@ -32,35 +33,38 @@ impl Acks {
     }
 }
 
-/// Options of a [`Producer`]. The defaults are those of Kafka's producer, except where it is said.
+/// Options of a [`Producer`]. The defaults match Kafka's Java producer unless stated otherwise.
 #[derive(Clone, Debug)]
 pub struct ProducerOptions {
-    /// When a record counts as delivered (all).
+    /// The required acknowledgment (`acks`, all).
     pub acks: Acks,
-    /// Whether retries can neither double nor reorder records (yes). Takes effect with `Acks::All` only.
+    /// Whether to prevent retries from duplicating or reordering records (`enable.idempotence`, yes). Applies
+    /// only with `Acks::All`.
     pub is_idempotent: bool,
-    /// How batches are compressed (not at all).
+    /// The compression codec (`compression.type`, none).
     pub compression: Compression,
-    /// Level of the codec (its default).
+    /// The compression level (`None`: the codec's default).
     pub compression_level: Option<i32>,
-    /// Size at which a batch is sent at once, in bytes before compression (`batch.size`; 64 KiB where Kafka has 16 KiB: it
-    /// costs brokers a third of the CPU per byte).
+    /// Size at which a batch is sent without lingering, in bytes before compression (`batch.size`). The
+    /// default is 64 KiB instead of Kafka's 16 KiB, which reduces the broker's CPU time per byte to a third.
     pub batch_size: usize,
-    /// How long a batch waits to become full (`linger.ms`, 5 ms).
+    /// Maximum time that a batch waits for more records (`linger.ms`, 5 ms).
     pub linger: Duration,
-    /// Bytes of records that may wait to be delivered (`buffer.memory`, 32 MiB); [`Producer::send`] waits for room.
+    /// Maximum bytes of undelivered records (`buffer.memory`, 32 MiB). At this limit, [`Producer::send`]
+    /// waits.
     pub buffer_memory: usize,
-    /// How long [`Producer::send`] waits for room (`max.block.ms`, 60 s).
+    /// Maximum time that [`Producer::send`] waits for buffer memory (`max.block.ms`, 60 s).
     pub max_block: Duration,
-    /// Largest request in bytes, and so the largest record (`max.request.size`, 1 MiB).
+    /// Maximum request size in bytes, which also limits the record size (`max.request.size`, 1 MiB).
     pub request_size_max: usize,
-    /// Requests to one broker that may be unanswered at once (`max.in.flight.requests.per.connection`, 5).
+    /// Maximum number of in-flight requests per broker (`max.in.flight.requests.per.connection`, 5).
     pub in_flight_max: usize,
-    /// How long the broker may wait for replicas (`request.timeout.ms`, 30 s).
+    /// Timeout of a Produce request, which also limits the broker's wait for replicas (`request.timeout.ms`,
+    /// 30 s).
     pub request_timeout: Duration,
-    /// Time from [`Producer::send`] until a record is given up (`delivery.timeout.ms`, 2 min).
+    /// Time from [`Producer::send`] until an undelivered record fails (`delivery.timeout.ms`, 2 min).
     pub delivery_timeout: Duration,
-    /// Age at which metadata is fetched again without need (`metadata.max.age.ms`, 5 min).
+    /// Age at which metadata is refreshed even without errors (`metadata.max.age.ms`, 5 min).
     pub metadata_age_max: Duration,
 }
 
@@ -85,8 +89,9 @@ impl Default for ProducerOptions {
 }
 
 impl ProducerOptions {
-    /// Batches whose sequences a broker remembers. Source: Kafka `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`.
-    const BATCHES_REMEMBERED: usize = 5;
+    /// Number of batches per producer that a broker retains for duplicate detection. Source: Kafka
+    /// `ProducerStateEntry.NUM_BATCHES_TO_RETAIN`.
+    const BATCHES_RETAINED: usize = 5;
 
     pub(super) fn is_idempotent(&self) -> bool {
         self.is_idempotent && self.acks == Acks::All
@@ -98,7 +103,7 @@ impl ProducerOptions {
             batch_size: self.batch_size.min(self.request_size_max).max(1),
             linger: self.linger,
             in_flight_max: if self.is_idempotent() {
-                in_flight_max.min(Self::BATCHES_REMEMBERED)
+                in_flight_max.min(Self::BATCHES_RETAINED)
             } else {
                 in_flight_max
             },
@@ -110,7 +115,7 @@ impl ProducerOptions {
     }
 }
 
-/// Sets the options of a [`Producer`] and starts it.
+/// A builder that configures and starts a [`Producer`].
 ///
 /// ```no_run
 /// # async fn example(client: ottla_client::Client) {
@@ -136,67 +141,68 @@ impl ProducerBuilder {
         Self { client, options: ProducerOptions::default() }
     }
 
-    /// All options at once.
+    /// Replaces all options.
     pub fn options(mut self, options: ProducerOptions) -> Self {
         self.options = options;
         self
     }
 
-    /// When a record counts as delivered.
+    /// Sets the required acknowledgment.
     pub fn acks(mut self, acks: Acks) -> Self {
         self.options.acks = acks;
         self
     }
 
-    /// Lets retries double and reorder records, as a broker without producer ids needs.
+    /// Disables idempotence, for brokers that do not provide producer ids. Retries may then duplicate or
+    /// reorder records.
     pub fn not_idempotent(mut self) -> Self {
         self.options.is_idempotent = false;
         self
     }
 
-    /// How batches are compressed.
+    /// Sets the compression codec.
     pub fn compression(mut self, compression: Compression) -> Self {
         self.options.compression = compression;
         self
     }
 
-    /// Level of the codec.
+    /// Sets the compression level.
     pub fn compression_level(mut self, level: i32) -> Self {
         self.options.compression_level = Some(level);
         self
     }
 
-    /// Size at which a batch is sent at once, in bytes before compression.
+    /// Sets the size at which a batch is sent without lingering, in bytes before compression.
     pub fn batch_size(mut self, bytes: usize) -> Self {
         self.options.batch_size = bytes;
         self
     }
 
-    /// How long a batch waits to become full.
+    /// Sets the maximum time that a batch waits for more records.
     pub fn linger(mut self, linger: Duration) -> Self {
         self.options.linger = linger;
         self
     }
 
-    /// Bytes of records that may wait to be delivered.
+    /// Sets the maximum bytes of undelivered records.
     pub fn buffer_memory(mut self, bytes: usize) -> Self {
         self.options.buffer_memory = bytes;
         self
     }
 
-    /// Largest request in bytes, and so the largest record.
+    /// Sets the maximum request size in bytes, which also limits the record size.
     pub fn request_size_max(mut self, bytes: usize) -> Self {
         self.options.request_size_max = bytes;
         self
     }
 
-    /// Requests to one broker that may be unanswered at once.
+    /// Sets the maximum number of in-flight requests per broker.
     pub fn in_flight_max(mut self, count: usize) -> Self {
         self.options.in_flight_max = count;
         self
     }
 
-    /// Time until a record is given up.
+    /// Sets the time after which an undelivered record fails.
     pub fn delivery_timeout(mut self, timeout: Duration) -> Self {
         self.options.delivery_timeout = timeout;
         self
@@ -208,13 +214,13 @@ impl ProducerBuilder {
         Producer::start(self.client, self.options, None)
     }
 
-    /// Starts a producer that writes in transactions, under this `transactional.id`. Whoever had the id before is fenced, and
-    /// a transaction that it left open is aborted. Acknowledgements are those of all in-sync replicas, and records are
-    /// idempotent, whatever was set.
+    /// Starts a transactional producer with the given `transactional.id`. This fences any previous producer
+    /// with that id and aborts its open transaction. `acks=all` and idempotence are enabled regardless of the
+    /// options.
     ///
-    /// `timeout` is how long a transaction may be open (`transaction.timeout.ms`, 1 min in Kafka's producer).
-    /// Must be called inside a tokio runtime.
-    /// Errors: the coordinator cannot be reached, or does not allow the id or the timeout.
+    /// `timeout` is the transaction timeout (`transaction.timeout.ms`, 1 min in Kafka's producer). Must be
+    /// called inside a tokio runtime.
+    /// Errors: the coordinator is unreachable, or rejects the id or the timeout.
     pub async fn start_transactional(
         mut self,
         transactional_id: impl Into<String>,

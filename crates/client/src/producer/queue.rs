@@ -1,18 +1,21 @@
-//! The batches of one partition, from the first record to the last word of the broker: a machine without clock or socket.
+//! The batch queue of one partition: a sans-IO state machine that tracks each batch from its first record to
+//! its final result.
 //!
 //! ```text
 //!              append            take                complete(Written | Rejected)
 //!   open batch ------> queued ---------> in flight ------------------------------> finished
-//!                         ^                  | complete(Refused | Unknown | SequenceGap)
+//!                         ^                  | complete(Retriable | Unknown | SequenceGap)
 //!                         +------------------+
 //! ```
 //!
-//! Batches in flight are always the oldest ones. After a failure nothing is sent until all that is in flight has come back;
-//! then the unfinished ones go again, oldest first, with the sequences that they had. The broker drops what it has already
-//! and refuses what does not follow, so that records are neither doubled nor reordered.
+//! The in-flight batches are always the oldest ones. After a failure, nothing is sent until every in-flight
+//! batch has completed. The unfinished batches are then retried in order with their original sequence
+//! numbers. The broker drops duplicates and rejects out-of-order sequences, so records are neither duplicated
+//! nor reordered.
 //!
-//! A batch that is given up leaves a hole in the sequence. If the broker surely does not have it, the later batches take
-//! its place in the sequence. If it may have it, sequences begin anew under a higher epoch (KIP-360).
+//! A batch that fails permanently leaves a gap in the sequence. If it was definitely not written, the later
+//! batches are renumbered to close the gap. If it may have been written, the epoch is bumped and sequences
+//! restart at 0 (KIP-360).
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -23,45 +26,46 @@ use ottla_protocol::types::ProducerEpoch;
 use tokio::time::Instant;
 
 use super::batch::{Codec, ProducerIdentity, split};
-use super::verdict::Verdict;
+use super::outcome::SendOutcome;
 
-/// Last epoch that a producer id is used with. Source: Kafka `ProducerIdAndEpoch`, which keeps the maximum for fencing.
+/// Highest epoch that the producer uses. Source: Kafka `ProducerIdAndEpoch`, which reserves the maximum for
+/// fencing.
 const EPOCH_MAX: i16 = i16::MAX - 1;
 
-/// What all queues of a producer share.
+/// Configuration shared by all queues of a producer.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limits {
     /// Size at which a batch is full, in bytes before compression.
     pub(super) batch_size: usize,
-    /// How long an open batch waits for more records.
+    /// Maximum time that an open batch waits for more records.
     pub(super) linger: Duration,
-    /// Batches of one partition that may be unfinished at once. The broker remembers five.
+    /// Maximum number of in-flight batches per partition. The broker retains five for duplicate detection.
     pub(super) in_flight_max: usize,
-    /// Age at which a batch is given up.
+    /// Age at which a batch expires.
     pub(super) delivery_timeout: Duration,
-    /// Whether batches carry sequences.
+    /// Whether batches carry sequence numbers.
     pub(super) is_idempotent: bool,
-    /// Whether batches are parts of transactions: then one that is given up takes all others along, as the transaction can
-    /// only be aborted, and the epoch is the coordinator's to raise.
+    /// Whether batches are transactional. If so, one failed batch fails all others, because the transaction
+    /// can only be aborted, and only the coordinator may bump the epoch.
     pub(super) is_transactional: bool,
-    /// How batches are compressed.
+    /// The compression type and level.
     pub(super) codec: Codec,
 }
 
-/// Number of a batch in its producer.
+/// A batch id, unique and increasing within one producer.
 pub(super) type BatchId = u64;
 
-/// A batch's bytes, or the records that become them.
+/// The contents of a batch, before or after encoding.
 #[derive(Debug)]
 pub(super) enum Payload {
-    /// Not compressed yet.
+    /// Records that are not compressed yet.
     Builder(Box<BatchBuilder>),
-    /// As it is sent.
+    /// The encoded batch.
     Bytes(Vec<u8>),
 }
 
 impl Payload {
-    /// Size in bytes, before compression if that was not done yet.
+    /// Returns the size in bytes, which is the uncompressed size for a `Builder`.
     pub(super) fn size(&self) -> usize {
         match self {
             Self::Builder(builder) => builder.uncompressed_size(),
@@ -69,7 +73,7 @@ impl Payload {
         }
     }
 
-    /// The batch as bytes. Compresses it if that was not done yet.
+    /// Returns the encoded batch, compressing it if necessary.
     pub(super) fn into_bytes(self) -> Vec<u8> {
         match self {
             Self::Builder(builder) => builder.build(),
@@ -78,83 +82,85 @@ impl Payload {
     }
 }
 
-/// A batch to be sent.
+/// A batch that is ready to be sent.
 #[derive(Debug)]
-pub(super) struct Taken {
+pub(super) struct ReadyBatch {
     pub(super) id: BatchId,
     pub(super) payload: Payload,
     pub(super) identity: Option<ProducerIdentity>,
     pub(super) base_sequence: i32,
 }
 
-/// A batch that is done with. `T` is what the caller attached to it.
+/// A batch with a final result. `T` is the caller's per-record state.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct Finished<T, E> {
-    pub(super) tickets: Vec<T>,
-    /// `None` if it was written: the broker's answer has the rest.
+    pub(super) pending_records: Vec<T>,
+    /// `None` if the batch was written. The offset is then in the broker's response.
     pub(super) failure: Option<Failure<E>>,
 }
 
-/// Why a batch was given up.
+/// The reason that a batch failed permanently.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Failure<E> {
-    /// The broker will not have it.
+    /// A non-retriable error occurred.
     Rejected(E),
-    /// Its time was over; the last error, if it was ever sent.
+    /// The delivery timeout expired. Holds the last error, if the batch was ever sent.
     Expired(Option<E>),
-    /// It was not known whether the broker has it when the sequence had to begin anew.
+    /// The sequence had to be reset while it was unknown whether the batch was written.
     OutcomeUnknown(Option<E>),
 }
 
 #[derive(Debug)]
 struct Slot<T, E> {
     id: BatchId,
-    /// The id, or that of the batch that this one was split off.
+    /// Equal to `id`, or the id of the original batch if this one results from a split.
     origin: BatchId,
     created: Instant,
     record_count: i32,
-    tickets: Vec<T>,
-    /// `None` while it is in flight.
+    pending_records: Vec<T>,
+    /// `None` while the batch is in flight.
     payload: Option<Payload>,
-    /// Given by the first `take` after it was queued or its sequence was taken back.
+    /// Assigned by the first `take` after the batch was queued or its sequence was reset.
     base_sequence: Option<i32>,
-    /// Count of the batches that were given a sequence before it.
+    /// Number of batches that were assigned a sequence before this one.
     ordinal: u64,
-    /// Whether an attempt may have written it.
+    /// Whether an earlier attempt may have written the batch.
     maybe_written: bool,
     error: Option<E>,
 }
 
-/// What must be done to the sequence once nothing is in flight. The later ones outdo the earlier ones.
+/// A sequence repair to apply once nothing is in flight. Later variants take precedence over earlier ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Repair {
-    /// Sequences go on from here.
+    /// Renumber the batches, starting at this sequence.
     Rewind(i32),
-    /// The broker has lost its state or the sequence is broken: a new epoch.
+    /// Bump the epoch, because the broker lost its producer state or the sequence is broken.
     NewEpoch,
-    /// The same, and batches that may be written cannot be told from those that are not.
+    /// Bump the epoch and fail the batches that may have been written, because their retries could not be
+    /// deduplicated.
     NewEpochAfterLoss,
-    /// Producer id and epoch are of no more use, and neither is the broker's memory of them.
+    /// Obtain a new producer id, because the current id and epoch and the broker's state for them are
+    /// unusable.
     NewIdentity,
 }
 
-/// The batches of one partition. `T` is attached to each record, `E` tells why an attempt failed.
+/// The batch queue of one partition. `T` is per-record state, and `E` is the error of a failed attempt.
 #[derive(Debug)]
 pub(super) struct PartitionQueue<T, E> {
     limits: Limits,
-    /// Oldest first; the first `in_flight` of them are in flight.
+    /// Closed batches, oldest first. The first `in_flight` of them are in flight.
     slots: VecDeque<Slot<T, E>>,
     in_flight: usize,
     open: Option<Slot<T, E>>,
     identity: Option<ProducerIdentity>,
     next_sequence: i32,
     next_ordinal: u64,
-    /// Whether the broker has a batch under this id and epoch. Before that it would take any sequence as the first one, so
-    /// only one batch is in flight.
+    /// Whether the broker has written a batch with this id and epoch. Until then it accepts any sequence as
+    /// the first, so only one batch may be in flight.
     is_established: bool,
-    /// Sequence of a batch that was given up and is surely not written, if later ones were sent.
-    hole: Option<i32>,
-    /// Set after a failure: nothing is sent before this time, nor while anything is in flight.
+    /// Base sequence of a failed batch that was definitely not written, if later batches were already sent.
+    gap: Option<i32>,
+    /// End of the backoff after a failure. Nothing is sent before it, or while any batch is in flight.
     recovering: Option<Instant>,
     repair: Option<Repair>,
 }
@@ -170,23 +176,23 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             next_sequence: 0,
             next_ordinal: 0,
             is_established: false,
-            hole: None,
+            gap: None,
             recovering: None,
             repair: None,
         }
     }
 
-    /// Whether nothing waits or is in flight.
+    /// Returns `true` if no batch is open, queued or in flight.
     pub(super) fn is_empty(&self) -> bool {
         self.slots.is_empty() && self.open.is_none()
     }
 
-    /// Id of the oldest batch that has not ended; a part of a split batch has the id of the whole.
+    /// Returns the id of the oldest unfinished batch. The parts of a split batch count as the original.
     pub(super) fn oldest(&self) -> Option<BatchId> {
         self.slots.iter().chain(&self.open).map(|slot| slot.origin).min()
     }
 
-    /// Whether it waits for a producer id.
+    /// Returns `true` if the queue is waiting for a producer id.
     pub(super) fn needs_identity(&self) -> bool {
         self.limits.is_idempotent && self.identity.is_none()
     }
@@ -195,21 +201,20 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         self.identity = Some(identity);
     }
 
-    /// A transaction has ended, and nothing of it is left: the next one begins under this identity, and if it is another
-    /// one, with the first sequence.
+    /// Prepares the empty queue for the next transaction. Sequences restart at 0 if `identity` has changed.
     pub(super) fn restart(&mut self, identity: ProducerIdentity) {
-        debug_assert!(self.is_empty(), "a transaction ends when its records have");
+        debug_assert!(self.is_empty(), "the queue must be empty when a transaction ends");
         if self.identity == Some(identity) {
             return;
         }
         *self = Self { identity: Some(identity), ..Self::new(self.limits) };
     }
 
-    /// Appends a record through `append` to the open batch, or to a new one (with the id `new_id`) if the record of
-    /// `size_max` bytes does not fit. Gives back `false` if the record cannot be encoded.
+    /// Appends a record of at most `size_max` bytes by calling `append` on the open batch, or on a new batch
+    /// with id `new_id` if it does not fit. `append` returns `false` if the record cannot be encoded.
     pub(super) fn append(
         &mut self,
-        ticket: T,
+        pending_record: T,
         size_max: usize,
         new_id: BatchId,
         now: Instant,
@@ -220,28 +225,28 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             self.slots.extend(self.open.take());
         }
         let is_new = self.open.is_none();
-        let room = self.limits.batch_size.min(16 << 10).max(size_max);
+        let capacity = self.limits.batch_size.min(16 << 10).max(size_max);
         let open = self.open.get_or_insert_with(|| Slot {
             id: new_id,
             origin: new_id,
             created: now,
             record_count: 0,
-            tickets: Vec::new(),
-            payload: Some(Payload::Builder(Box::new(self.limits.codec.builder(room)))),
+            pending_records: Vec::new(),
+            payload: Some(Payload::Builder(Box::new(self.limits.codec.builder(capacity)))),
             base_sequence: None,
             ordinal: 0,
             maybe_written: false,
             error: None,
         });
-        let Some(Payload::Builder(builder)) = &mut open.payload else { return Appended::Refused };
+        let Some(Payload::Builder(builder)) = &mut open.payload else { return Appended::Invalid };
         if !append(builder) {
             if is_new {
                 self.open = None;
             }
-            return Appended::Refused;
+            return Appended::Invalid;
         }
         open.record_count += 1;
-        open.tickets.push(ticket);
+        open.pending_records.push(pending_record);
         let is_full = open.size() >= self.limits.batch_size;
         if is_full {
             self.slots.extend(self.open.take());
@@ -255,15 +260,16 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         }
     }
 
-    /// The next batch to send, if one may be sent at `now`. `flush` makes the open batch ready whatever its age.
+    /// Returns the next batch to send, if one is ready at `now`. With `flush`, the open batch does not
+    /// linger.
     ///
-    /// Batches that had to be given up on the way are put on `finished`.
+    /// Batches that fail during sequence repair are added to `finished`.
     pub(super) fn take(
         &mut self,
         now: Instant,
         flush: bool,
         finished: &mut Vec<Finished<T, E>>,
-    ) -> Option<Taken> {
+    ) -> Option<ReadyBatch> {
         if let Some(retry_at) = self.recovering {
             if self.in_flight > 0 || now < retry_at {
                 return None;
@@ -271,7 +277,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             self.recovering = None;
             self.repair_sequence(finished);
         }
-        if self.needs_identity() || !self.has_room() {
+        if self.needs_identity() || !self.has_in_flight_capacity() {
             return None;
         }
         if self.in_flight == self.slots.len() {
@@ -291,14 +297,14 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             }
             base_sequence = slot.base_sequence.unwrap_or(self.next_sequence);
         }
-        Some(Taken { id: slot.id, payload, identity: self.identity, base_sequence })
+        Some(ReadyBatch { id: slot.id, payload, identity: self.identity, base_sequence })
     }
 
-    /// Whether one more batch may be in flight.
+    /// Returns `true` if another batch may be in flight.
     ///
-    /// The broker remembers the last few batches of a producer to know duplicates by. So no batch is sent while one that may
-    /// have to be sent again would be forgotten for it.
-    fn has_room(&self) -> bool {
+    /// The broker detects duplicates only among a producer's last few batches. A new batch must therefore not
+    /// displace one that may still be retried.
+    fn has_in_flight_capacity(&self) -> bool {
         if !self.limits.is_idempotent {
             return self.in_flight < self.limits.in_flight_max;
         }
@@ -311,60 +317,66 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         usize::try_from(next - oldest).is_ok_and(|count| count < self.limits.in_flight_max)
     }
 
-    /// Takes note of what came of the batch `id`, which `take` had given out, and takes its bytes back. Nothing is sent
-    /// again within `backoff`. Batches that are done with are put on `finished`; `split_id` is for the second half if the
-    /// batch must be split.
+    /// Handles the outcome of sending a batch returned by `take`. Retries wait for `backoff`. Batches with a
+    /// final result are added to `finished`. `split_id` is the id for the second half if the batch must be
+    /// split.
     pub(super) fn complete(
         &mut self,
-        done: Attempt<E>,
+        attempt: Attempt<E>,
         split_id: BatchId,
         now: Instant,
         backoff: Duration,
         finished: &mut Vec<Finished<T, E>>,
     ) {
-        let Some(index) = self.slots.iter().position(|slot| slot.id == done.id && slot.payload.is_none())
+        let Some(index) = self.slots.iter().position(|slot| slot.id == attempt.id && slot.payload.is_none())
         else {
             return;
         };
         self.in_flight -= 1;
         let mut retry_at = now + backoff;
-        match done.verdict {
-            Verdict::Written => {
+        match attempt.outcome {
+            SendOutcome::Written => {
                 let sequence = self.slots[index].base_sequence;
                 self.finish(index, None, finished);
                 self.is_established = true;
-                // What lies behind a hole was accepted all the same: the broker had no state to see the hole with.
-                self.hole =
-                    self.hole.filter(|&hole| sequence.is_none_or(|sequence| !is_after(sequence, hole)));
+                // If a batch after the gap was accepted, the broker had no producer state to detect the gap,
+                // so it needs no repair.
+                self.gap = self.gap.filter(|&gap| sequence.is_none_or(|sequence| !is_after(sequence, gap)));
                 return;
             }
-            // Halves of a batch that may be written would not be recognised as duplicates.
-            Verdict::TooLarge if !self.slots[index].maybe_written && self.split(index, &done, split_id) => {
+            // Do not split a batch that may have been written: the broker would not recognize the halves as
+            // duplicates.
+            SendOutcome::TooLarge
+                if !self.slots[index].maybe_written && self.split(index, &attempt, split_id) =>
+            {
                 retry_at = now;
             }
-            Verdict::TooLarge | Verdict::Rejected | Verdict::Failed => {
-                self.slots[index].maybe_written |= done.verdict == Verdict::Failed;
-                self.give_up(index, Failure::Rejected(done.error.clone()), now, finished);
+            SendOutcome::TooLarge | SendOutcome::Rejected | SendOutcome::Failed => {
+                self.slots[index].maybe_written |= attempt.outcome == SendOutcome::Failed;
+                self.fail_batch(index, Failure::Rejected(attempt.error.clone()), now, finished);
                 if self.limits.is_transactional {
-                    self.give_up_all(&done.error, now, finished);
+                    self.fail_all(&attempt.error, now, finished);
                 }
                 retry_at = now;
             }
-            Verdict::SequenceGap | Verdict::Fenced if self.limits.is_transactional => {
-                self.give_up(index, Failure::Rejected(done.error.clone()), now, finished);
-                self.give_up_all(&done.error, now, finished);
+            SendOutcome::SequenceGap | SendOutcome::Fenced if self.limits.is_transactional => {
+                self.fail_batch(index, Failure::Rejected(attempt.error.clone()), now, finished);
+                self.fail_all(&attempt.error, now, finished);
                 retry_at = now;
             }
-            Verdict::Refused | Verdict::Unknown | Verdict::SequenceGap | Verdict::Fenced => {
+            SendOutcome::Retriable
+            | SendOutcome::Unknown
+            | SendOutcome::SequenceGap
+            | SendOutcome::Fenced => {
                 let slot = &mut self.slots[index];
-                slot.payload = Some(Payload::Bytes(done.bytes));
-                slot.error = Some(done.error);
-                slot.maybe_written = match done.verdict {
-                    Verdict::Unknown => true,
-                    Verdict::SequenceGap => false,
+                slot.payload = Some(Payload::Bytes(attempt.bytes));
+                slot.error = Some(attempt.error);
+                slot.maybe_written = match attempt.outcome {
+                    SendOutcome::Unknown => true,
+                    SendOutcome::SequenceGap => false,
                     _ => slot.maybe_written,
                 };
-                self.note_sequence_error(index, done.verdict);
+                self.on_sequence_error(index, attempt.outcome);
             }
         }
         if !self.slots.is_empty() {
@@ -372,33 +384,38 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         }
     }
 
-    /// Gives up every batch that is too old and not in flight.
+    /// Fails every batch that exceeded the delivery timeout and is not in flight.
     pub(super) fn expire(&mut self, now: Instant, finished: &mut Vec<Finished<T, E>>) {
         let timeout = self.limits.delivery_timeout;
         while let Some(index) =
             self.slots.iter().position(|slot| slot.payload.is_some() && now >= slot.created + timeout)
         {
             let error = self.slots[index].error.take();
-            self.give_up(index, Failure::Expired(error), now, finished);
+            self.fail_batch(index, Failure::Expired(error), now, finished);
         }
         if let Some(open) = self.open.take_if(|open| now >= open.created + timeout) {
-            finished.push(Finished { tickets: open.tickets, failure: Some(Failure::Expired(None)) });
+            finished.push(Finished {
+                pending_records: open.pending_records,
+                failure: Some(Failure::Expired(None)),
+            });
         }
     }
 
-    /// Gives up every batch that is not in flight.
-    pub(super) fn give_up_all(&mut self, error: &E, now: Instant, finished: &mut Vec<Finished<T, E>>) {
+    /// Fails every batch that is not in flight.
+    pub(super) fn fail_all(&mut self, error: &E, now: Instant, finished: &mut Vec<Finished<T, E>>) {
         while let Some(index) = self.slots.iter().position(|slot| slot.payload.is_some()) {
-            self.give_up(index, Failure::Rejected(error.clone()), now, finished);
+            self.fail_batch(index, Failure::Rejected(error.clone()), now, finished);
         }
         if let Some(open) = self.open.take() {
-            finished
-                .push(Finished { tickets: open.tickets, failure: Some(Failure::Rejected(error.clone())) });
+            finished.push(Finished {
+                pending_records: open.pending_records,
+                failure: Some(Failure::Rejected(error.clone())),
+            });
         }
     }
 
-    /// When, after `now`, `take` or `expire` may have something to do, if nothing else happens. What could be taken at `now`
-    /// and was not waits for something else.
+    /// Returns the next time after `now` at which `take` or `expire` may have work. A batch that was ready at
+    /// `now` but not taken is blocked on another event and needs no timer.
     pub(super) fn deadline(&self, now: Instant) -> Option<Instant> {
         let oldest = self.slots.iter().find(|slot| slot.payload.is_some()).or(self.open.as_ref());
         let expiry = oldest.map(|slot| slot.created + self.limits.delivery_timeout);
@@ -413,12 +430,12 @@ impl<T, E: Clone> PartitionQueue<T, E> {
 
     fn finish(&mut self, index: usize, failure: Option<Failure<E>>, finished: &mut Vec<Finished<T, E>>) {
         if let Some(slot) = self.slots.remove(index) {
-            finished.push(Finished { tickets: slot.tickets, failure });
+            finished.push(Finished { pending_records: slot.pending_records, failure });
         }
     }
 
-    /// Ends a batch that is not in flight (any more) and sees to the hole that it leaves in the sequence.
-    fn give_up(
+    /// Fails a batch that is not in flight, and handles the gap that it leaves in the sequence.
+    fn fail_batch(
         &mut self,
         index: usize,
         failure: Failure<E>,
@@ -433,39 +450,42 @@ impl<T, E: Clone> PartitionQueue<T, E> {
             self.recovering.get_or_insert(now);
             return;
         }
-        let hole = self.hole.take().filter(|&hole| is_after(sequence, hole)).unwrap_or(sequence);
-        if self.slots.iter().any(|slot| slot.base_sequence.is_some_and(|sequence| is_after(sequence, hole))) {
-            self.hole = Some(hole);
+        let gap = self.gap.take().filter(|&gap| is_after(sequence, gap)).unwrap_or(sequence);
+        if self.slots.iter().any(|slot| slot.base_sequence.is_some_and(|sequence| is_after(sequence, gap))) {
+            self.gap = Some(gap);
         } else {
-            self.next_sequence = hole;
+            self.next_sequence = gap;
         }
     }
 
-    /// Cuts the batch at `index` in two, which follow each other in the sequence as its records did.
-    fn split(&mut self, index: usize, done: &Attempt<E>, second_id: BatchId) -> bool {
-        let Some((first, second, first_count)) = split(&done.bytes, self.limits.codec) else { return false };
-        // What comes is cut to a size that the topic may take.
-        self.limits.batch_size = (done.bytes.len() / 2).clamp(1, self.limits.batch_size);
+    /// Splits the batch at `index` into two with consecutive sequences. Returns `false` if it has only one
+    /// record.
+    fn split(&mut self, index: usize, attempt: &Attempt<E>, second_id: BatchId) -> bool {
+        let Some((first, second, first_count)) = split(&attempt.bytes, self.limits.codec) else {
+            return false;
+        };
+        // Shrink future batches to a size that the topic may accept.
+        self.limits.batch_size = (attempt.bytes.len() / 2).clamp(1, self.limits.batch_size);
         let slot = &mut self.slots[index];
-        let second_tickets = slot.tickets.split_off(usize::try_from(first_count).unwrap_or(0));
+        let second_records = slot.pending_records.split_off(usize::try_from(first_count).unwrap_or(0));
         let second_slot = Slot {
             id: second_id,
             origin: slot.origin,
             created: slot.created,
             record_count: slot.record_count - first_count,
-            tickets: second_tickets,
+            pending_records: second_records,
             payload: Some(Payload::Bytes(second)),
             base_sequence: slot.base_sequence.map(|sequence| increment_sequence(sequence, first_count)),
             ordinal: slot.ordinal,
             maybe_written: slot.maybe_written,
-            error: Some(done.error.clone()),
+            error: Some(attempt.error.clone()),
         };
         if slot.base_sequence.is_some() {
             self.next_ordinal += 1;
         }
         slot.record_count = first_count;
         slot.payload = Some(Payload::Bytes(first));
-        slot.error = Some(done.error.clone());
+        slot.error = Some(attempt.error.clone());
         self.slots.insert(index + 1, second_slot);
         for later in self.slots.iter_mut().skip(index + 1) {
             later.ordinal += 1;
@@ -473,14 +493,15 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         true
     }
 
-    fn note_sequence_error(&mut self, index: usize, verdict: Verdict) {
-        match verdict {
-            // Behind an unfinished batch a gap is its consequence and heals with it.
-            Verdict::SequenceGap if index == 0 => {
-                let repair = self.hole.map_or(Repair::NewEpoch, Repair::Rewind);
+    fn on_sequence_error(&mut self, index: usize, outcome: SendOutcome) {
+        match outcome {
+            // After an unfinished batch, a sequence error is only a consequence and disappears when that
+            // batch is retried.
+            SendOutcome::SequenceGap if index == 0 => {
+                let repair = self.gap.map_or(Repair::NewEpoch, Repair::Rewind);
                 self.require(repair);
             }
-            Verdict::Fenced => self.require(Repair::NewIdentity),
+            SendOutcome::Fenced => self.require(Repair::NewIdentity),
             _ => {}
         }
     }
@@ -489,14 +510,14 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         self.repair = self.repair.max(Some(repair));
     }
 
-    /// Puts the sequence right. Nothing is in flight.
+    /// Applies the pending sequence repair. No batch may be in flight.
     fn repair_sequence(&mut self, finished: &mut Vec<Finished<T, E>>) {
         let Some(repair) = self.repair.take() else { return };
         if self.limits.is_transactional && repair > Repair::NewEpoch {
-            // Only the end of the transaction brings another epoch.
+            // A transactional producer gets a new epoch only when the transaction ends.
             while let Some(mut slot) = self.slots.pop_front() {
                 let failure = Some(Failure::OutcomeUnknown(slot.error.take()));
-                finished.push(Finished { tickets: slot.tickets, failure });
+                finished.push(Finished { pending_records: slot.pending_records, failure });
             }
             return;
         }
@@ -509,7 +530,7 @@ impl<T, E: Clone> PartitionQueue<T, E> {
         for slot in &mut self.slots {
             slot.base_sequence = None;
         }
-        self.hole = None;
+        self.gap = None;
         self.next_sequence = 0;
         self.is_established = matches!(repair, Repair::Rewind(_));
         match (repair, &mut self.identity) {
@@ -524,30 +545,30 @@ impl<T, E: Clone> PartitionQueue<T, E> {
     }
 }
 
-/// What came of an attempt to send a batch.
+/// The result of one attempt to send a batch.
 #[derive(Debug)]
 pub(super) struct Attempt<E> {
     pub(super) id: BatchId,
-    pub(super) verdict: Verdict,
-    /// Why it failed; of no meaning if it was written.
+    pub(super) outcome: SendOutcome,
+    /// The error of the attempt. Ignored if the batch was written.
     pub(super) error: E,
     pub(super) bytes: Vec<u8>,
 }
 
-/// Where a record went.
+/// The result of appending a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Appended {
-    /// It began a batch.
+    /// The record started a new batch.
     InNewBatch,
-    /// It went to a batch that was open.
+    /// The record was added to the open batch.
     InOpenBatch,
-    /// It filled the batch that was open.
+    /// The record filled the open batch.
     Full,
-    /// It cannot be encoded.
-    Refused,
+    /// The record cannot be encoded.
+    Invalid,
 }
 
-/// Whether `sequence` comes after `other`; sequences wrap to 0 after 2147483647.
+/// Returns `true` if `sequence` comes after `other`. Sequences wrap to 0 after 2147483647.
 fn is_after(sequence: i32, other: i32) -> bool {
     (1..1 << 30).contains(&(sequence.wrapping_sub(other) & i32::MAX))
 }

@@ -1,4 +1,4 @@
-//! Produce requests from batches, and back from their responses.
+//! Construction of Produce requests and parsing of their responses.
 
 use std::collections::BTreeMap;
 
@@ -11,36 +11,37 @@ use ottla_protocol::types::{Offset, TopicId, Uuid};
 
 use super::options::ProducerOptions;
 use super::queue::BatchId;
-use super::transaction::Membership;
+use super::transaction::TransactionState;
 use crate::error::ApiError;
 use crate::partition::TopicPartition;
 
-/// First version that names topics by id alone.
+/// First Produce version that identifies topics only by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// A batch that is under way.
+/// An in-flight batch.
 #[derive(Debug)]
-pub(super) struct Sent {
+pub(super) struct SentBatch {
     pub(super) partition: TopicPartition,
     pub(super) topic_id: TopicId,
     pub(super) id: BatchId,
-    /// The batch, stamped.
+    /// The encoded batch, with its producer id, epoch and sequence set.
     pub(super) bytes: Bytes,
 }
 
-/// The broker's answer for one batch.
+/// The broker's acknowledgment of one batch.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct BatchAck {
     pub(super) base_offset: Option<Offset>,
     /// Set in `LogAppendTime` topics.
     pub(super) log_append_time: Option<Timestamp>,
 }
 
-/// The request that carries `batches`, at most one for each partition, and the range of versions that can.
+/// Builds the request for `batches`, which has at most one batch per partition. Also returns the highest
+/// usable version.
 pub(super) fn encode(
-    batches: &[Sent],
+    batches: &[SentBatch],
     options: &ProducerOptions,
-    transactions: Option<&Membership>,
+    transactions: Option<&TransactionState>,
 ) -> (ProduceRequest, i16) {
     let mut topics: BTreeMap<&str, TopicProduceData> = BTreeMap::new();
     for batch in batches {
@@ -56,42 +57,45 @@ pub(super) fn encode(
     }
     let have_ids = topics.values().all(|topic| topic.topic_id != Uuid::ZERO);
     let request = ProduceRequest {
-        transactional_id: transactions.map(|membership| membership.transactional_id.clone()),
+        transactional_id: transactions.map(|state| state.transactional_id.clone()),
         acks: options.acks.wire(),
         timeout_ms: i32::try_from(options.request_timeout.as_millis()).unwrap_or(i32::MAX),
         topic_data: topics.into_values().collect(),
     };
     let ids = if have_ids { i16::MAX } else { TOPIC_IDS_FROM - 1 };
-    (request, ids.min(transactions.map_or(i16::MAX, Membership::produce_version_max)))
+    (request, ids.min(transactions.map_or(i16::MAX, TransactionState::produce_version_max)))
 }
 
-/// What the response says of each batch: an answer or error for those that it names.
-pub(super) fn decode(response: ProduceResponse, batches: &[Sent]) -> Vec<Option<Result<Answer, ApiError>>> {
-    let mut answers: BTreeMap<(String, Uuid, i32), PartitionProduceResponse> = BTreeMap::new();
+/// Returns the result for each of `batches`, or `None` for a batch that the response omits.
+pub(super) fn decode(
+    response: ProduceResponse,
+    batches: &[SentBatch],
+) -> Vec<Option<Result<BatchAck, ApiError>>> {
+    let mut results: BTreeMap<(String, Uuid, i32), PartitionProduceResponse> = BTreeMap::new();
     for topic in response.responses {
         for partition in topic.partition_responses {
-            answers.insert((topic.name.clone(), topic.topic_id, partition.index), partition);
+            results.insert((topic.name.clone(), topic.topic_id, partition.index), partition);
         }
     }
     batches
         .iter()
         .map(|batch| {
             let index = batch.partition.partition;
-            // A response names topics by name or by id, and leaves the other empty.
+            // A response identifies topics by name or by id, and leaves the other field empty.
             let by_name = (batch.partition.topic.to_string(), Uuid::ZERO, index);
             let by_id = (String::new(), batch.topic_id.0, index);
-            let answer = answers.remove(&by_name).or_else(|| answers.remove(&by_id))?;
-            Some(answer_of(answer))
+            let result = results.remove(&by_name).or_else(|| results.remove(&by_id))?;
+            Some(parse_partition(result))
         })
         .collect()
 }
 
-fn answer_of(partition: PartitionProduceResponse) -> Result<Answer, ApiError> {
+fn parse_partition(partition: PartitionProduceResponse) -> Result<BatchAck, ApiError> {
     let message = partition.error_message.or_else(|| {
         partition.record_errors.into_iter().next().and_then(|error| error.batch_index_error_message)
     });
     match ErrorCode(partition.error_code) {
-        ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ok(Answer {
+        ErrorCode::NONE | ErrorCode::DUPLICATE_SEQUENCE_NUMBER => Ok(BatchAck {
             base_offset: Some(Offset(partition.base_offset)).filter(|&offset| offset >= Offset::ZERO),
             log_append_time: Some(Timestamp(partition.log_append_time_ms))
                 .filter(|&time| time != Timestamp::NONE),
@@ -105,8 +109,8 @@ mod tests {
     use super::*;
     use ottla_protocol::messages::produce_response::TopicProduceResponse;
 
-    fn sent(topic: &str, topic_id: u128, partition: i32) -> Sent {
-        Sent {
+    fn sent(topic: &str, topic_id: u128, partition: i32) -> SentBatch {
+        SentBatch {
             partition: TopicPartition::new(topic, partition),
             topic_id: TopicId(Uuid::from_u128(topic_id)),
             id: 0,
@@ -115,7 +119,7 @@ mod tests {
     }
 
     #[test]
-    fn topics_are_named_by_id_only_if_all_ids_are_known() {
+    fn topic_ids_are_used_only_if_all_are_known() {
         let options = ProducerOptions::default();
         let (request, version_max) =
             encode(&[sent("a", 1, 0), sent("a", 1, 1), sent("b", 2, 0)], &options, None);
@@ -126,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn answers_are_found_by_name_or_by_id() {
+    fn partition_responses_are_matched_by_name_or_id() {
         let partition =
             |index, base_offset| PartitionProduceResponse { index, base_offset, ..Default::default() };
         let by_name = TopicProduceResponse {
@@ -142,7 +146,7 @@ mod tests {
         let response = ProduceResponse { responses: vec![by_name, by_id], ..Default::default() };
         let offsets: Vec<_> = decode(response, &[sent("a", 1, 0), sent("b", 2, 3), sent("c", 3, 0)])
             .into_iter()
-            .map(|answer| answer.map(|answer| answer.unwrap().base_offset))
+            .map(|result| result.map(|result| result.unwrap().base_offset))
             .collect();
         assert_eq!(offsets, [Some(Some(Offset(5))), Some(Some(Offset(6))), None]);
     }

@@ -1,4 +1,4 @@
-//! The task that sends: it takes ready batches from the queues, groups them by leader, and brings the answers back.
+//! The sender task, which drains ready batches, groups them by leader, sends them and handles the responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -15,33 +15,34 @@ use tokio::task::JoinSet;
 use tokio::time::Instant;
 
 use super::Shared;
-use super::accumulator::{State, Ticket};
+use super::accumulator::{PendingRecord, State};
 use super::batch::{ProducerIdentity, stamp};
 use super::delivery::{ProduceError, RecordMetadata};
 use super::options::Acks;
-use super::queue::{Attempt, Failure, Finished, Payload, Taken};
-use super::request::{self, Answer, Sent};
-use super::verdict::Verdict;
+use super::outcome::SendOutcome;
+use super::queue::{Attempt, Failure, Finished, Payload, ReadyBatch};
+use super::request::{self, BatchAck, SentBatch};
 use crate::backoff::Backoff;
 use crate::client::{AutoCreate, Client};
 use crate::connection::Connection;
 use crate::error::{ApiError, Error, RequestError};
 use crate::partition::TopicPartition;
 
-/// Longest time without looking at anything.
-const IDLE: Duration = Duration::from_secs(60);
-/// From this size on, in bytes, batches are compressed on a thread of their own: it takes longer than a task should.
-const COMPRESSED_APART_SIZE: usize = 96 << 10;
+/// Maximum time that the sender sleeps.
+const SLEEP_MAX: Duration = Duration::from_secs(60);
+/// Batches of at least this size, in bytes, are compressed on the blocking pool so that they do not stall the
+/// runtime.
+const BLOCKING_COMPRESSION_SIZE: usize = 96 << 10;
 
-/// Runs until the producer is closed and every record has ended.
+/// Runs until the producer is closed and every record has a final result.
 pub(super) async fn run(shared: Arc<Shared>) {
     let mut sender = Sender {
         backoff: shared.client.backoff(),
         shared: Arc::clone(&shared),
         events: JoinSet::new(),
         brokers: BTreeMap::new(),
-        identity: Fetching::default(),
-        metadata: Fetching::default(),
+        identity: SingleFlight::default(),
+        metadata: SingleFlight::default(),
         metadata_due: Instant::now() + shared.options.metadata_age_max,
         cursor: None,
     };
@@ -66,56 +67,57 @@ pub(super) async fn run(shared: Arc<Shared>) {
 struct Sender {
     shared: Arc<Shared>,
     backoff: Backoff,
-    /// Everything that is waited for. Owned: it ends with the sender.
+    /// Background requests in flight. They are aborted when the sender is dropped.
     events: JoinSet<Event>,
     brokers: BTreeMap<BrokerId, BrokerState>,
-    identity: Fetching,
-    metadata: Fetching,
-    /// When the metadata is too old.
+    identity: SingleFlight,
+    metadata: SingleFlight,
+    /// The time at which the metadata must be refreshed.
     metadata_due: Instant,
-    /// The partition after which the next round begins, so that all get their turn.
+    /// The partition after which the next round starts, so that no partition starves.
     cursor: Option<TopicPartition>,
 }
 
-/// What the sender knows of one broker.
+/// The sender's state for one broker.
 #[derive(Debug, Default)]
 struct BrokerState {
     connection: Option<Arc<Connection>>,
-    connecting: Fetching,
+    connecting: SingleFlight,
     in_flight: usize,
 }
 
-/// Something that is fetched when it is needed: one at a time, and after a failure not at once again.
+/// The state of an on-demand operation that runs one at a time and backs off after a failure.
 #[derive(Debug, Default)]
-struct Fetching {
-    is_under_way: bool,
+struct SingleFlight {
+    is_in_progress: bool,
     not_before: Option<Instant>,
 }
 
-impl Fetching {
-    /// Whether to begin now; it counts as begun then.
+impl SingleFlight {
+    /// Marks the operation as in progress and returns `true`, unless it is already in progress or backing
+    /// off.
     fn begin(&mut self, now: Instant) -> bool {
-        let may_begin = !self.is_under_way && self.not_before.is_none_or(|at| now >= at);
-        self.is_under_way |= may_begin;
+        let may_begin = !self.is_in_progress && self.not_before.is_none_or(|at| now >= at);
+        self.is_in_progress |= may_begin;
         may_begin
     }
 
     fn end(&mut self, not_before: Option<Instant>) {
-        *self = Self { is_under_way: false, not_before };
+        *self = Self { is_in_progress: false, not_before };
     }
 }
 
 enum Event {
     Connected(BrokerId, Result<Arc<Connection>, Error>),
-    Answered(BrokerId, Vec<Sent>, Result<Option<ProduceResponse>, RequestError>),
-    Identified(Result<ProducerIdentity, Error>),
+    Produced(BrokerId, Vec<SentBatch>, Result<Option<ProduceResponse>, RequestError>),
+    ProducerIdReceived(Result<ProducerIdentity, Error>),
     Refreshed(Result<(), Error>),
 }
 
-/// The batches for one broker.
+/// The batches of one Produce request.
 #[derive(Default)]
-struct Load {
-    batches: Vec<(TopicPartition, TopicId, Taken)>,
+struct RequestBatches {
+    batches: Vec<(TopicPartition, TopicId, ReadyBatch)>,
     size: usize,
 }
 
@@ -125,28 +127,28 @@ impl Sender {
         state.is_closed && state.active.is_empty()
     }
 
-    /// Sends what can be sent now. Returns when to look again if nothing else happens.
+    /// Sends all ready batches. Returns the time of the next timer.
     async fn send_ready(&mut self) -> Instant {
         loop {
             let now = Instant::now();
-            let (loads, wake_at) = self.collect(now);
-            if loads.is_empty() {
+            let (requests, wake_at) = self.collect(now);
+            if requests.is_empty() {
                 return wake_at;
             }
-            for (broker, load) in loads {
-                self.send(broker, load).await;
+            for (broker, drained) in requests {
+                self.send(broker, drained).await;
             }
         }
     }
 
-    /// Takes at most one batch of each partition whose leader has room.
-    fn collect(&mut self, now: Instant) -> (BTreeMap<BrokerId, Load>, Instant) {
+    /// Takes at most one batch from each partition whose leader can accept another request.
+    fn collect(&mut self, now: Instant) -> (BTreeMap<BrokerId, RequestBatches>, Instant) {
         let mut round = Round {
             now,
-            wake_at: now + IDLE,
+            wake_at: now + SLEEP_MAX,
             needs_metadata: now >= self.metadata_due,
             needs_identity: false,
-            loads: BTreeMap::new(),
+            requests: BTreeMap::new(),
         };
         let shared = Arc::clone(&self.shared);
         let mut finished = Vec::new();
@@ -160,18 +162,23 @@ impl Sender {
                 topics.extend(state.active.iter().map(|partition| partition.topic.clone()));
             }
         }
-        self.cursor =
-            round.loads.values().flat_map(|load| load.batches.last()).map(|(key, ..)| key.clone()).next();
-        end(finished, None, &shared);
-        // A transactional producer has its identity from its coordinator.
-        let may_identify = self.shared.transactions.is_none();
-        if round.needs_identity && may_identify && self.identity.begin(now) {
+        self.cursor = round
+            .requests
+            .values()
+            .flat_map(|drained| drained.batches.last())
+            .map(|(key, ..)| key.clone())
+            .next();
+        complete_deliveries(finished, None, &shared);
+        // A transactional producer gets its id from the transaction coordinator.
+        let may_request_id = self.shared.transactions.is_none();
+        if round.needs_identity && may_request_id && self.identity.begin(now) {
             let client = shared.client.clone();
-            self.events.spawn(async move { Event::Identified(init_producer_id(&client).await) });
+            self.events.spawn(async move { Event::ProducerIdReceived(init_producer_id(&client).await) });
         }
         if round.needs_metadata && self.metadata.begin(now) {
             let client = shared.client.clone();
-            // The snapshot may have lost one of them, by the word of a broker that lags behind.
+            // List the topics explicitly, because a lagging broker's response may have removed one from the
+            // cache.
             self.events.spawn(async move {
                 let topics: Vec<&str> = topics.iter().map(|topic| &**topic).collect();
                 Event::Refreshed(client.refresh(&topics, AutoCreate::Forbidden).await.map(|_| ()))
@@ -179,7 +186,7 @@ impl Sender {
         }
         let retries = [self.identity.not_before, self.metadata.not_before].into_iter().flatten();
         let wake_at = retries.chain([round.wake_at]).filter(|&at| at > now).min().unwrap_or(round.wake_at);
-        (round.loads, wake_at)
+        (round.requests, wake_at)
     }
 
     fn visit(
@@ -187,9 +194,9 @@ impl Sender {
         key: &TopicPartition,
         state: &mut State,
         round: &mut Round,
-        finished: &mut Vec<Finished<Ticket, ProduceError>>,
+        finished: &mut Vec<Finished<PendingRecord, ProduceError>>,
     ) {
-        let is_hurrying = state.is_hurrying();
+        let is_flushing = state.is_flushing();
         let Some(queue) = state.queues.get_mut(key) else { return };
         queue.expire(round.now, finished);
         if queue.is_empty() {
@@ -204,22 +211,23 @@ impl Sender {
             round.wake_by(queue.deadline(round.now));
             return;
         };
-        let load_size = round.loads.get(&leader.id).map_or(0, |load| load.size);
-        let has_room = load_size < self.shared.options.request_size_max;
-        if has_room
+        let request_size = round.requests.get(&leader.id).map_or(0, |drained| drained.size);
+        let has_capacity = request_size < self.shared.options.request_size_max;
+        if has_capacity
             && self.can_send_to(leader.id, round)
-            && let Some(taken) = queue.take(round.now, is_hurrying, finished)
+            && let Some(ready) = queue.take(round.now, is_flushing, finished)
         {
-            let load = round.loads.entry(leader.id).or_default();
-            load.size += taken.payload.size();
+            let drained = round.requests.entry(leader.id).or_default();
+            drained.size += ready.payload.size();
             let topic_id = topic.map_or(TopicId::ZERO, |topic| topic.id);
-            load.batches.push((key.clone(), topic_id, taken));
+            drained.batches.push((key.clone(), topic_id, ready));
         }
         round.needs_identity |= queue.needs_identity();
         round.wake_by(queue.deadline(round.now));
     }
 
-    /// Whether a connection to the broker is open and takes one more request. Opens one if there is none.
+    /// Returns `true` if the connection to the broker is open and below its in-flight limit. Starts
+    /// connecting if there is none.
     fn can_send_to(&mut self, id: BrokerId, round: &mut Round) -> bool {
         let broker = self.brokers.entry(id).or_default();
         match &broker.connection {
@@ -238,16 +246,16 @@ impl Sender {
         }
     }
 
-    async fn send(&mut self, id: BrokerId, load: Load) {
+    async fn send(&mut self, id: BrokerId, drained: RequestBatches) {
         let options = self.shared.options.clone();
-        let mut batches = Vec::with_capacity(load.batches.len());
-        for (partition, topic_id, taken) in load.batches {
-            batches.push(prepare(partition, topic_id, taken, options.compression).await);
+        let mut batches = Vec::with_capacity(drained.batches.len());
+        for (partition, topic_id, ready) in drained.batches {
+            batches.push(prepare(partition, topic_id, ready, options.compression).await);
         }
         let broker = self.brokers.entry(id).or_default();
         let Some(connection) = broker.connection.clone() else {
             let closed = RequestError::Closed(crate::error::CloseReason::Local);
-            return self.answered(batches, Err(closed));
+            return self.on_produce_result(batches, Err(closed));
         };
         broker.in_flight += 1;
         let (request, version_max) = request::encode(&batches, &options, self.shared.transactions.as_ref());
@@ -255,31 +263,31 @@ impl Sender {
             Ok(version) => version,
             Err(error) => {
                 broker.in_flight -= 1;
-                return self.answered(batches, Err(error));
+                return self.on_produce_result(batches, Err(error));
             }
         };
         if options.acks == Acks::None {
             match connection.enqueue_one_way(&request, version, options.request_timeout).await {
-                Ok(on_its_way) => {
-                    let written = async move { on_its_way.written().await.map(|()| None) };
-                    self.events.spawn(async move { Event::Answered(id, batches, written.await) });
+                Ok(one_way) => {
+                    let written = async move { one_way.written().await.map(|()| None) };
+                    self.events.spawn(async move { Event::Produced(id, batches, written.await) });
                 }
                 Err(error) => {
                     broker.in_flight -= 1;
-                    self.answered(batches, Err(error));
+                    self.on_produce_result(batches, Err(error));
                 }
             }
             return;
         }
-        // In line before the next request to this broker is: the order of the sequences is kept.
+        // Enqueue before building the next request to this broker, to keep the sequences in order.
         match connection.enqueue(&request, version, options.request_timeout).await {
             Ok(in_flight) => {
                 self.events
-                    .spawn(async move { Event::Answered(id, batches, in_flight.response().await.map(Some)) });
+                    .spawn(async move { Event::Produced(id, batches, in_flight.response().await.map(Some)) });
             }
             Err(error) => {
                 broker.in_flight -= 1;
-                self.answered(batches, Err(error));
+                self.on_produce_result(batches, Err(error));
             }
         }
     }
@@ -289,22 +297,22 @@ impl Sender {
             Event::Connected(id, result) => {
                 let retry_at = result.as_ref().err().map(|_| Instant::now() + self.backoff.next_wait());
                 if let Err(error) = &result {
-                    tracing::debug!(%error, broker = id.0, "the producer cannot reach a broker");
+                    tracing::debug!(%error, broker = id.0, "failed to connect to a broker");
                     self.metadata_due = Instant::now();
                 }
                 let broker = self.brokers.entry(id).or_default();
                 broker.connecting.end(retry_at);
                 broker.connection = result.ok();
             }
-            Event::Answered(id, batches, result) => {
+            Event::Produced(id, batches, result) => {
                 let broker = self.brokers.entry(id).or_default();
                 broker.in_flight = broker.in_flight.saturating_sub(1);
-                self.answered(batches, result);
+                self.on_produce_result(batches, result);
             }
-            Event::Identified(result) => self.identified(result),
+            Event::ProducerIdReceived(result) => self.on_producer_id(result),
             Event::Refreshed(result) => {
                 let now = Instant::now();
-                // Even good news are not asked for without end: a partition may stay without a leader.
+                // Back off even after a successful refresh, because a partition may stay leaderless.
                 self.metadata.end(Some(now + self.backoff.next_wait()));
                 if result.is_ok() {
                     self.metadata_due = now + self.shared.options.metadata_age_max;
@@ -313,7 +321,7 @@ impl Sender {
         }
     }
 
-    fn identified(&mut self, result: Result<ProducerIdentity, Error>) {
+    fn on_producer_id(&mut self, result: Result<ProducerIdentity, Error>) {
         let mut state = self.shared.accumulator.lock();
         let state = &mut *state;
         let mut finished = Vec::new();
@@ -324,83 +332,89 @@ impl Sender {
                 }
                 self.identity.end(None);
             }
-            Err(error) if error.is_passing() => {
-                tracing::debug!(%error, "the producer got no id");
+            Err(error) if error.is_transient() => {
+                tracing::debug!(%error, "failed to get a producer id; retrying");
                 self.identity.end(Some(Instant::now() + self.backoff.next_wait()));
             }
             Err(error) => {
                 let fatal = ProduceError::Cluster(Box::new(error));
                 for queue in state.queues.values_mut() {
-                    queue.give_up_all(&fatal, Instant::now(), &mut finished);
+                    queue.fail_all(&fatal, Instant::now(), &mut finished);
                 }
                 state.fatal = Some(fatal);
                 self.identity.end(None);
             }
         }
-        end(finished, None, &self.shared);
+        complete_deliveries(finished, None, &self.shared);
     }
 
-    fn answered(&mut self, batches: Vec<Sent>, result: Result<Option<ProduceResponse>, RequestError>) {
-        let is_answer = result.is_ok();
-        let outcomes = outcomes(result, &batches);
+    fn on_produce_result(
+        &mut self,
+        batches: Vec<SentBatch>,
+        result: Result<Option<ProduceResponse>, RequestError>,
+    ) {
+        let has_response = result.is_ok();
+        let batch_results = batch_results(result, &batches);
         let shared = Arc::clone(&self.shared);
         let backoff = self.backoff.next_wait();
         let mut state = shared.accumulator.lock();
-        for (batch, outcome) in batches.into_iter().zip(outcomes) {
+        for (batch, batch_result) in batches.into_iter().zip(batch_results) {
             let partition = batch.partition.partition;
-            let (verdict, error, answer) = match outcome {
-                Ok(answer) => (Verdict::Written, ProduceError::Closed, Some((partition, answer))),
-                Err((verdict, error)) => (verdict, error, None),
+            let (outcome, error, ack) = match batch_result {
+                Ok(ack) => (SendOutcome::Written, ProduceError::Closed, Some((partition, ack))),
+                Err((outcome, error)) => (outcome, error, None),
             };
-            if answer.is_none() && needs_metadata(&error) {
+            if ack.is_none() && needs_metadata(&error) {
                 self.metadata_due = Instant::now();
             }
             let split_id = state.new_batch_id();
             let Some(queue) = state.queues.get_mut(&batch.partition) else { continue };
-            let attempt = Attempt { id: batch.id, verdict, error, bytes: Vec::from(batch.bytes) };
+            let attempt = Attempt { id: batch.id, outcome, error, bytes: Vec::from(batch.bytes) };
             let mut finished = Vec::new();
             queue.complete(attempt, split_id, Instant::now(), backoff, &mut finished);
             if queue.is_empty() {
                 state.active.remove(&batch.partition);
             }
-            end(finished, answer.as_ref(), &shared);
+            complete_deliveries(finished, ack.as_ref(), &shared);
         }
-        if is_answer {
+        if has_response {
             self.backoff = shared.client.backoff();
         }
     }
 }
 
-/// What a response, or its absence, means for each batch of the request.
-fn outcomes(
+/// Converts a response or a request error into one result per batch.
+fn batch_results(
     result: Result<Option<ProduceResponse>, RequestError>,
-    batches: &[Sent],
-) -> Vec<Result<Answer, (Verdict, ProduceError)>> {
+    batches: &[SentBatch],
+) -> Vec<Result<BatchAck, (SendOutcome, ProduceError)>> {
     match result {
         Ok(Some(response)) => request::decode(response, batches)
             .into_iter()
-            .map(|answer| match answer {
-                Some(Ok(answer)) => Ok(answer),
-                Some(Err(error)) => Err((Verdict::of(error.code), ProduceError::Refused(error))),
-                None => Err((Verdict::Unknown, ProduceError::Cluster(Box::new(Error::MissingResult)))),
+            .map(|decoded| match decoded {
+                Some(Ok(ack)) => Ok(ack),
+                Some(Err(error)) => Err((SendOutcome::of(error.code), ProduceError::Rejected(error))),
+                None => Err((SendOutcome::Unknown, ProduceError::Cluster(Box::new(Error::MissingResult)))),
             })
             .collect(),
-        // Written to the socket is all that acks=0 asks for.
-        Ok(None) => batches.iter().map(|_| Ok(Answer { base_offset: None, log_append_time: None })).collect(),
+        // With acks=0, a batch is delivered once it is written to the socket.
+        Ok(None) => {
+            batches.iter().map(|_| Ok(BatchAck { base_offset: None, log_append_time: None })).collect()
+        }
         Err(error) => {
-            let verdict = if error.is_retriable() { Verdict::Unknown } else { Verdict::Rejected };
-            batches.iter().map(|_| Err((verdict, ProduceError::Request(error.clone())))).collect()
+            let outcome = if error.is_retriable() { SendOutcome::Unknown } else { SendOutcome::Rejected };
+            batches.iter().map(|_| Err((outcome, ProduceError::Request(error.clone())))).collect()
         }
     }
 }
 
-/// What one look at the queues found.
+/// The state of one pass over the queues.
 struct Round {
     now: Instant,
     wake_at: Instant,
     needs_metadata: bool,
     needs_identity: bool,
-    loads: BTreeMap<BrokerId, Load>,
+    requests: BTreeMap<BrokerId, RequestBatches>,
 }
 
 impl Round {
@@ -409,44 +423,45 @@ impl Round {
     }
 }
 
-/// Compresses a batch if that was not done yet, and stamps it.
+/// Compresses a batch if necessary, and sets its producer id, epoch and sequence.
 async fn prepare(
     partition: TopicPartition,
     topic_id: TopicId,
-    taken: Taken,
+    ready: ReadyBatch,
     compression: Compression,
-) -> Sent {
-    let mut bytes = match taken.payload {
+) -> SentBatch {
+    let mut bytes = match ready.payload {
         Payload::Builder(builder)
-            if compression != Compression::None && builder.uncompressed_size() >= COMPRESSED_APART_SIZE =>
+            if compression != Compression::None
+                && builder.uncompressed_size() >= BLOCKING_COMPRESSION_SIZE =>
         {
-            // Other tasks of this thread go on meanwhile.
+            // Lets the other tasks of this thread run in the meantime.
             match tokio::task::spawn_blocking(|| builder.build()).await {
                 Ok(bytes) => bytes,
                 Err(error) if error.is_panic() => std::panic::resume_unwind(error.into_panic()),
-                // The runtime is ending, and this task with it.
+                // The runtime is shutting down, which also cancels this task.
                 Err(_) => Vec::new(),
             }
         }
         payload => payload.into_bytes(),
     };
-    stamp(&mut bytes, taken.identity, taken.base_sequence);
-    Sent { partition, topic_id, id: taken.id, bytes: Bytes::from(bytes) }
+    stamp(&mut bytes, ready.identity, ready.base_sequence);
+    SentBatch { partition, topic_id, id: ready.id, bytes: Bytes::from(bytes) }
 }
 
 fn needs_metadata(error: &ProduceError) -> bool {
     match error {
-        ProduceError::Refused(error) => error.code.retry() == Retry::AfterRefresh,
+        ProduceError::Rejected(error) => error.code.retry() == Retry::AfterRefresh,
         ProduceError::Request(error) => error.is_retriable(),
         _ => false,
     }
 }
 
-/// Tells those who wait for the records of `finished` what came of them. `answer` is that of the partition's leader, for
-/// the one batch among them that was written.
-pub(super) fn end(
-    finished: Vec<Finished<Ticket, ProduceError>>,
-    answer: Option<&(i32, Answer)>,
+/// Completes the deliveries of all records in `finished`. `ack` holds the partition index and the leader's
+/// acknowledgment for the one batch among them that was written.
+pub(super) fn complete_deliveries(
+    finished: Vec<Finished<PendingRecord, ProduceError>>,
+    ack: Option<&(i32, BatchAck)>,
     shared: &Shared,
 ) {
     if finished.is_empty() {
@@ -463,24 +478,24 @@ pub(super) fn end(
         if let (Some(error), Some(transactions)) = (&failure, &shared.transactions) {
             transactions.fail(error);
         }
-        for (ticket, index) in batch.tickets.into_iter().zip(0..) {
-            let result = match (&failure, answer) {
+        for (pending_record, index) in batch.pending_records.into_iter().zip(0..) {
+            let result = match (&failure, ack) {
                 (Some(error), _) => Err(error.clone()),
-                (None, Some((partition, answer))) => Ok(RecordMetadata {
+                (None, Some((partition, ack))) => Ok(RecordMetadata {
                     partition: *partition,
-                    offset: answer.base_offset.map(|base| base.plus(index)),
-                    timestamp: answer.log_append_time.unwrap_or(ticket.timestamp),
+                    offset: ack.base_offset.map(|base| base.plus(index)),
+                    timestamp: ack.log_append_time.unwrap_or(pending_record.timestamp),
                 }),
                 (None, None) => Err(ProduceError::Closed),
             };
-            // Nobody waits if the delivery was dropped.
-            let _ = ticket.sender.send(result);
+            // The receiver is gone if the application dropped the `Delivery`.
+            let _ = pending_record.sender.send(result);
         }
     }
     shared.progress.notify_waiters();
 }
 
-/// Asks any broker for a producer id.
+/// Requests a producer id from any broker.
 async fn init_producer_id(client: &Client) -> Result<ProducerIdentity, Error> {
     let request = InitProducerIdRequest {
         transactional_id: None,

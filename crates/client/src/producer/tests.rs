@@ -1,4 +1,4 @@
-//! The rules of the producer as a whole, against a scripted broker that keeps a log as Kafka's leaders do.
+//! Tests of [`Producer`] against a mock broker that validates sequences as a Kafka leader does.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Arc, Mutex};
@@ -17,13 +17,13 @@ use ottla_protocol::types::Offset;
 use super::*;
 use crate::connection::ConnectionOptions;
 use crate::random::Random;
-use crate::test_broker::{Asked, Reply, TestBroker};
+use crate::test_broker::{ReceivedRequest, Reply, TestBroker};
 
-/// The log of one partition, as the leader keeps it.
+/// The mock leader's log of one partition.
 #[derive(Debug, Default)]
 struct Log {
     values: Vec<String>,
-    /// Of the last five batches: producer id and epoch, first and last sequence, base offset.
+    /// The last five batches: producer id, epoch, first sequence, last sequence and base offset.
     recent: VecDeque<(i64, i16, i32, i32, i64)>,
 }
 
@@ -67,9 +67,13 @@ impl Log {
 
 type Logs = Arc<Mutex<BTreeMap<i32, Log>>>;
 
-/// Appends what the request holds; `refuse` may answer for a partition in its place.
-fn produce(asked: &Asked<'_>, logs: &Logs, mut refuse: impl FnMut(i32) -> Option<ErrorCode>) -> Reply {
-    let request: ProduceRequest = asked.decode();
+/// Appends the request's batches, except for partitions for which `reject` returns an error code.
+fn produce(
+    received: &ReceivedRequest<'_>,
+    logs: &Logs,
+    mut reject: impl FnMut(i32) -> Option<ErrorCode>,
+) -> Reply {
+    let request: ProduceRequest = received.decode();
     let mut logs = logs.lock().unwrap();
     let responses = request.topic_data.iter().map(|topic| TopicProduceResponse {
         name: topic.name.clone(),
@@ -79,9 +83,9 @@ fn produce(asked: &Asked<'_>, logs: &Logs, mut refuse: impl FnMut(i32) -> Option
             .iter()
             .map(|partition| {
                 let log = logs.entry(partition.index).or_default();
-                let refused = refuse(partition.index).map(|code| (code, -1));
+                let rejected = reject(partition.index).map(|code| (code, -1));
                 let (code, base_offset) =
-                    refused.unwrap_or_else(|| log.append(partition.records.as_ref().unwrap()));
+                    rejected.unwrap_or_else(|| log.append(partition.records.as_ref().unwrap()));
                 PartitionProduceResponse {
                     index: partition.index,
                     error_code: code.into(),
@@ -92,7 +96,7 @@ fn produce(asked: &Asked<'_>, logs: &Logs, mut refuse: impl FnMut(i32) -> Option
             .collect(),
     });
     let response = ProduceResponse { responses: responses.collect(), ..Default::default() };
-    Reply::with(&response, asked)
+    Reply::with(&response, received)
 }
 
 async fn client(broker: TestBroker) -> Client {
@@ -101,9 +105,10 @@ async fn client(broker: TestBroker) -> Client {
     Client::builder("b:1").options(options).connect().await.unwrap()
 }
 
-/// A client of a broker that answers Produce requests by `answer`.
-async fn client_of(mut answer: impl FnMut(&Asked<'_>) -> Reply + Send + 'static) -> Client {
-    client(TestBroker::new(move |asked| (asked.key == ApiKey::Produce).then(|| answer(asked)))).await
+/// Returns a client of a mock broker that handles Produce requests with `respond`.
+async fn client_of(mut respond: impl FnMut(&ReceivedRequest<'_>) -> Reply + Send + 'static) -> Client {
+    client(TestBroker::new(move |received| (received.key == ApiKey::Produce).then(|| respond(received))))
+        .await
 }
 
 fn values(logs: &Logs, partition: i32) -> Vec<String> {
@@ -115,9 +120,9 @@ async fn records_are_batched_and_delivered_with_their_offsets() {
     let logs = Logs::default();
     let (log, requests) = (Arc::clone(&logs), Arc::new(Mutex::new(0)));
     let counted = Arc::clone(&requests);
-    let client = client_of(move |asked| {
+    let client = client_of(move |received| {
         *counted.lock().unwrap() += 1;
-        produce(asked, &log, |_| None)
+        produce(received, &log, |_| None)
     })
     .await;
     for compression in Compression::ALL {
@@ -139,36 +144,38 @@ async fn records_are_batched_and_delivered_with_their_offsets() {
     assert_eq!(*requests.lock().unwrap(), Compression::ALL.len(), "one batch each");
 }
 
-/// Sends 400 records through random faults; every one must be in its log once and in order.
+/// Sends 400 records under random faults, and checks that each is in its log exactly once and in order.
 async fn survive_faults(seed: u64) {
     let logs = Logs::default();
     let log = Arc::clone(&logs);
     let mut random = Random::seeded(seed);
-    let mut calm_after = 150;
-    let client = client_of(move |asked| {
-        calm_after -= 1;
-        if calm_after < 0 {
-            return produce(asked, &log, |_| None);
+    let mut faulty_requests_left = 150;
+    let client = client_of(move |received| {
+        faulty_requests_left -= 1;
+        if faulty_requests_left < 0 {
+            return produce(received, &log, |_| None);
         }
         match random.below(10) {
             0 => Reply::Close,
             1 => {
-                produce(asked, &log, |_| None);
+                produce(received, &log, |_| None);
                 Reply::Close
             }
-            2 => produce(asked, &log, |_| Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
-            3 => produce(asked, &log, |partition| (partition == 0).then_some(ErrorCode::NOT_ENOUGH_REPLICAS)),
+            2 => produce(received, &log, |_| Some(ErrorCode::NOT_LEADER_OR_FOLLOWER)),
+            3 => produce(received, &log, |partition| {
+                (partition == 0).then_some(ErrorCode::NOT_ENOUGH_REPLICAS)
+            }),
             4 => Reply::Silence,
-            _ => produce(asked, &log, |_| None),
+            _ => produce(received, &log, |_| None),
         }
     })
     .await;
-    // However many requests in a row are not answered, no record is given up.
-    let patience = Duration::from_secs(24 * 3600);
+    // Long enough that no record expires, however many consecutive requests time out.
+    let delivery_timeout = Duration::from_secs(24 * 3600);
     let producer = Producer::builder(&client)
         .batch_size(300)
         .linger(Duration::from_millis(2))
-        .delivery_timeout(patience)
+        .delivery_timeout(delivery_timeout)
         .start();
     let mut deliveries = Vec::new();
     for i in 0..400 {
@@ -190,20 +197,20 @@ async fn survive_faults(seed: u64) {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lost_requests_lost_answers_and_refusals_neither_double_nor_reorder_records() {
+async fn retries_after_faults_neither_duplicate_nor_reorder_records() {
     for seed in 0..40 {
         survive_faults(seed).await;
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_the_broker_rejects_fails_and_the_next_ones_do_not() {
+async fn rejected_record_fails_without_affecting_later_records() {
     let logs = Logs::default();
     let log = Arc::clone(&logs);
-    let mut answers = 0;
-    let client = client_of(move |asked| {
-        answers += 1;
-        produce(asked, &log, |_| (answers == 2).then_some(ErrorCode::INVALID_RECORD))
+    let mut request_count = 0;
+    let client = client_of(move |received| {
+        request_count += 1;
+        produce(received, &log, |_| (request_count == 2).then_some(ErrorCode::INVALID_RECORD))
     })
     .await;
     let producer = Producer::builder(&client).linger(Duration::ZERO).start();
@@ -213,20 +220,20 @@ async fn a_record_that_the_broker_rejects_fails_and_the_next_ones_do_not() {
         outcomes.push(delivery.await.map(|metadata| metadata.offset));
     }
     assert!(
-        matches!(&outcomes[1], Err(ProduceError::Refused(error)) if error.code == ErrorCode::INVALID_RECORD)
+        matches!(&outcomes[1], Err(ProduceError::Rejected(error)) if error.code == ErrorCode::INVALID_RECORD)
     );
     assert_eq!(values(&logs, 0), ["a", "c"]);
     producer.close().await;
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_batch_that_is_too_large_is_split_until_it_fits() {
+async fn oversized_batch_is_split_until_it_fits() {
     let logs = Logs::default();
     let log = Arc::clone(&logs);
-    let client = client_of(move |asked| {
-        let request: ProduceRequest = asked.decode();
+    let client = client_of(move |received| {
+        let request: ProduceRequest = received.decode();
         let size = request.topic_data[0].partition_data[0].records.as_ref().unwrap().len();
-        produce(asked, &log, |_| (size > 400).then_some(ErrorCode::MESSAGE_TOO_LARGE))
+        produce(received, &log, |_| (size > 400).then_some(ErrorCode::MESSAGE_TOO_LARGE))
     })
     .await;
     let producer = Producer::builder(&client).start();
@@ -241,13 +248,13 @@ async fn a_batch_that_is_too_large_is_split_until_it_fits() {
         delivery.await.unwrap();
     }
     assert!(
-        matches!(large.await, Err(ProduceError::Refused(error)) if error.code == ErrorCode::MESSAGE_TOO_LARGE)
+        matches!(large.await, Err(ProduceError::Rejected(error)) if error.code == ErrorCode::MESSAGE_TOO_LARGE)
     );
     assert_eq!(values(&logs, 0), (0..50).map(|i| format!("{i:050}")).collect::<Vec<_>>());
 }
 
 #[tokio::test(start_paused = true)]
-async fn records_that_cannot_be_delivered_in_time_are_given_up() {
+async fn records_expire_after_delivery_timeout() {
     let client = client_of(|_| Reply::Close).await;
     let producer = Producer::builder(&client).delivery_timeout(Duration::from_secs(10)).start();
     let delivery = producer.send(Record::new("t").value("v")).await.unwrap();
@@ -257,7 +264,7 @@ async fn records_that_cannot_be_delivered_in_time_are_given_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_full_buffer_makes_senders_wait_and_then_fail() {
+async fn send_blocks_then_fails_when_buffer_is_full() {
     let client = client_of(|_| Reply::Silence).await;
     let producer = Producer::builder(&client).buffer_memory(1_000).start();
     let _waiting = producer.send(Record::new("t").value(vec![0; 800])).await.unwrap();
@@ -268,11 +275,11 @@ async fn a_full_buffer_makes_senders_wait_and_then_fail() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_acks_a_record_is_delivered_once_it_is_written() {
+async fn acks_zero_record_is_delivered_once_written() {
     let logs = Logs::default();
     let log = Arc::clone(&logs);
-    let client = client_of(move |asked| {
-        produce(asked, &log, |_| None);
+    let client = client_of(move |received| {
+        produce(received, &log, |_| None);
         Reply::Silence
     })
     .await;
@@ -285,20 +292,20 @@ async fn without_acks_a_record_is_delivered_once_it_is_written() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn without_acks_a_broker_that_takes_nothing_more_is_given_up() {
+async fn acks_zero_reconnects_when_broker_stops_reading() {
     let hour = Duration::from_secs(3_600);
     let client = client_of(move |_| Reply::Later(hour, Vec::new())).await;
     let producer = Producer::builder(&client).acks(Acks::None).start();
     producer.send(Record::new("t").partition(0).value("taken")).await.unwrap().await.unwrap();
-    // Larger than what is buffered on the way.
+    // Larger than the pipe's buffer.
     let delivery = producer.send(Record::new("t").partition(0).value(vec![7; 200 << 10])).await.unwrap();
-    // On a new connection it leaves at once.
+    // The write succeeds immediately on a new connection.
     assert!(tokio::time::timeout(hour / 2, delivery).await.is_ok());
     assert!(tokio::time::timeout(hour, producer.close()).await.is_ok());
 }
 
 #[tokio::test(start_paused = true)]
-async fn nothing_can_be_sent_to_what_does_not_exist_or_is_closed() {
+async fn send_fails_for_unknown_partition_or_closed_producer() {
     let client = client_of(|_| Reply::Close).await;
     let producer = Producer::builder(&client).start();
     let error = producer.send(Record::new("t").partition(2)).await.unwrap_err();
@@ -308,7 +315,7 @@ async fn nothing_can_be_sent_to_what_does_not_exist_or_is_closed() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_dropped_producer_fails_what_is_not_delivered() {
+async fn dropped_producer_fails_undelivered_records() {
     let client = client_of(|_| Reply::Silence).await;
     let producer = Producer::builder(&client).start();
     let delivery = producer.send(Record::new("t").value("v")).await.unwrap();
@@ -316,20 +323,20 @@ async fn a_dropped_producer_fails_what_is_not_delivered() {
     assert!(matches!(delivery.await, Err(ProduceError::Closed)));
 }
 
-/// A broker that lags behind may say of a topic that was just made anew that there is none.
+/// A lagging broker may report a recreated topic as unknown.
 #[tokio::test(start_paused = true)]
-async fn a_topic_that_is_missing_for_a_moment_is_asked_for_again() {
+async fn briefly_missing_topic_is_requested_again() {
     let logs = Logs::default();
     let log = Arc::clone(&logs);
-    let (mut is_refused, mut is_missing) = (false, false);
-    let broker = TestBroker::new(move |asked| match asked.key {
-        ApiKey::Produce => Some(produce(asked, &log, |_| {
-            let first = !std::mem::replace(&mut is_refused, true);
+    let (mut is_rejected, mut is_missing) = (false, false);
+    let broker = TestBroker::new(move |received| match received.key {
+        ApiKey::Produce => Some(produce(received, &log, |_| {
+            let first = !std::mem::replace(&mut is_rejected, true);
             is_missing |= first;
             first.then_some(ErrorCode::UNKNOWN_TOPIC_ID)
         })),
         ApiKey::Metadata => {
-            let request: MetadataRequest = asked.decode();
+            let request: MetadataRequest = received.decode();
             let mut response = crate::test_broker::metadata();
             if std::mem::take(&mut is_missing) {
                 response.topics[0].error_code = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into();
@@ -337,15 +344,15 @@ async fn a_topic_that_is_missing_for_a_moment_is_asked_for_again() {
             if request.topics.is_some_and(|topics| topics.is_empty()) {
                 response.topics.clear();
             }
-            Some(Reply::with(&response, asked))
+            Some(Reply::with(&response, received))
         }
         _ => None,
     });
     let client = client(broker).await;
     let producer = Producer::builder(&client).start();
-    let begun = tokio::time::Instant::now();
+    let started = tokio::time::Instant::now();
     let delivery = producer.send(Record::new("t").partition(0).value("a")).await.unwrap();
     delivery.await.unwrap();
-    assert!(begun.elapsed() < Duration::from_secs(10), "{:?}", begun.elapsed());
+    assert!(started.elapsed() < Duration::from_secs(10), "{:?}", started.elapsed());
     assert_eq!(values(&logs, 0), ["a"]);
 }

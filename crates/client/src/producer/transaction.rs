@@ -1,4 +1,5 @@
-//! A producer of transactions: records to any partitions, and the offsets of what was read, count all or none.
+//! The transactional producer, which atomically writes records to several partitions and commits consumed
+//! offsets.
 //!
 //! ```text
 //!   start ──> begin ──> send … send_offsets … ──> commit ──> begin …
@@ -36,27 +37,28 @@ use crate::partitioner::partition_for_key;
 use crate::random::Random;
 use crate::record::Record;
 
-/// First level of `transaction.version` with which brokers add partitions to transactions by themselves, and each
-/// transaction has an epoch of its own.
+/// The `transaction.version` level from which brokers add partitions implicitly and every transaction bumps
+/// the epoch.
 const VERSION_2: i16 = 2;
-/// Last version of Produce, and of EndTxn and TxnOffsetCommit, of the protocol before that.
+/// Highest Produce version before transaction version 2. `OTHERS_BEFORE_2` is the same for EndTxn and
+/// TxnOffsetCommit.
 const PRODUCE_BEFORE_2: i16 = 11;
 const OTHERS_BEFORE_2: i16 = 4;
-/// TxnOffsetCommit that still names topics by name.
+/// Highest TxnOffsetCommit version that identifies topics by name.
 const TXN_OFFSET_COMMIT_MAX: i16 = 5;
-/// Last version of AddPartitionsToTxn for clients.
+/// Highest AddPartitionsToTxn version for clients.
 const ADD_PARTITIONS_MAX: i16 = 3;
 
-/// Why a transaction, or what belongs to it, failed.
+/// An error returned by a transactional operation.
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum TransactionError {
-    /// Another producer has taken over the transactional id, or the transaction took too long and was aborted.
+    /// Another producer has taken over the transactional id, or the transaction timed out and was aborted.
     #[error("the producer is fenced: {0}")]
     Fenced(Box<Error>),
     /// A record of the transaction was not delivered, so the transaction was aborted.
-    #[error("the transaction is aborted, as a record was not delivered: {0}")]
+    #[error("transaction aborted because a record was not delivered: {0}")]
     Aborted(ProduceError),
-    /// A coordinator could not be reached, or refused. What was asked for may have happened all the same.
+    /// A coordinator was unreachable or returned an error. The operation may still have taken effect.
     #[error(transparent)]
     Cluster(Box<Error>),
 }
@@ -72,44 +74,44 @@ impl From<Error> for TransactionError {
     }
 }
 
-/// What a member says of itself when it commits offsets in a transaction, so that offsets of members that are no longer in
-/// the group are refused (KIP-447).
+/// A consumer's group identity, sent with transactional offset commits so that the coordinator can fence
+/// members that are no longer in the group (KIP-447).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct GroupMetadata {
-    /// The group.
+    /// The group id.
     pub group_id: String,
-    /// The generation in which the partitions are the member's, or -1.
+    /// The generation of the member's assignment, or -1.
     pub generation_id: i32,
-    /// The member, or empty.
+    /// The member id, or empty.
     pub member_id: String,
     /// `group.instance.id` of a static member.
     pub instance_id: Option<String>,
 }
 
 impl GroupMetadata {
-    /// A group that is committed for from outside: no membership is checked.
+    /// Returns metadata for a commit from outside the group. The coordinator does not validate membership.
     pub fn of_group(group_id: impl Into<String>) -> Self {
         Self { group_id: group_id.into(), generation_id: -1, member_id: String::new(), instance_id: None }
     }
 }
 
-/// What a producer's sender must know of its transactions.
+/// Transaction state shared with the sender task.
 #[derive(Debug)]
-pub(super) struct Membership {
+pub(super) struct TransactionState {
     pub(super) transactional_id: String,
-    /// Whether the open transaction is one of `transaction.version` 2.
+    /// Whether the open transaction uses `transaction.version` 2.
     is_version_2: AtomicBool,
-    /// Why the first record of the open transaction that was not delivered was not.
+    /// The first delivery error of the open transaction.
     failure: Mutex<Option<ProduceError>>,
 }
 
-impl Membership {
-    /// A record was not delivered.
+impl TransactionState {
+    /// Records a delivery error, unless an earlier one is recorded.
     pub(super) fn fail(&self, error: &ProduceError) {
         self.failure().get_or_insert_with(|| error.clone());
     }
 
-    /// Newest version of Produce that the open transaction's protocol has.
+    /// Returns the highest Produce version for the open transaction's protocol.
     pub(super) fn produce_version_max(&self) -> i16 {
         if self.is_version_2() { i16::MAX } else { PRODUCE_BEFORE_2 }
     }
@@ -123,8 +125,8 @@ impl Membership {
     }
 }
 
-/// Writes to any number of partitions in transactions, and commits the offsets of what was read with them. Consumers that
-/// read what is committed see all of a transaction or nothing.
+/// A producer that writes records and consumed offsets in transactions. Consumers with `read_committed` see
+/// either all of a transaction or none of it.
 ///
 /// ```no_run
 /// # async fn example(client: ottla_client::Client) -> Result<(), Box<dyn std::error::Error>> {
@@ -145,15 +147,16 @@ pub struct TransactionalProducer {
     producer: Producer,
     client: Client,
     timeout: Duration,
-    /// `None` when it must be asked for: at the start, and when it is not known how the last transaction ended.
+    /// `None` if InitProducerId is needed: at the start, and when the outcome of the last transaction is
+    /// unknown.
     identity: Option<ProducerIdentity>,
     coordinator: Mutex<Option<BrokerId>>,
-    /// What the coordinator speaks.
-    speaks_version_2: AtomicBool,
-    /// A transaction was begun and not ended.
+    /// Whether the coordinator reported `transaction.version` 2 or higher.
+    supports_version_2: AtomicBool,
+    /// Whether a transaction has begun and not ended.
     is_open: bool,
-    /// The open transaction has something at the coordinator.
-    is_known: bool,
+    /// Whether the coordinator may know the open transaction, so that ending it requires EndTxn.
+    needs_end_txn: bool,
 }
 
 impl TransactionalProducer {
@@ -163,24 +166,28 @@ impl TransactionalProducer {
         transactional_id: String,
         timeout: Duration,
     ) -> Result<Self, TransactionError> {
-        debug_assert_eq!(options.acks, Acks::All, "transactions are acknowledged by all");
-        let membership =
-            Membership { transactional_id, is_version_2: AtomicBool::new(false), failure: Mutex::default() };
+        debug_assert_eq!(options.acks, Acks::All, "transactions require acks=all");
+        let state = TransactionState {
+            transactional_id,
+            is_version_2: AtomicBool::new(false),
+            failure: Mutex::default(),
+        };
         let mut producer = Self {
-            producer: Producer::start(client.clone(), options, Some(membership)),
+            producer: Producer::start(client.clone(), options, Some(state)),
             client,
             timeout,
             identity: None,
             coordinator: Mutex::default(),
-            speaks_version_2: AtomicBool::new(false),
+            supports_version_2: AtomicBool::new(false),
             is_open: false,
-            is_known: false,
+            needs_end_txn: false,
         };
         producer.init(None).await?;
         Ok(producer)
     }
 
-    /// Begins a transaction. One that was dropped without an end is aborted first.
+    /// Begins a transaction. A previous transaction that was dropped without a commit or abort is aborted
+    /// first.
     ///
     /// Errors: the producer is fenced, or the coordinator cannot be reached.
     pub async fn begin(&mut self) -> Result<Transaction<'_>, TransactionError> {
@@ -190,42 +197,48 @@ impl TransactionalProducer {
         if self.identity.is_none() {
             self.init(None).await?;
         }
-        let is_version_2 = self.speaks_version_2.load(Ordering::Relaxed);
-        self.membership().is_version_2.store(is_version_2, Ordering::Relaxed);
-        *self.membership().failure() = None;
-        (self.is_open, self.is_known) = (true, false);
-        Ok(Transaction { producer: self, added: BTreeSet::new(), spread: BTreeMap::new() })
+        let is_version_2 = self.supports_version_2.load(Ordering::Relaxed);
+        self.state().is_version_2.store(is_version_2, Ordering::Relaxed);
+        *self.state().failure() = None;
+        (self.is_open, self.needs_end_txn) = (true, false);
+        Ok(Transaction { producer: self, added: BTreeSet::new(), sticky_partitions: BTreeMap::new() })
     }
 
-    /// Ends the sender. An open transaction is aborted by the coordinator when its time is up.
+    /// Stops the sender task. The coordinator aborts an open transaction when it times out.
     pub async fn close(self) {
         self.producer.close().await;
     }
 
-    fn membership(&self) -> &Membership {
-        self.producer.shared.transactions.as_ref().expect("a transactional producer is one")
+    fn state(&self) -> &TransactionState {
+        self.producer.shared.transactions.as_ref().expect("a transactional producer has transaction state")
     }
 
     fn transactional_id(&self) -> String {
-        self.membership().transactional_id.clone()
+        self.state().transactional_id.clone()
     }
 
     fn identity(&self) -> ProducerIdentity {
-        self.identity.expect("there is one while a transaction is open")
+        self.identity.expect("an open transaction has a producer id")
     }
 
-    /// Gets an id and epoch. With the `known` ones the epoch is raised, unless somebody else has the id by now.
-    async fn init(&mut self, known: Option<ProducerIdentity>) -> Result<(), TransactionError> {
+    /// Obtains a producer id and epoch. With `current`, it bumps that epoch, and fails if another producer
+    /// has taken over.
+    async fn init(&mut self, current: Option<ProducerIdentity>) -> Result<(), TransactionError> {
         let request = InitProducerIdRequest {
             transactional_id: Some(self.transactional_id()),
             transaction_timeout_ms: i32::try_from(self.timeout.as_millis()).unwrap_or(i32::MAX),
-            producer_id: known.map_or(ProducerId::NONE, |known| known.id).0,
-            producer_epoch: known.map_or(ProducerEpoch::NONE, |known| known.epoch).0,
+            producer_id: current.map_or(ProducerId::NONE, |current| current.id).0,
+            producer_epoch: current.map_or(ProducerEpoch::NONE, |current| current.epoch).0,
             ..Default::default()
         };
-        let min = if known.is_some() { 3 } else { 0 };
+        let min = if current.is_some() { 3 } else { 0 };
         let response = self
-            .ask("begin with transactional id", &request, (min, i16::MAX), |response| response.error_code)
+            .send_to_coordinator(
+                "get a producer id for transactional id",
+                &request,
+                (min, i16::MAX),
+                |response| response.error_code,
+            )
             .await?;
         self.restart(response.producer_id, response.producer_epoch);
         Ok(())
@@ -238,10 +251,10 @@ impl TransactionalProducer {
         self.producer.shared.accumulator.restart(identity);
     }
 
-    /// Waits for every record, and ends the transaction; aborts it if a record was not delivered.
+    /// Flushes and commits, or aborts if a record was not delivered.
     async fn commit(&mut self) -> Result<(), TransactionError> {
         self.producer.flush().await;
-        let failure = self.membership().failure().clone();
+        let failure = self.state().failure().clone();
         if let Some(error) = failure {
             self.abort().await?;
             return Err(TransactionError::Aborted(error));
@@ -249,19 +262,19 @@ impl TransactionalProducer {
         self.end(true).await
     }
 
-    /// Lets go of what is not sent, and ends the transaction.
+    /// Fails the unsent records and aborts the transaction.
     async fn abort(&mut self) -> Result<(), TransactionError> {
-        self.producer.give_up();
+        self.producer.abort_unsent();
         self.producer.flush().await;
         self.end(false).await
     }
 
     async fn end(&mut self, committed: bool) -> Result<(), TransactionError> {
-        if !self.is_known {
+        if !self.needs_end_txn {
             self.is_open = false;
             return Ok(());
         }
-        let is_version_2 = self.membership().is_version_2();
+        let is_version_2 = self.state().is_version_2();
         let identity = self.identity();
         let request = EndTxnRequest {
             transactional_id: self.transactional_id(),
@@ -271,12 +284,12 @@ impl TransactionalProducer {
         };
         let versions = if is_version_2 { (OTHERS_BEFORE_2 + 1, i16::MAX) } else { (0, OTHERS_BEFORE_2) };
         let what = if committed { "commit the transaction of" } else { "abort the transaction of" };
-        let result = self.ask(what, &request, versions, |response| response.error_code).await;
+        let result = self.send_to_coordinator(what, &request, versions, |response| response.error_code).await;
         self.is_open = false;
-        let had_failed = self.membership().failure().is_some() || !committed;
+        let had_failed = self.state().failure().is_some() || !committed;
         match result {
             Err(error) => {
-                // It may have ended so or otherwise: a new epoch makes it clear.
+                // The outcome is unknown. The next InitProducerId resolves it and bumps the epoch.
                 self.identity = None;
                 Err(error)
             }
@@ -284,14 +297,14 @@ impl TransactionalProducer {
                 self.restart(response.producer_id, response.producer_epoch);
                 Ok(())
             }
-            // What was given up left holes in the sequences; they begin anew under the next epoch.
+            // Failed batches left gaps in the sequences. Bump the epoch to restart them at 0.
             Ok(_) if had_failed => self.init(Some(identity)).await,
             Ok(_) => Ok(()),
         }
     }
 
-    /// Asks the transaction coordinator, in a version of this range.
-    async fn ask<R: Request>(
+    /// Sends `request` to the transaction coordinator in a version within `min..=max`, with retries.
+    async fn send_to_coordinator<R: Request>(
         &self,
         what: &str,
         request: &R,
@@ -306,7 +319,7 @@ impl TransactionalProducer {
                 let connection = self.client.connection(coordinator).await?;
                 let versions = connection.versions();
                 let level = versions.feature("transaction.version").unwrap_or(0);
-                self.speaks_version_2.store(level >= VERSION_2, Ordering::Relaxed);
+                self.supports_version_2.store(level >= VERSION_2, Ordering::Relaxed);
                 let version = versions.pick_within::<R>(min, max)?;
                 let timeout = connection.options().request_timeout;
                 let response = connection.enqueue(request, version, timeout).await?.response().await?;
@@ -316,7 +329,7 @@ impl TransactionalProducer {
             };
             let result: Result<R::Response, Error> = result.await;
             if result.is_err() {
-                *self.known_coordinator() = None;
+                *self.cached_coordinator() = None;
             }
             result
         });
@@ -324,45 +337,44 @@ impl TransactionalProducer {
     }
 
     async fn coordinator(&self, transactional_id: &str) -> Result<BrokerId, Error> {
-        let known = *self.known_coordinator();
-        if let Some(known) = known {
-            return Ok(known);
+        let current = *self.cached_coordinator();
+        if let Some(current) = current {
+            return Ok(current);
         }
         let found = self.client.transaction_coordinator(transactional_id).await?;
-        *self.known_coordinator() = Some(found);
+        *self.cached_coordinator() = Some(found);
         Ok(found)
     }
 
-    fn known_coordinator(&self) -> std::sync::MutexGuard<'_, Option<BrokerId>> {
+    fn cached_coordinator(&self) -> std::sync::MutexGuard<'_, Option<BrokerId>> {
         self.coordinator.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// An open transaction of a [`TransactionalProducer`]. Dropped without an end it is aborted by the next
-/// [`TransactionalProducer::begin`], or by the coordinator when its time is up.
+/// An open transaction of a [`TransactionalProducer`]. If it is dropped without a commit or abort, the next
+/// [`TransactionalProducer::begin`] or the transaction timeout aborts it.
 #[derive(Debug)]
-#[must_use = "a transaction counts when it is committed"]
+#[must_use = "a transaction has no effect until it is committed"]
 pub struct Transaction<'a> {
     producer: &'a mut TransactionalProducer,
-    /// Partitions that were added to it, before `transaction.version` 2.
+    /// Partitions added with AddPartitionsToTxn. Used only before `transaction.version` 2.
     added: BTreeSet<TopicPartition>,
-    /// Where records without a key go, before `transaction.version` 2: one partition of each topic.
-    spread: BTreeMap<String, i32>,
+    /// The partition for keyless records, by topic. Used only before `transaction.version` 2.
+    sticky_partitions: BTreeMap<String, i32>,
 }
 
 impl Transaction<'_> {
-    /// Puts a record into the transaction, like [`Producer::send`].
+    /// Sends a record as part of the transaction, like [`Producer::send`].
     ///
-    /// Errors: what [`Producer::send`] says. The transaction must be aborted then, and a commit does so.
+    /// Errors: as for [`Producer::send`]. The transaction can then only be aborted, and a commit aborts it.
     pub async fn send(&mut self, record: Record) -> Result<Delivery, ProduceError> {
-        let record =
-            if self.producer.membership().is_version_2() { record } else { self.add(record).await? };
-        self.producer.is_known = true;
+        let record = if self.producer.state().is_version_2() { record } else { self.add(record).await? };
+        self.producer.needs_end_txn = true;
         let sent = self.producer.producer.send(record).await;
-        sent.inspect_err(|error| self.producer.membership().fail(error))
+        sent.inspect_err(|error| self.producer.state().fail(error))
     }
 
-    /// Makes the record's partition part of the transaction.
+    /// Chooses the record's partition and adds it to the transaction.
     async fn add(&mut self, mut record: Record) -> Result<Record, ProduceError> {
         let topic = self.producer.client.find_topic(&record.topic, AutoCreate::Allowed).await;
         let topic = topic.map_err(|error| ProduceError::Metadata(Box::new(error)))?;
@@ -370,7 +382,7 @@ impl Transaction<'_> {
         let partition = match (record.partition, &record.key) {
             (Some(partition), _) => partition,
             (None, Some(key)) => partition_for_key(key, count),
-            (None, None) => *self.spread.entry(topic.name.to_string()).or_insert_with(|| {
+            (None, None) => *self.sticky_partitions.entry(topic.name.to_string()).or_insert_with(|| {
                 let random = Random::from_entropy().below(usize::try_from(count).unwrap_or(0));
                 i32::try_from(random).unwrap_or(0)
             }),
@@ -391,7 +403,7 @@ impl Transaction<'_> {
             }],
             ..Default::default()
         };
-        let added = self.producer.ask(
+        let added = self.producer.send_to_coordinator(
             "add a partition to the transaction of",
             &request,
             (0, ADD_PARTITIONS_MAX),
@@ -405,7 +417,7 @@ impl Transaction<'_> {
         );
         match added.await {
             Ok(_) => {
-                self.producer.is_known = true;
+                self.producer.needs_end_txn = true;
                 self.added.insert(key);
                 Ok(record)
             }
@@ -416,16 +428,16 @@ impl Transaction<'_> {
                     }
                     TransactionError::Aborted(error) => error,
                 };
-                self.producer.membership().fail(&error);
+                self.producer.state().fail(&error);
                 Err(error)
             }
         }
     }
 
-    /// Commits the offsets at which a group goes on, if the transaction commits.
+    /// Adds a group's offsets to the transaction. They take effect if the transaction commits.
     ///
-    /// Errors: the member is no longer in the group, or a coordinator cannot be reached. The transaction should be aborted
-    /// then.
+    /// Errors: the member is no longer in the group, or a coordinator cannot be reached. The transaction
+    /// should be aborted then.
     pub async fn send_offsets(
         &mut self,
         group: &GroupMetadata,
@@ -434,7 +446,7 @@ impl Transaction<'_> {
         if offsets.is_empty() {
             return Ok(());
         }
-        let is_version_2 = self.producer.membership().is_version_2();
+        let is_version_2 = self.producer.state().is_version_2();
         let identity = self.producer.identity();
         let transactional_id = self.producer.transactional_id();
         if !is_version_2 {
@@ -445,9 +457,11 @@ impl Transaction<'_> {
                 group_id: group.group_id.clone(),
             };
             let what = "add offsets to the transaction of";
-            self.producer.ask(what, &request, (0, i16::MAX), |response| response.error_code).await?;
+            self.producer
+                .send_to_coordinator(what, &request, (0, i16::MAX), |response| response.error_code)
+                .await?;
         }
-        self.producer.is_known = true;
+        self.producer.needs_end_txn = true;
         let request = TxnOffsetCommitRequest {
             transactional_id,
             group_id: group.group_id.clone(),
@@ -460,7 +474,7 @@ impl Transaction<'_> {
         };
         let versions = match is_version_2 {
             true => (OTHERS_BEFORE_2 + 1, TXN_OFFSET_COMMIT_MAX),
-            // Older ones have no room for the member.
+            // Versions before 3 have no member id and generation.
             false => (if group.generation_id >= 0 { 3 } else { 0 }, OTHERS_BEFORE_2),
         };
         self.commit_offsets(&request, versions).await
@@ -489,15 +503,15 @@ impl Transaction<'_> {
         Ok(committed.await?)
     }
 
-    /// Waits for every record, and lets the transaction count.
+    /// Waits for all records to be delivered, and commits the transaction.
     ///
-    /// Errors: [`TransactionError::Aborted`] if a record was not delivered: nothing of the transaction counts.
-    /// [`TransactionError::Cluster`] leaves open whether it does.
+    /// Errors: [`TransactionError::Aborted`] if a record was not delivered and the transaction was aborted.
+    /// After [`TransactionError::Cluster`], the outcome is unknown.
     pub async fn commit(self) -> Result<(), TransactionError> {
         self.producer.commit().await
     }
 
-    /// Ends the transaction without anything of it counting.
+    /// Aborts the transaction.
     pub async fn abort(self) -> Result<(), TransactionError> {
         self.producer.abort().await
     }

@@ -1,4 +1,4 @@
-//! The rules of a partition's queue, against a model of the leader and its faults.
+//! Tests of [`PartitionQueue`] against a model of the leader, with fault injection.
 
 use std::collections::BTreeMap;
 
@@ -26,14 +26,14 @@ const IDENTITY: ProducerIdentity =
 
 type Queue = PartitionQueue<u32, &'static str>;
 
-fn append(queue: &mut Queue, ticket: u32, id: BatchId, now: Instant) -> Appended {
-    let value = format!("{ticket:060}");
-    queue.append(ticket, 100, id, now, |builder| {
+fn append(queue: &mut Queue, number: u32, id: BatchId, now: Instant) -> Appended {
+    let value = format!("{number:060}");
+    queue.append(number, 100, id, now, |builder| {
         builder.append(Timestamp(0), None, Some(value.as_bytes()), &[]).is_ok()
     })
 }
 
-/// What a partition's leader knows of one producer: the rules of idempotence of Kafka 4.
+/// A model of a leader's state for one producer, following the idempotence rules of Kafka 4.
 #[derive(Default)]
 struct Leader {
     log: Vec<u32>,
@@ -42,25 +42,25 @@ struct Leader {
 }
 
 impl Leader {
-    /// Appends a batch, or says why not.
-    fn produce(&mut self, taken: &Taken, bytes: &[u8]) -> Verdict {
+    /// Validates the batch's sequence and appends it if it is valid.
+    fn produce(&mut self, ready: &ReadyBatch, bytes: &[u8]) -> SendOutcome {
         let view = BatchView::first_of(bytes).unwrap();
         let count = view.header().record_count;
-        let range = (taken.base_sequence, increment_sequence(taken.base_sequence, count - 1));
-        let epoch = taken.identity.unwrap().epoch.0;
+        let range = (ready.base_sequence, increment_sequence(ready.base_sequence, count - 1));
+        let epoch = ready.identity.unwrap().epoch.0;
         match &self.state {
-            Some((known, _)) if epoch < *known => return Verdict::Fenced,
+            Some((known, _)) if epoch < *known => return SendOutcome::Fenced,
             Some((known, _)) if epoch > *known => {
                 if range.0 != 0 {
-                    return Verdict::SequenceGap;
+                    return SendOutcome::SequenceGap;
                 }
                 self.state = Some((epoch, VecDeque::new()));
             }
-            Some((_, batches)) if batches.contains(&range) => return Verdict::Written,
+            Some((_, batches)) if batches.contains(&range) => return SendOutcome::Written,
             Some((_, batches)) => {
                 let next = batches.back().map_or(0, |&(_, last)| increment_sequence(last, 1));
                 if range.0 != next {
-                    return Verdict::SequenceGap;
+                    return SendOutcome::SequenceGap;
                 }
             }
             None => self.state = Some((epoch, VecDeque::new())),
@@ -74,102 +74,106 @@ impl Leader {
             let value = String::from_utf8(record.unwrap().value.unwrap().to_vec()).unwrap();
             self.log.push(value.parse().unwrap());
         }
-        Verdict::Written
+        SendOutcome::Written
     }
 }
 
-/// What the network and the broker do to one batch.
-fn fault(random: &mut Random, is_calm: bool) -> Option<(bool, Verdict)> {
-    if is_calm {
+/// Draws a fault for one batch: whether the batch reaches the leader, and the outcome that the producer sees.
+fn fault(random: &mut Random, faults_disabled: bool) -> Option<(bool, SendOutcome)> {
+    if faults_disabled {
         return None;
     }
     match random.below(20) {
-        // Lost on the way there.
-        0 | 1 => Some((false, Verdict::Unknown)),
-        // Lost on the way back.
-        2 | 3 => Some((true, Verdict::Unknown)),
-        4 | 5 => Some((false, Verdict::Refused)),
-        6 => Some((false, Verdict::Rejected)),
-        7 => Some((false, Verdict::TooLarge)),
-        8 => Some((true, Verdict::Failed)),
+        // The request is lost.
+        0 | 1 => Some((false, SendOutcome::Unknown)),
+        // The response is lost.
+        2 | 3 => Some((true, SendOutcome::Unknown)),
+        4 | 5 => Some((false, SendOutcome::Retriable)),
+        6 => Some((false, SendOutcome::Rejected)),
+        7 => Some((false, SendOutcome::TooLarge)),
+        8 => Some((true, SendOutcome::Failed)),
         _ => None,
     }
 }
 
-/// Drives a queue with 300 records against a leader through random faults, and returns the leader's log with what the
-/// queue said of each record: `true` if it was written.
+/// Sends 300 records through a queue under random faults. Returns the leader's log and the result reported
+/// for each record (`true` if written).
 fn run(seed: u64) -> (Vec<u32>, BTreeMap<u32, bool>) {
     let mut random = Random::seeded(seed);
     let mut queue = Queue::new(Limits { in_flight_max: 1 + random.below(5), ..limits() });
     let mut leader = Leader::default();
-    let mut told = BTreeMap::new();
+    let mut reported = BTreeMap::new();
     let mut now = Instant::now();
     let mut next_id = 0;
-    let mut next_ticket = 0;
-    let mut network: VecDeque<Taken> = VecDeque::new();
+    let mut next_number = 0;
+    let mut network: VecDeque<ReadyBatch> = VecDeque::new();
     let mut finished = Vec::new();
     queue.set_identity(IDENTITY);
     for step in 0..100_000 {
-        if next_ticket == 300 && queue.is_empty() {
+        if next_number == 300 && queue.is_empty() {
             break;
         }
-        let is_calm = step > 4_000;
+        let faults_disabled = step > 4_000;
         now += Duration::from_millis(1 + random.below(20) as u64);
         next_id += 2;
         if queue.needs_identity() {
             queue.set_identity(ProducerIdentity { id: ProducerId(10), epoch: ProducerEpoch(7), ..IDENTITY });
         }
-        if next_ticket < 300 && random.below(3) > 0 {
-            assert_ne!(append(&mut queue, next_ticket, next_id, now), Appended::Refused);
-            next_ticket += 1;
+        if next_number < 300 && random.below(3) > 0 {
+            assert_ne!(append(&mut queue, next_number, next_id, now), Appended::Invalid);
+            next_number += 1;
         }
-        if random.below(200) == 0 && !is_calm {
+        if random.below(200) == 0 && !faults_disabled {
             now += Duration::from_secs(121);
             queue.expire(now, &mut finished);
         }
-        while let Some(taken) = queue.take(now, random.below(4) == 0, &mut finished) {
-            network.push_back(taken);
+        while let Some(ready) = queue.take(now, random.below(4) == 0, &mut finished) {
+            network.push_back(ready);
         }
         if random.below(2) == 0
-            && let Some(mut taken) = network.pop_front()
+            && let Some(mut ready) = network.pop_front()
         {
-            let bytes = std::mem::replace(&mut taken.payload, Payload::Bytes(Vec::new())).into_bytes();
-            let verdict = match fault(&mut random, is_calm) {
-                Some((reaches_the_leader, verdict)) => {
-                    if reaches_the_leader {
-                        leader.produce(&taken, &bytes);
+            let bytes = std::mem::replace(&mut ready.payload, Payload::Bytes(Vec::new())).into_bytes();
+            let outcome = match fault(&mut random, faults_disabled) {
+                Some((reaches_leader, outcome)) => {
+                    if reaches_leader {
+                        leader.produce(&ready, &bytes);
                     }
-                    verdict
+                    outcome
                 }
-                None => leader.produce(&taken, &bytes),
+                None => leader.produce(&ready, &bytes),
             };
-            let attempt = Attempt { id: taken.id, verdict, error: "fault", bytes };
+            let attempt = Attempt { id: ready.id, outcome, error: "fault", bytes };
             queue.complete(attempt, next_id + 1, now, BACKOFF, &mut finished);
         }
         for done in finished.drain(..) {
-            for ticket in done.tickets {
-                assert_eq!(told.insert(ticket, done.failure.is_none()), None, "record {ticket} ended twice");
+            for number in done.pending_records {
+                assert_eq!(
+                    reported.insert(number, done.failure.is_none()),
+                    None,
+                    "record {number} finished twice"
+                );
             }
         }
     }
     assert!(queue.is_empty(), "seed {seed}: the queue never empties");
-    (leader.log, told)
+    (leader.log, reported)
 }
 
 #[test]
-fn through_all_faults_every_written_record_is_in_the_log_once_and_in_order() {
+fn acknowledged_records_are_written_once_and_in_order_under_faults() {
     for seed in 0..500 {
-        let (log, told) = run(seed);
-        assert_eq!(told.len(), 300, "seed {seed}: every record ends");
-        assert!(log.is_sorted_by(|a, b| a < b), "seed {seed}: doubled or out of order: {log:?}");
+        let (log, reported) = run(seed);
+        assert_eq!(reported.len(), 300, "seed {seed}: every record must finish");
+        assert!(log.is_sorted_by(|a, b| a < b), "seed {seed}: duplicated or reordered: {log:?}");
         let missing: Vec<_> =
-            told.iter().filter(|&(ticket, written)| *written && !log.contains(ticket)).collect();
-        assert_eq!(missing, [], "seed {seed}: said to be written, and are not");
+            reported.iter().filter(|&(number, written)| *written && !log.contains(number)).collect();
+        assert_eq!(missing, [], "seed {seed}: acknowledged records are missing from the log");
     }
 }
 
 #[test]
-fn an_open_batch_goes_when_it_is_full_old_or_flushed() {
+fn open_batch_is_sent_when_full_lingered_or_flushed() {
     let now = Instant::now();
     let mut finished = Vec::new();
     let mut queue = Queue::new(Limits { is_idempotent: false, ..limits() });
@@ -177,40 +181,40 @@ fn an_open_batch_goes_when_it_is_full_old_or_flushed() {
     assert!(queue.take(now, false, &mut finished).is_none());
     assert_eq!(queue.deadline(now), Some(now + Duration::from_millis(5)));
     let old = queue.take(now + Duration::from_millis(5), false, &mut finished);
-    assert_eq!(old.map(|taken| taken.id), Some(1));
+    assert_eq!(old.map(|ready| ready.id), Some(1));
     append(&mut queue, 1, 2, now);
-    assert_eq!(queue.take(now, true, &mut finished).map(|taken| taken.id), Some(2));
-    for (ticket, id) in [(2, 3), (3, 4), (4, 5)] {
-        append(&mut queue, ticket, id, now);
+    assert_eq!(queue.take(now, true, &mut finished).map(|ready| ready.id), Some(2));
+    for (number, id) in [(2, 3), (3, 4), (4, 5)] {
+        append(&mut queue, number, id, now);
     }
-    assert_eq!(queue.take(now, false, &mut finished).map(|taken| taken.id), Some(3));
+    assert_eq!(queue.take(now, false, &mut finished).map(|ready| ready.id), Some(3));
 }
 
 #[test]
-fn nothing_is_sent_while_a_failed_batch_waits_for_those_behind_it() {
+fn retry_waits_for_later_in_flight_batches() {
     let now = Instant::now();
     let later = now + BACKOFF;
     let mut finished = Vec::new();
     let mut queue = Queue::new(limits());
     queue.set_identity(IDENTITY);
-    let mut flying = VecDeque::new();
+    let mut in_flight = VecDeque::new();
     for id in 1..=3 {
         append(&mut queue, u32::try_from(id).unwrap(), id, now);
         queue.is_established = true;
-        flying.extend(queue.take(now, true, &mut finished));
+        in_flight.extend(queue.take(now, true, &mut finished));
     }
-    let mut fail = |queue: &mut Queue, verdict| {
-        let taken = flying.pop_front().unwrap();
-        let attempt = Attempt { id: taken.id, verdict, error: "e", bytes: taken.payload.into_bytes() };
+    let mut fail = |queue: &mut Queue, outcome| {
+        let ready = in_flight.pop_front().unwrap();
+        let attempt = Attempt { id: ready.id, outcome, error: "e", bytes: ready.payload.into_bytes() };
         queue.complete(attempt, 100, now, BACKOFF, &mut Vec::new());
     };
-    fail(&mut queue, Verdict::Refused);
+    fail(&mut queue, SendOutcome::Retriable);
     assert!(queue.take(later, true, &mut finished).is_none());
-    fail(&mut queue, Verdict::SequenceGap);
-    fail(&mut queue, Verdict::SequenceGap);
+    fail(&mut queue, SendOutcome::SequenceGap);
+    fail(&mut queue, SendOutcome::SequenceGap);
     assert!(queue.take(now, true, &mut finished).is_none());
     let again: Vec<(BatchId, i32)> = std::iter::from_fn(|| queue.take(later, true, &mut finished))
-        .map(|taken| (taken.id, taken.base_sequence))
+        .map(|ready| (ready.id, ready.base_sequence))
         .collect();
     assert_eq!(again, [(1, 0), (2, 1), (3, 2)]);
     assert_eq!(finished, []);

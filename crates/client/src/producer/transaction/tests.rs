@@ -1,4 +1,5 @@
-//! What a transactional producer asks of brokers, in both versions of the protocol, against a scripted broker.
+//! Tests of the requests that a transactional producer sends, in both transaction versions, against a mock
+//! broker.
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -24,14 +25,15 @@ use ottla_protocol::record::BatchView;
 
 use super::*;
 use crate::connection::ConnectionOptions;
-use crate::test_broker::{Asked, Reply, TestBroker};
+use crate::test_broker::{ReceivedRequest, Reply, TestBroker};
 
-/// What was asked, one line for each request, and the errors that come next: `(API, code)`.
+/// The mock broker's state: a log with one line per received request, and the `(API, code)` errors to inject
+/// next.
 #[derive(Default)]
 struct Script {
     level: i16,
     epoch: i16,
-    asked: Vec<String>,
+    received: Vec<String>,
     errors: Vec<(ApiKey, ErrorCode)>,
 }
 
@@ -47,32 +49,32 @@ impl Script {
         }
     }
 
-    fn answer(&mut self, asked: &Asked<'_>) -> Option<Reply> {
-        let error_code = if asked.key == ApiKey::ApiVersions { 0 } else { self.take_error(asked.key) };
-        Some(match asked.key {
-            ApiKey::ApiVersions => Reply::with(&versions(self.level), asked),
+    fn respond(&mut self, received: &ReceivedRequest<'_>) -> Option<Reply> {
+        let error_code = if received.key == ApiKey::ApiVersions { 0 } else { self.take_error(received.key) };
+        Some(match received.key {
+            ApiKey::ApiVersions => Reply::with(&versions(self.level), received),
             ApiKey::FindCoordinator => {
-                let request: FindCoordinatorRequest = asked.decode();
+                let request: FindCoordinatorRequest = received.decode();
                 let coordinators = request.coordinator_keys.into_iter();
                 let found = coordinators.map(|key| Coordinator { key, node_id: 1, ..Default::default() });
                 let response =
                     FindCoordinatorResponse { coordinators: found.collect(), ..Default::default() };
-                Reply::with(&response, asked)
+                Reply::with(&response, received)
             }
             ApiKey::InitProducerId => {
-                let request: InitProducerIdRequest = asked.decode();
-                self.asked
+                let request: InitProducerIdRequest = received.decode();
+                self.received
                     .push(format!("init {}/{} {error_code}", request.producer_id, request.producer_epoch));
                 self.epoch += i16::from(error_code == 0);
                 let (producer_id, producer_epoch) = (7, self.epoch);
                 let response =
                     InitProducerIdResponse { error_code, producer_id, producer_epoch, ..Default::default() };
-                Reply::with(&response, asked)
+                Reply::with(&response, received)
             }
             ApiKey::AddPartitionsToTxn => {
-                let request: AddPartitionsToTxnRequest = asked.decode();
+                let request: AddPartitionsToTxnRequest = received.decode();
                 let topic = &request.v3_and_below_topics[0];
-                self.asked.push(format!("add {}-{:?}", topic.name, topic.partitions));
+                self.received.push(format!("add {}-{:?}", topic.name, topic.partitions));
                 let result = AddPartitionsToTxnPartitionResult {
                     partition_index: topic.partitions[0],
                     partition_error_code: error_code,
@@ -85,33 +87,33 @@ impl Script {
                     results_by_topic_v3_and_below: vec![topic],
                     ..Default::default()
                 };
-                Reply::with(&response, asked)
+                Reply::with(&response, received)
             }
             ApiKey::AddOffsetsToTxn => {
-                let request: AddOffsetsToTxnRequest = asked.decode();
-                self.asked.push(format!("add offsets of {}", request.group_id));
-                Reply::with(&AddOffsetsToTxnResponse { error_code, ..Default::default() }, asked)
+                let request: AddOffsetsToTxnRequest = received.decode();
+                self.received.push(format!("add offsets of {}", request.group_id));
+                Reply::with(&AddOffsetsToTxnResponse { error_code, ..Default::default() }, received)
             }
-            ApiKey::TxnOffsetCommit => self.offsets(asked, error_code),
-            ApiKey::Produce => self.produce(asked, error_code),
+            ApiKey::TxnOffsetCommit => self.offsets(received, error_code),
+            ApiKey::Produce => self.produce(received, error_code),
             ApiKey::EndTxn => {
-                let request: EndTxnRequest = asked.decode();
+                let request: EndTxnRequest = received.decode();
                 let end = if request.committed { "commit" } else { "abort" };
-                self.asked.push(format!("{end} epoch {} v{}", request.producer_epoch, asked.version));
-                if asked.version >= 5 && error_code == 0 {
+                self.received.push(format!("{end} epoch {} v{}", request.producer_epoch, received.version));
+                if received.version >= 5 && error_code == 0 {
                     self.epoch += 1;
                 }
                 let (producer_id, producer_epoch) = (7, self.epoch);
                 let response =
                     EndTxnResponse { error_code, producer_id, producer_epoch, ..Default::default() };
-                Reply::with(&response, asked)
+                Reply::with(&response, received)
             }
             _ => return None,
         })
     }
 
-    fn produce(&mut self, asked: &Asked<'_>, error_code: i16) -> Reply {
-        let request: ProduceRequest = asked.decode();
+    fn produce(&mut self, received: &ReceivedRequest<'_>, error_code: i16) -> Reply {
+        let request: ProduceRequest = received.decode();
         let id = request.transactional_id.unwrap_or_default();
         let responses = request.topic_data.iter().map(|topic| {
             let partitions = topic.partition_data.iter().map(|partition| {
@@ -119,12 +121,12 @@ impl Script {
                 view.verify_crc().unwrap();
                 let header = view.header();
                 assert!(header.attributes.is_transactional());
-                self.asked.push(format!(
+                self.received.push(format!(
                     "produce {id} t-{} epoch {} sequence {} {}",
                     partition.index,
                     header.producer_epoch,
                     header.base_sequence,
-                    if asked.version > PRODUCE_BEFORE_2 { "adds" } else { "added" }
+                    if received.version > PRODUCE_BEFORE_2 { "adds" } else { "added" }
                 ));
                 PartitionProduceResponse { index: partition.index, error_code, ..Default::default() }
             });
@@ -135,14 +137,14 @@ impl Script {
             }
         });
         let responses = responses.collect();
-        Reply::with(&ProduceResponse { responses, ..Default::default() }, asked)
+        Reply::with(&ProduceResponse { responses, ..Default::default() }, received)
     }
 
-    fn offsets(&mut self, asked: &Asked<'_>, error_code: i16) -> Reply {
-        let request: TxnOffsetCommitRequest = asked.decode();
+    fn offsets(&mut self, received: &ReceivedRequest<'_>, error_code: i16) -> Reply {
+        let request: TxnOffsetCommitRequest = received.decode();
         let topic = &request.topics[0];
         let partition = &topic.partitions[0];
-        self.asked.push(format!(
+        self.received.push(format!(
             "offsets {} {}/{} {}-{} @{} v{}",
             request.group_id,
             request.member_id,
@@ -150,7 +152,7 @@ impl Script {
             topic.name,
             partition.partition_index,
             partition.committed_offset,
-            asked.version
+            received.version
         ));
         let result =
             TxnOffsetCommitResponsePartition { partition_index: partition.partition_index, error_code };
@@ -159,7 +161,7 @@ impl Script {
             partitions: vec![result],
             ..Default::default()
         };
-        Reply::with(&TxnOffsetCommitResponse { topics: vec![topic], ..Default::default() }, asked)
+        Reply::with(&TxnOffsetCommitResponse { topics: vec![topic], ..Default::default() }, received)
     }
 }
 
@@ -181,22 +183,22 @@ fn versions(level: i16) -> ApiVersionsResponse {
     }
 }
 
-struct Rig {
+struct Fixture {
     script: Arc<Mutex<Script>>,
     producer: TransactionalProducer,
 }
 
-impl Rig {
+impl Fixture {
     async fn start(level: i16) -> Self {
         let script = Arc::new(Mutex::new(Script { level, epoch: -1, ..Script::default() }));
-        let answering = Arc::clone(&script);
-        let broker = TestBroker::new(move |asked| answering.lock().unwrap().answer(asked));
+        let shared = Arc::clone(&script);
+        let broker = TestBroker::new(move |received| shared.lock().unwrap().respond(received));
         let mut options = crate::ClientOptions::default();
         options.connection = ConnectionOptions { transport: Some(Arc::new(broker)), ..options.connection };
         let client = Client::builder("b:1").options(options).connect().await.unwrap();
         let producer =
             Producer::builder(&client).start_transactional("tx", Duration::from_secs(60)).await.unwrap();
-        assert_eq!(script.lock().unwrap().asked.drain(..).collect::<Vec<_>>(), ["init -1/-1 0"]);
+        assert_eq!(script.lock().unwrap().received.drain(..).collect::<Vec<_>>(), ["init -1/-1 0"]);
         Self { script, producer }
     }
 
@@ -204,8 +206,8 @@ impl Rig {
         self.script.lock().unwrap().errors = errors.to_vec();
     }
 
-    fn asked(&self) -> Vec<String> {
-        self.script.lock().unwrap().asked.drain(..).collect()
+    fn received(&self) -> Vec<String> {
+        self.script.lock().unwrap().received.drain(..).collect()
     }
 }
 
@@ -214,22 +216,22 @@ fn record(partition: i32) -> Record {
 }
 
 #[tokio::test(start_paused = true)]
-async fn with_version_2_brokers_add_partitions_and_each_transaction_has_an_epoch() {
-    let mut rig = Rig::start(2).await;
-    let mut transaction = rig.producer.begin().await.unwrap();
+async fn version_2_adds_partitions_implicitly_and_bumps_epoch_per_transaction() {
+    let mut fixture = Fixture::start(2).await;
+    let mut transaction = fixture.producer.begin().await.unwrap();
     let delivery = transaction.send(record(0)).await.unwrap();
     transaction.commit().await.unwrap();
     assert_eq!(delivery.await.unwrap().partition, 0, "a commit waits for the records");
-    let mut transaction = rig.producer.begin().await.unwrap();
+    let mut transaction = fixture.producer.begin().await.unwrap();
     drop(transaction.send(record(0)).await.unwrap());
     let group = GroupMetadata { generation_id: 3, member_id: "m".to_owned(), ..GroupMetadata::of_group("g") };
     let offsets = BTreeMap::from([(TopicPartition::new("t", 1), Offset(42))]);
     transaction.send_offsets(&group, &offsets).await.unwrap();
     transaction.commit().await.unwrap();
-    let mut asked = rig.asked();
-    asked[2..4].sort();
+    let mut received = fixture.received();
+    received[2..4].sort();
     assert_eq!(
-        asked,
+        received,
         [
             "produce tx t-0 epoch 0 sequence 0 adds",
             "commit epoch 0 v5",
@@ -241,22 +243,22 @@ async fn with_version_2_brokers_add_partitions_and_each_transaction_has_an_epoch
 }
 
 #[tokio::test(start_paused = true)]
-async fn before_version_2_the_producer_adds_partitions_and_sequences_go_on() {
-    let mut rig = Rig::start(1).await;
+async fn version_1_adds_partitions_explicitly_and_continues_sequences() {
+    let mut fixture = Fixture::start(1).await;
     for _ in 0..2 {
-        let mut transaction = rig.producer.begin().await.unwrap();
+        let mut transaction = fixture.producer.begin().await.unwrap();
         let delivery = transaction.send(record(0)).await.unwrap();
         delivery.await.unwrap();
         let delivery = transaction.send(record(0)).await.unwrap();
         delivery.await.unwrap();
         transaction.commit().await.unwrap();
     }
-    let mut transaction = rig.producer.begin().await.unwrap();
+    let mut transaction = fixture.producer.begin().await.unwrap();
     let offsets = BTreeMap::from([(TopicPartition::new("t", 0), Offset(1))]);
     transaction.send_offsets(&GroupMetadata::of_group("g"), &offsets).await.unwrap();
     transaction.commit().await.unwrap();
     assert_eq!(
-        rig.asked(),
+        fixture.received(),
         [
             "add t-[0]",
             "produce tx t-0 epoch 0 sequence 0 added",
@@ -274,81 +276,81 @@ async fn before_version_2_the_producer_adds_partitions_and_sequences_go_on() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_record_that_is_not_delivered_aborts_the_transaction_and_the_next_one_begins_anew() {
+async fn failed_record_aborts_transaction_and_resets_sequences() {
     for (level, abort, next) in [
         (2, vec!["abort epoch 0 v5"], "produce tx t-0 epoch 1 sequence 0 adds"),
         (1, vec!["abort epoch 0 v4", "init 7/0 0", "add t-[0]"], "produce tx t-0 epoch 1 sequence 0 added"),
     ] {
-        let mut rig = Rig::start(level).await;
-        rig.fail_next(&[(ApiKey::Produce, ErrorCode::INVALID_RECORD)]);
-        let mut transaction = rig.producer.begin().await.unwrap();
+        let mut fixture = Fixture::start(level).await;
+        fixture.fail_next(&[(ApiKey::Produce, ErrorCode::INVALID_RECORD)]);
+        let mut transaction = fixture.producer.begin().await.unwrap();
         let delivery = transaction.send(record(0)).await.unwrap();
-        assert!(matches!(delivery.await, Err(ProduceError::Refused(_))));
+        assert!(matches!(delivery.await, Err(ProduceError::Rejected(_))));
         assert!(matches!(
             transaction.commit().await,
-            Err(TransactionError::Aborted(ProduceError::Refused(_)))
+            Err(TransactionError::Aborted(ProduceError::Rejected(_)))
         ));
-        let mut transaction = rig.producer.begin().await.unwrap();
+        let mut transaction = fixture.producer.begin().await.unwrap();
         drop(transaction.send(record(0)).await.unwrap());
         transaction.commit().await.unwrap();
-        let asked = rig.asked();
-        let at = asked.iter().position(|line| line.starts_with("abort")).unwrap();
-        assert_eq!(asked[at..at + abort.len()], abort, "version {level}");
-        assert_eq!(asked[at + abort.len()], next);
+        let received = fixture.received();
+        let at = received.iter().position(|line| line.starts_with("abort")).unwrap();
+        assert_eq!(received[at..at + abort.len()], abort, "version {level}");
+        assert_eq!(received[at + abort.len()], next);
     }
 }
 
 #[tokio::test(start_paused = true)]
-async fn an_aborted_transaction_sends_nothing_more_and_its_records_say_so() {
-    let mut rig = Rig::start(2).await;
-    let mut transaction = rig.producer.begin().await.unwrap();
+async fn abort_fails_unsent_records() {
+    let mut fixture = Fixture::start(2).await;
+    let mut transaction = fixture.producer.begin().await.unwrap();
     let first = transaction.send(record(0)).await.unwrap();
     first.await.unwrap();
     let second = transaction.send(record(0)).await.unwrap();
     transaction.abort().await.unwrap();
     assert!(matches!(second.await, Err(ProduceError::Aborted)));
-    assert_eq!(rig.asked(), ["produce tx t-0 epoch 0 sequence 0 adds", "abort epoch 0 v5"]);
+    assert_eq!(fixture.received(), ["produce tx t-0 epoch 0 sequence 0 adds", "abort epoch 0 v5"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_transaction_that_was_dropped_is_aborted_by_the_next_and_an_empty_one_asks_nothing() {
-    let mut rig = Rig::start(2).await;
-    rig.producer.begin().await.unwrap().commit().await.unwrap();
-    rig.producer.begin().await.unwrap().abort().await.unwrap();
-    assert_eq!(rig.asked(), Vec::<String>::new());
-    let mut transaction = rig.producer.begin().await.unwrap();
+async fn empty_transaction_sends_nothing_and_dropped_one_is_aborted_by_begin() {
+    let mut fixture = Fixture::start(2).await;
+    fixture.producer.begin().await.unwrap().commit().await.unwrap();
+    fixture.producer.begin().await.unwrap().abort().await.unwrap();
+    assert_eq!(fixture.received(), Vec::<String>::new());
+    let mut transaction = fixture.producer.begin().await.unwrap();
     transaction.send(record(1)).await.unwrap().await.unwrap();
     drop(transaction);
-    drop(rig.producer.begin().await.unwrap());
-    assert_eq!(rig.asked(), ["produce tx t-1 epoch 0 sequence 0 adds", "abort epoch 0 v5"]);
+    drop(fixture.producer.begin().await.unwrap());
+    assert_eq!(fixture.received(), ["produce tx t-1 epoch 0 sequence 0 adds", "abort epoch 0 v5"]);
 }
 
 #[tokio::test(start_paused = true)]
-async fn a_fenced_producer_is_told() {
-    let mut rig = Rig::start(2).await;
-    rig.fail_next(&[(ApiKey::EndTxn, ErrorCode::PRODUCER_FENCED)]);
-    let mut transaction = rig.producer.begin().await.unwrap();
+async fn fenced_producer_gets_error() {
+    let mut fixture = Fixture::start(2).await;
+    fixture.fail_next(&[(ApiKey::EndTxn, ErrorCode::PRODUCER_FENCED)]);
+    let mut transaction = fixture.producer.begin().await.unwrap();
     transaction.send(record(0)).await.unwrap().await.unwrap();
     assert!(matches!(transaction.commit().await, Err(TransactionError::Fenced(_))));
-    rig.fail_next(&[(ApiKey::Produce, ErrorCode::INVALID_PRODUCER_EPOCH)]);
-    let mut transaction = rig.producer.begin().await.unwrap();
+    fixture.fail_next(&[(ApiKey::Produce, ErrorCode::INVALID_PRODUCER_EPOCH)]);
+    let mut transaction = fixture.producer.begin().await.unwrap();
     let delivery = transaction.send(record(0)).await.unwrap();
-    assert!(matches!(delivery.await, Err(ProduceError::Refused(_))), "it is not sent again");
+    assert!(matches!(delivery.await, Err(ProduceError::Rejected(_))), "a fenced batch must not be retried");
 }
 
 #[tokio::test(start_paused = true)]
-async fn what_passes_is_tried_again() {
-    let mut rig = Rig::start(2).await;
-    rig.fail_next(&[
+async fn retriable_errors_are_retried() {
+    let mut fixture = Fixture::start(2).await;
+    fixture.fail_next(&[
         (ApiKey::Produce, ErrorCode::CONCURRENT_TRANSACTIONS),
         (ApiKey::Produce, ErrorCode::NOT_ENOUGH_REPLICAS),
         (ApiKey::EndTxn, ErrorCode::CONCURRENT_TRANSACTIONS),
         (ApiKey::EndTxn, ErrorCode::NOT_COORDINATOR),
     ]);
-    let mut transaction = rig.producer.begin().await.unwrap();
+    let mut transaction = fixture.producer.begin().await.unwrap();
     drop(transaction.send(record(0)).await.unwrap());
     transaction.commit().await.unwrap();
     let produce = "produce tx t-0 epoch 0 sequence 0 adds";
     let commit = "commit epoch 0 v5";
-    assert_eq!(rig.asked(), [produce, produce, produce, commit, commit, commit]);
+    assert_eq!(fixture.received(), [produce, produce, produce, commit, commit, commit]);
 }
