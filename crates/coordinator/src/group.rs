@@ -9,15 +9,17 @@ mod classic;
 mod config;
 mod consumer;
 mod coordinator;
-mod decision;
 mod error;
+mod groups;
 mod interface;
 mod member_ids;
+mod modern;
 mod offsets;
 mod records;
 mod settings;
 mod share;
 mod streams;
+mod topics;
 
 pub use classic::reduce_list_filters;
 pub use config::GroupConfig;

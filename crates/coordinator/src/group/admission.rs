@@ -1,16 +1,13 @@
 //! What is checked of a request before any group is looked at, and who answers the rest.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-
 use super::classic::ClassicGroup;
-use super::consumer::check_request;
+use super::consumer::{ConsumerGroup, check_request};
 use super::coordinator::{Done, GroupCoordinator, Phase};
-use super::decision::Replayed;
 use super::error::join_error;
+use super::groups::{GroupKind, Groups};
 use super::interface::{GroupRequest, GroupResponse, RequestContext};
-use super::share::check_share_request;
-use super::streams;
+use super::share::{ShareGroup, check_share_request};
+use super::streams::{self, StreamsGroup};
 use crate::host::RequestToken;
 use crate::journal::BatchKind;
 use crate::messages::{ErrorCode, HeartbeatResponse, JoinGroupRequest, ListGroupsResponse};
@@ -23,22 +20,22 @@ impl GroupCoordinator {
     /// concerns a single member.
     #[must_use]
     pub fn response_size(&self, request: &GroupRequest) -> usize {
-        fn sum<G>(ids: &[String], groups: &BTreeMap<Arc<str>, G>, size: fn(&G) -> usize) -> usize {
-            ids.iter().filter_map(|id| groups.get(id.as_str())).map(size).sum()
+        fn sum<G: GroupKind>(ids: &[String], groups: &Groups, size: fn(&G) -> usize) -> usize {
+            ids.iter().filter_map(|id| groups.get(id)).map(size).sum()
         }
         match request {
             GroupRequest::DescribeGroups { groups } => sum(groups, &self.groups, ClassicGroup::memory_size),
             GroupRequest::ConsumerGroupDescribe { groups } => {
-                sum(groups, &self.consumer_groups, Replayed::memory_size)
+                sum(groups, &self.groups, |group: &ConsumerGroup| group.memory.amount())
             }
             GroupRequest::StreamsGroupDescribe { groups } => {
-                sum(groups, &self.streams_groups, Replayed::memory_size)
+                sum(groups, &self.groups, |group: &StreamsGroup| group.memory.amount())
             }
             GroupRequest::ShareGroupDescribe { groups } => {
-                sum(groups, &self.share.groups, Replayed::memory_size)
+                sum(groups, &self.groups, |group: &ShareGroup| group.memory.amount())
             }
             GroupRequest::SharePartitions { group } => {
-                sum(std::slice::from_ref(group), &self.share.groups, Replayed::memory_size)
+                sum(std::slice::from_ref(group), &self.groups, |group: &ShareGroup| group.memory.amount())
             }
             GroupRequest::OffsetFetch(request) => self.fetch_size(request),
             GroupRequest::ListGroups(_) => self.list_size(),
@@ -86,9 +83,7 @@ impl GroupCoordinator {
             GroupRequest::DeleteShareGroupOffsets(request) => {
                 self.delete_share_offsets(token, context, &request);
             }
-            GroupRequest::Heartbeat(request)
-                if self.consumer_groups.contains_key(request.group_id.as_str()) =>
-            {
+            GroupRequest::Heartbeat(request) if self.groups.contains::<ConsumerGroup>(&request.group_id) => {
                 self.heartbeat_consumer_group(token, context.api_version, &request);
             }
             GroupRequest::Heartbeat(request) => {

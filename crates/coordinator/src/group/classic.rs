@@ -136,7 +136,7 @@ enum JoinPhase {
 /// One classic group.
 #[derive(Debug)]
 pub(super) struct ClassicGroup {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     state: ClassicState,
     /// The state before; `None` until the first change.
     previous_state: Option<ClassicState>,
@@ -207,14 +207,9 @@ impl ClassicGroup {
         }
     }
 
-    /// The group's id.
-    pub(super) fn id(&self) -> &Arc<str> {
-        &self.id
-    }
-
-    /// Where it stands.
-    pub(super) fn state(&self) -> ClassicState {
-        self.state
+    /// Returns `true` if the group is in the `Empty` state.
+    pub(super) fn is_empty(&self) -> bool {
+        self.state == ClassicState::Empty
     }
 
     /// Whether it has members of type `consumer`.

@@ -22,17 +22,19 @@ use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
 
-use crate::memory::MemoryBudget;
+use super::error::unknown_member;
+use super::modern::{self, MemberTimers, TargetAssignment};
+use super::settings::GroupTimes;
+use change::{Partitions, ResolvedRegex};
+use member::Member;
 
 mod assignor;
 mod change;
 mod classic_members;
 mod convert;
-mod decision;
 mod describe;
 mod heartbeat;
 mod leave;
-mod lifecycle;
 mod member;
 mod offsets;
 
@@ -45,27 +47,14 @@ mod static_member;
 mod subscription;
 mod target;
 mod timers;
-mod topics;
 
 pub(super) use change::Change;
-pub(super) use decision::ConsumerDone;
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
-pub(super) use offsets::Admission;
 pub(super) use record::{decode, is_consumer_record};
 pub use regexes::{RegexJob, ResolvedRegexes};
 pub use settings::{ConsumerGroupConfig, MigrationPolicy};
-pub(super) use timers::ConsumerTimer;
-pub(super) use topics::TopicsView;
 
-use change::{Partitions, ResolvedRegex};
-use decision::unknown_member;
-use member::Member;
-use settings::GroupSettings;
-use timers::MemberTimers;
-
-/// Epoch of a group, and of its target assignment, that no record tells of.
-const FIRST_EPOCH: i32 = 1;
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;
 
@@ -103,20 +92,19 @@ struct SubscriptionCount {
     by_regex: usize,
 }
 
+/// A decision in progress about a consumer group.
+type Decision<'a> = modern::Decision<'a, ConsumerGroup>;
+
 /// One consumer group.
 #[derive(Debug)]
 pub(super) struct ConsumerGroup {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     group_epoch: i32,
     /// Hash of what the topics that the group is subscribed to were like in this group epoch.
     metadata_hash: i64,
-    assignment_epoch: i32,
-    /// When the target assignment was computed, in milliseconds since 1970; 0 if not known.
-    assignment_timestamp_ms: i64,
     /// In order of member id.
-    members: BTreeMap<Arc<str>, Member>,
-    /// What each member is to have.
-    targets: BTreeMap<Arc<str>, Arc<Partitions>>,
+    pub(super) members: BTreeMap<Arc<str>, Member>,
+    target: TargetAssignment<Partitions>,
     /// The topics that each regular expression matched when it was resolved last.
     regexes: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
     /// Whether the log has a record of a kind that was written before 4.1, to be deleted.
@@ -137,11 +125,11 @@ pub(super) struct ConsumerGroup {
     /// Who holds each partition, be it to give it up. Invariant: one member at most, until its current assignment says
     /// otherwise.
     owners: BTreeMap<(TopicId, i32), Arc<str>>,
-    memory: Reservation,
+    pub(super) memory: Reservation,
 
     // What follows is soft.
-    settings: GroupSettings,
-    timers: BTreeMap<Arc<str>, MemberTimers>,
+    times: GroupTimes,
+    pub(super) timers: MemberTimers,
     /// The topics' version at which the metadata hash was compared last; `None` if it has to be.
     checked_topics: Option<u64>,
     /// A resolution of the regular expressions is under way.
@@ -149,38 +137,6 @@ pub(super) struct ConsumerGroup {
 }
 
 impl ConsumerGroup {
-    /// A group without members.
-    pub(super) fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
-        Self {
-            memory: budget.charge(GROUP_SIZE + id.len()),
-            id,
-            group_epoch: FIRST_EPOCH,
-            metadata_hash: 0,
-            assignment_epoch: FIRST_EPOCH,
-            assignment_timestamp_ms: 0,
-            members: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            regexes: BTreeMap::new(),
-            has_subscription_metadata: false,
-            static_members: BTreeMap::new(),
-            subscribed_topics: BTreeMap::new(),
-            subscribed_regexes: BTreeMap::new(),
-            server_assignors: BTreeMap::new(),
-            classic_count: 0,
-            classic_protocols: BTreeMap::new(),
-            owners: BTreeMap::new(),
-            settings: GroupSettings::default(),
-            timers: BTreeMap::new(),
-            checked_topics: None,
-            is_resolving: false,
-        }
-    }
-
-    /// The group's id.
-    pub(super) fn id(&self) -> &Arc<str> {
-        &self.id
-    }
-
     /// Whether it has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
@@ -195,9 +151,9 @@ impl ConsumerGroup {
     pub(super) fn state(&self) -> ConsumerState {
         if self.members.is_empty() {
             ConsumerState::Empty
-        } else if self.group_epoch > self.assignment_epoch {
+        } else if self.group_epoch > self.target.epoch {
             ConsumerState::Assigning
-        } else if self.members.values().all(|member| member.is_reconciled_to(self.assignment_epoch)) {
+        } else if self.members.values().all(|member| member.is_reconciled_to(self.target.epoch)) {
             ConsumerState::Stable
         } else {
             ConsumerState::Reconciling
@@ -212,11 +168,6 @@ impl ConsumerGroup {
     /// The member of this instance id.
     fn static_member(&self, instance_id: &str) -> Option<(&Arc<str>, &Member)> {
         self.members.get_key_value(self.static_members.get(instance_id)?)
-    }
-
-    /// What the target assignment gives a member.
-    fn target(&self, member_id: &str) -> Arc<Partitions> {
-        self.targets.get(member_id).cloned().unwrap_or_default()
     }
 
     /// The assignor that most members ask for, or the broker's first.

@@ -9,14 +9,17 @@ use ottla_protocol::types::{Offset, ProducerId};
 
 use super::classic::{Assignments, ClassicGroup, StaticReplacement};
 use super::config::GroupConfig;
-use super::consumer::{ConsumerDone, ConsumerGroup, ConsumerTimer, TopicsView};
+use super::consumer::ConsumerGroup;
 use super::error::{from_append, offset_fetch_error};
+use super::groups::{Group, Groups};
 use super::interface::{BatchContents, Effect, GroupResponse, Input, OffsetFetch, RequestContext, TxnResult};
 use super::member_ids::MemberIds;
+use super::modern::{GroupUpdate, MemberTimer};
 use super::offsets::{CommittedOffset, DeletedTopics, DeletionRetry, ExpiryScan, OffsetKey, Offsets};
 use super::records::{self, GroupRecord, LoadError};
-use super::share::{ShareDone, ShareGroup, ShareGroups};
-use super::streams::{StreamsDone, StreamsGroup, StreamsTimer};
+use super::share::{ShareGroup, ShareGroups};
+use super::streams::StreamsGroup;
+use super::topics::TopicsView;
 use crate::host::{AppendToken, Record, RequestToken};
 use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
 use crate::memory::MemoryBudget;
@@ -43,10 +46,7 @@ pub struct LoadedBatch {
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) phase: Phase,
-    /// The classic groups. Invariant: no id is in two of these maps.
-    pub(super) groups: BTreeMap<Arc<str>, ClassicGroup>,
-    pub(super) consumer_groups: BTreeMap<Arc<str>, ConsumerGroup>,
-    pub(super) streams_groups: BTreeMap<Arc<str>, StreamsGroup>,
+    pub(super) groups: Groups,
     pub(super) share: ShareGroups,
     pub(super) topics: TopicsView,
     pub(super) offsets: Offsets,
@@ -90,14 +90,10 @@ pub(super) enum TimerKey {
     Join(Arc<str>),
     /// The end of a group's wait for SyncGroup.
     Sync(Arc<str>),
-    /// What a member of a consumer group has to do in time: group, member id.
-    Consumer(ConsumerTimer, Arc<str>, Arc<str>),
-    /// What a member of a streams group has to do in time: group, member id.
-    Streams(StreamsTimer, Arc<str>, Arc<str>),
+    /// A timeout of a member of a consumer, streams or share group: group id, member id.
+    Member(MemberTimer, Arc<str>, Arc<str>),
     /// The first assignment of a streams group.
     StreamsAssignment(Arc<str>),
-    /// The session of a member of a share group: group, member id.
-    Share(Arc<str>, Arc<str>),
     /// The scan for expired offsets.
     Expiry,
     /// The next attempt to delete the offsets of deleted topics.
@@ -130,28 +126,19 @@ pub(super) enum Done {
         reply: Option<Reply>,
     },
     /// Groups are gone. They are restored if the log rejects their tombstones.
-    GroupsRemoved(Box<RemovedGroups>),
+    GroupsRemoved(Box<Group>),
     /// The offsets of topics are gone. The deletion is repeated if the log rejects their tombstones.
     TopicsDeleted(DeletedTopics),
     /// A consumer group has changed, or has told what it was before.
-    Consumer(Box<ConsumerDone>),
+    Consumer(Box<GroupUpdate<ConsumerGroup>>),
     /// The same of a streams group.
-    Streams(Box<StreamsDone>),
+    Streams(Box<GroupUpdate<StreamsGroup>>),
     /// A share group has changed, or has told what it was before.
-    Share(Box<ShareDone>),
+    Share(Box<GroupUpdate<ShareGroup>>),
     /// A generation has its assignments.
     Synced(Assignments),
     /// A static member has another id. `None` once that is settled.
     StaticReplaced(Option<Box<StaticReplacement>>),
-}
-
-/// Groups that were taken out of the maps.
-#[derive(Debug, Default)]
-pub(super) struct RemovedGroups {
-    pub(super) classic: Vec<ClassicGroup>,
-    pub(super) consumer: Vec<ConsumerGroup>,
-    pub(super) streams: Vec<StreamsGroup>,
-    pub(super) share: Vec<ShareGroup>,
 }
 
 impl Done {
@@ -193,9 +180,7 @@ impl GroupCoordinator {
         let journal = Journal::new(config.batch_size_max, Duration::from_millis(timeout_ms));
         Self {
             phase: Phase::Loading,
-            groups: BTreeMap::new(),
-            consumer_groups: BTreeMap::new(),
-            streams_groups: BTreeMap::new(),
+            groups: Groups::default(),
             share: ShareGroups::default(),
             topics: TopicsView::default(),
             offsets: Offsets::new(&memory),
@@ -235,30 +220,26 @@ impl GroupCoordinator {
         match records::decode(offset, key, value)? {
             None => {}
             Some(GroupRecord::Offset { group, topic, partition, value }) => {
-                let group = self.known_id(&group).unwrap_or_else(|| group.into());
+                let group = self.groups.intern(&group);
                 let key = self.offsets.key(&group, &topic, partition);
                 // Who commits offsets without being a member makes a simple group.
-                if value.is_some() && !self.has_group(&group) {
+                if value.is_some() && !self.groups.contains_any(&group) {
                     let now = self.shared.now.wall;
-                    self.groups
-                        .insert(Arc::clone(&group), ClassicGroup::new(group, now, &self.shared.memory));
+                    self.groups.insert(ClassicGroup::new(group, now, &self.shared.memory));
                 }
                 self.offsets.replay(offset, batch.producer_id, &key, value);
             }
             Some(GroupRecord::Group { group, value: None }) => {
-                self.groups.remove(group.as_str());
+                self.groups.remove::<ClassicGroup>(&group);
             }
             Some(GroupRecord::Group { group, value: Some(value) }) => {
-                let id: Arc<str> = group.into();
-                self.consumer_groups.remove(&id);
-                self.streams_groups.remove(&id);
-                self.share.groups.remove(&id);
-                self.groups
-                    .insert(Arc::clone(&id), ClassicGroup::from_record(id, value, &self.shared.memory));
+                self.groups.insert(ClassicGroup::from_record(group.into(), value, &self.shared.memory));
             }
-            Some(GroupRecord::Consumer { group, change }) => self.load_consumer(&group, change),
-            Some(GroupRecord::Streams { group, change }) => self.load_streams(&group, change),
-            Some(GroupRecord::Share { group, change }) => self.load_share(&group, change),
+            Some(GroupRecord::Consumer { group, change }) => {
+                self.load_change::<ConsumerGroup>(&group, change)
+            }
+            Some(GroupRecord::Streams { group, change }) => self.load_change::<StreamsGroup>(&group, change),
+            Some(GroupRecord::Share { group, change }) => self.load_change::<ShareGroup>(&group, change),
         }
         Ok(())
     }
@@ -275,18 +256,14 @@ impl GroupCoordinator {
         self.shared.now = now;
         self.phase = Phase::Active;
         self.shared.member_ids.stir(now.mono.0 ^ now.wall.0.cast_unsigned());
-        let Self { groups, consumer_groups, streams_groups, topics, shared, .. } = self;
-        for group in groups.values_mut() {
+        let Self { groups, shared, .. } = self;
+        for group in groups.values_mut::<ClassicGroup>() {
             if let Some(record) = group.loaded(shared) {
                 shared.write_group(record, Done::Nothing);
             }
         }
-        for group in consumer_groups.values_mut() {
-            group.loaded(shared, topics);
-        }
-        for group in streams_groups.values_mut() {
-            group.loaded(shared, topics);
-        }
+        self.activate_groups::<ConsumerGroup>();
+        self.activate_groups::<StreamsGroup>();
         self.share_loaded();
         self.forget_lost_topics();
         self.begin_expiry();
@@ -304,7 +281,7 @@ impl GroupCoordinator {
                 }
                 Done::StableFetch(Some(fetch)) => self.shared.fail_fetch(&fetch, error),
                 Done::Consumer(done) => {
-                    if let Some(reply) = done.into_reply() {
+                    if let Some(reply) = done.reply {
                         self.shared.fail(reply, error);
                     }
                 }
@@ -313,16 +290,17 @@ impl GroupCoordinator {
                         self.shared.fail(reply, error);
                     }
                 }
-                Done::Share(done) => self.share.fail_done(&mut self.shared, *done, error),
+                Done::Share(done) => {
+                    let pending = done.follow_up.and_then(|(_, follows)| follows.into_reply());
+                    done.reply.into_iter().chain(pending).for_each(|reply| self.shared.fail(reply, error));
+                }
                 // The requests of these wait in the groups.
                 _ => {}
             }
         }
-        for (_, mut group) in std::mem::take(&mut self.groups) {
+        for group in std::mem::take(&mut self.groups).values_mut::<ClassicGroup>() {
             group.answer_all(&mut self.shared, error);
         }
-        self.consumer_groups.clear();
-        self.streams_groups.clear();
         self.share.unload(&mut self.shared, error);
         self.offsets = Offsets::new(&self.shared.memory);
         self.shared.timers = Timers::default();
@@ -334,9 +312,18 @@ impl GroupCoordinator {
         match input {
             Input::Request { token, context, request } => self.request(token, &context, request),
             Input::Metadata { image, changes } => self.metadata_changed(image, changes.as_deref()),
-            Input::ConsumerGroupConfig(config) => self.configure_consumer_groups(*config),
-            Input::StreamsGroupConfig(config) => self.configure_streams_groups(*config),
-            Input::ShareGroupConfig(config) => self.configure_share_groups(*config),
+            Input::ConsumerGroupConfig(config) => {
+                self.shared.config.consumer = *config;
+                self.update_configs::<ConsumerGroup>();
+            }
+            Input::StreamsGroupConfig(config) => {
+                self.shared.config.streams = *config;
+                self.update_configs::<StreamsGroup>();
+            }
+            Input::ShareGroupConfig(config) => {
+                self.shared.config.share = *config;
+                self.update_configs::<ShareGroup>();
+            }
             _ if self.phase != Phase::Active => {}
             Input::ShareStateDone { job, outcomes } => self.share_job_done(job, &outcomes),
             Input::RegexesResolved(found) => self.regexes_resolved(found),
@@ -390,23 +377,6 @@ impl GroupCoordinator {
         self.shared.timers.next().min(self.shared.journal.deadline())
     }
 
-    /// The id under which the group is known, if it is.
-    pub(super) fn known_id(&self, group_id: &str) -> Option<Arc<str>> {
-        let classic = self.groups.get_key_value(group_id).map(|(id, _)| Arc::clone(id));
-        let consumer = || self.consumer_groups.get_key_value(group_id).map(|(id, _)| Arc::clone(id));
-        let streams = || self.streams_groups.get_key_value(group_id).map(|(id, _)| Arc::clone(id));
-        let share = || self.share.groups.get_key_value(group_id).map(|(id, _)| Arc::clone(id));
-        classic.or_else(consumer).or_else(streams).or_else(share)
-    }
-
-    /// Whether there is such a group, of whatever kind.
-    pub(super) fn has_group(&self, group_id: &str) -> bool {
-        self.groups.contains_key(group_id)
-            || self.consumer_groups.contains_key(group_id)
-            || self.streams_groups.contains_key(group_id)
-            || self.share.groups.contains_key(group_id)
-    }
-
     /// Answers when everything that was decided is committed: the response may tell of it.
     pub(super) fn respond_after_all(
         &mut self,
@@ -433,14 +403,6 @@ impl GroupCoordinator {
             }
         }
         self.shared.journal.push(Decision { kind, records, done }, self.shared.now);
-    }
-
-    /// Takes a group out of the map: its tombstone is about to be written. What is decided on top of that finds no
-    /// group.
-    pub(super) fn remove_group(&mut self, group_id: &str) -> Option<ClassicGroup> {
-        let mut group = self.groups.remove(group_id)?;
-        group.cancel_timers(&mut self.shared);
-        Some(group)
     }
 
     fn committed(&mut self, batch: Batch<Replay, Done>) {
@@ -502,7 +464,7 @@ impl GroupCoordinator {
             Done::GroupCreated { group, reply } => {
                 self.shared.finish_reply(reply, fate);
                 let Self { groups, shared, .. } = self;
-                if let (Some(error), Some(group)) = (fate.error(), groups.get_mut(group)) {
+                if let (Some(error), Some(group)) = (fate.error(), groups.get_mut::<ClassicGroup>(group)) {
                     group.answer_joins(shared, from_append(error));
                 }
             }
@@ -518,30 +480,22 @@ impl GroupCoordinator {
     pub(super) fn undo(&mut self, done: Done, error: ErrorCode) {
         match done {
             Done::GroupCreated { group, .. } => {
-                if let Some(mut group) = self.groups.remove(&group) {
+                if let Some(mut group) = self.groups.remove::<ClassicGroup>(&group) {
                     group.answer_all(&mut self.shared, from_append(error));
                     group.cancel_timers(&mut self.shared);
                 }
             }
             Done::TopicsDeleted(topics) => self.retry_deletion_later(topics),
-            Done::GroupsRemoved(removed) => {
-                for group in removed.consumer {
-                    self.consumer_groups.insert(Arc::clone(group.id()), group);
-                }
-                for group in removed.streams {
-                    self.streams_groups.insert(Arc::clone(group.id()), group);
-                }
-                for group in removed.share {
-                    self.share.groups.insert(Arc::clone(group.id()), group);
-                }
-                for group in removed.classic {
-                    let replaced = self.groups.insert(Arc::clone(group.id()), group);
-                    assert!(replaced.is_none(), "what was made on top of a removal is undone before it");
-                }
+            Done::GroupsRemoved(group) => {
+                let replaced = self.groups.insert_any(*group);
+                assert!(
+                    replaced.is_none(),
+                    "a group created after a deletion is rolled back before the deletion"
+                );
             }
-            Done::Consumer(done) => self.undo_consumer_done(*done, error),
-            Done::Streams(done) => self.undo_streams_done(*done),
-            Done::Share(done) => self.undo_share_done(*done),
+            Done::Consumer(done) => self.roll_back(*done, error),
+            Done::Streams(done) => self.roll_back(*done, error),
+            Done::Share(done) => self.roll_back(*done, error),
             Done::Nothing
             | Done::Respond(_)
             | Done::StableFetch(_)
@@ -562,14 +516,8 @@ impl GroupCoordinator {
             match key {
                 TimerKey::Expiry => self.expiry_timer(&entry),
                 TimerKey::DeletionRetry => self.deletion_retry_timer(&entry),
-                TimerKey::Consumer(timer, group, member) => {
-                    self.consumer_timer(&entry, timer, &group, &member);
-                }
-                TimerKey::Streams(timer, group, member) => {
-                    self.streams_timer(&entry, timer, &group, &member);
-                }
+                TimerKey::Member(timer, group, member) => self.member_timer(&entry, timer, &group, &member),
                 TimerKey::StreamsAssignment(group) => self.streams_assignment_timer(&entry, &group),
-                TimerKey::Share(group, member) => self.share_timer(&entry, &group, &member),
                 TimerKey::Session(..) | TimerKey::Join(_) | TimerKey::Sync(_) => {
                     self.group_timer(&entry, key)
                 }

@@ -35,6 +35,12 @@ pub(super) fn not_found(message: String) -> ApiError {
     ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
 
+/// Returns the error for a request with a member id that is not in the group.
+pub(super) fn unknown_member(group_id: &str, member_id: &str) -> ApiError {
+    let message = format!("Member {member_id} is not a member of group {group_id}.");
+    ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
+}
+
 impl GroupRequest {
     /// The response to a request whose records the partition's log cannot take, for this reason.
     #[must_use]

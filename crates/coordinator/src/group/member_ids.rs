@@ -1,27 +1,27 @@
 //! Member ids that nobody guesses by accident, from one seed.
 
-use ottla_protocol::types::Uuid;
+use ottla_protocol::random::Random;
 
 /// Makes member ids. The same seed makes the same ids.
 #[derive(Debug)]
 pub(super) struct MemberIds {
-    state: u64,
+    random: Random,
 }
 
 impl MemberIds {
     pub(super) fn new(seed: u64) -> Self {
-        Self { state: seed }
+        Self { random: Random::new(seed) }
     }
 
     /// Makes the ids of this life of a coordinator differ from those of an earlier one that had the same seed.
     pub(super) fn stir(&mut self, entropy: u64) {
-        self.state = self.next_u64() ^ entropy;
+        self.random = Random::new(self.random.next_u64() ^ entropy);
     }
 
     /// `<prefix>-<random uuid>`; the prefix is the member's instance id, or else the client id.
     /// Source: Kafka `ClassicGroup.generateMemberId`.
     pub(super) fn next(&mut self, prefix: &str) -> String {
-        let bits = (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64());
+        let bits = (u128::from(self.random.next_u64()) << 64) | u128::from(self.random.next_u64());
         // A version 4 uuid, as `java.util.UUID.randomUUID` makes.
         let id = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
         let hex = format!("{id:032x}");
@@ -30,21 +30,7 @@ impl MemberIds {
 
     /// A random id in Kafka's own form of 22 characters. Source: Kafka `Uuid.randomUuid`.
     pub(super) fn next_uuid(&mut self) -> String {
-        loop {
-            let bits = (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64());
-            if let Some(id) = Uuid::from_random_bits(bits) {
-                return id.to_string();
-            }
-        }
-    }
-
-    /// SplitMix64: each output is a bijection of a counter, so no id comes twice in 2^63 calls.
-    fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.uuid().to_string()
     }
 }
 

@@ -34,8 +34,10 @@ impl<'a> OwnSettings<'a> {
     }
 }
 
-/// Whether a new target assignment may be computed: `interval_ms` after the last, if there was one. A time that is still to come says
-/// that the clock was set back; nobody waits for it.
-pub(super) fn is_interval_over(last_ms: i64, interval_ms: i64, now_ms: i64) -> bool {
-    last_ms == 0 || interval_ms == 0 || now_ms < last_ms || now_ms >= last_ms.saturating_add(interval_ms)
+/// The effective timeouts and intervals of one consumer, streams or share group.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct GroupTimes {
+    pub(super) session_timeout_ms: i32,
+    pub(super) heartbeat_interval_ms: i32,
+    pub(super) assignment_interval_ms: i32,
 }

@@ -19,9 +19,15 @@ use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
 
+use super::error::{not_found, unknown_member};
+use super::modern::{self, GroupMember, JOIN_EPOCH, MemberTimers, TargetAssignment};
+use super::settings::GroupTimes;
+use change::{CurrentAssignment, MemberMetadata, StatePartitions};
+use delete::Deletions;
+use jobs::ShareJobs;
+
 mod assignor;
 mod change;
-mod decision;
 mod delete;
 mod describe;
 mod heartbeat;
@@ -35,44 +41,32 @@ mod state_partitions;
 mod target;
 
 pub(super) use change::Change as ShareChange;
-pub(super) use decision::ShareDone;
-use delete::Deletions;
 pub(super) use describe::GROUP_TYPE as SHARE_GROUP_TYPE;
 pub(super) use heartbeat::check_request as check_share_request;
-use jobs::ShareJobs;
 pub use jobs::{ShareJob, ShareJobToken, ShareOperation};
 pub(super) use record::{decode as decode_share, is_share_record};
 pub use settings::ShareGroupConfig;
 
-use super::error::not_found;
-use change::{CurrentAssignment, MemberMetadata, StatePartitions};
-use settings::GroupSettings;
-
-use crate::memory::MemoryBudget;
-use crate::messages::ErrorCode;
-use crate::timers::Timer;
-
 /// Partitions by topic. No topic is without partitions.
 pub(super) type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
-/// Epoch of a group, and of its target assignment, that no record tells of.
-const FIRST_EPOCH: i32 = 1;
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 3_000;
 
 /// The share groups of a coordinator, and what is under way for them.
 #[derive(Debug, Default)]
 pub(super) struct ShareGroups {
-    pub(super) groups: BTreeMap<Arc<str>, ShareGroup>,
     pub(super) jobs: ShareJobs,
     pub(super) deletions: Deletions,
 }
 
-/// One member. It is there as long as one of its records is.
-#[derive(Clone, Debug, Default, PartialEq)]
-struct Member {
-    metadata: Option<Arc<MemberMetadata>>,
-    current: Option<Arc<CurrentAssignment>>,
+/// A member of a share group.
+type Member = modern::Member<MemberMetadata, CurrentAssignment>;
+
+impl GroupMember for Member {
+    fn epoch(&self) -> i32 {
+        self.current.as_ref().map_or(JOIN_EPOCH, |current| current.member_epoch)
+    }
 }
 
 impl Member {
@@ -87,55 +81,31 @@ impl Member {
     }
 }
 
+/// A decision in progress about a share group.
+type Decision<'a> = modern::Decision<'a, ShareGroup>;
+
 /// One share group.
 #[derive(Debug)]
 pub(super) struct ShareGroup {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     group_epoch: i32,
     /// Hash of what the topics that the group is subscribed to were like in this group epoch.
     metadata_hash: i64,
-    assignment_epoch: i32,
-    /// When the target assignment was computed, in milliseconds since 1970; 0 if not known.
-    assignment_timestamp_ms: i64,
     /// In order of member id.
-    members: BTreeMap<Arc<str>, Member>,
-    /// What each member is to have.
-    targets: BTreeMap<Arc<str>, Arc<Partitions>>,
+    pub(super) members: BTreeMap<Arc<str>, Member>,
+    target: TargetAssignment<Partitions>,
     /// The partitions whose state the share coordinator has, or had; `None` if no record tells of any.
     state_partitions: Option<Arc<StatePartitions>>,
-    memory: Reservation,
+    pub(super) memory: Reservation,
 
     // What follows is soft.
-    settings: GroupSettings,
-    sessions: BTreeMap<Arc<str>, Timer>,
+    times: GroupTimes,
+    pub(super) timers: MemberTimers,
     /// The topics' version at which the metadata hash was compared last; `None` if it has to be.
     checked_topics: Option<u64>,
 }
 
 impl ShareGroup {
-    /// A group without members.
-    fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
-        Self {
-            memory: budget.charge(GROUP_SIZE + id.len()),
-            id,
-            group_epoch: FIRST_EPOCH,
-            metadata_hash: 0,
-            assignment_epoch: FIRST_EPOCH,
-            assignment_timestamp_ms: 0,
-            members: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            state_partitions: None,
-            settings: GroupSettings::default(),
-            sessions: BTreeMap::new(),
-            checked_topics: None,
-        }
-    }
-
-    /// The group's id.
-    pub(super) fn id(&self) -> &Arc<str> {
-        &self.id
-    }
-
     /// Whether it has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
@@ -152,10 +122,7 @@ impl ShareGroup {
     }
 
     fn member(&self, member_id: &str) -> Result<(&Arc<str>, &Member), ApiError> {
-        self.members.get_key_value(member_id).ok_or_else(|| {
-            let message = format!("Member {member_id} is not a member of group {}.", self.id);
-            ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
-        })
+        self.members.get_key_value(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }
 
     /// What the share coordinator keeps for the group.

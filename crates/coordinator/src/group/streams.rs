@@ -18,18 +18,21 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 
-use crate::memory::MemoryBudget;
-use crate::messages::{ErrorCode, StreamsGroupMetadataValue, StreamsGroupTopologyValue};
+use super::error::unknown_member;
+use super::modern::{self, MemberTimers, TargetAssignment};
+use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue};
 use crate::timers::Timer;
+use member::Member;
+use settings::GroupSettings;
+use tasks::{ByKind, Tasks};
+use topology::ConfiguredTopology;
 
 mod assignor;
 mod change;
-mod decision;
 mod describe;
 mod endpoints;
 mod heartbeat;
 mod leave;
-mod lifecycle;
 mod member;
 mod offsets;
 mod partition_counts;
@@ -44,21 +47,11 @@ mod timers;
 mod topology;
 
 pub(super) use change::Change;
-pub(super) use decision::StreamsDone;
 pub(super) use describe::GROUP_TYPE as STREAMS_GROUP_TYPE;
 pub(super) use record::{decode, is_streams_record};
 pub(super) use request::check_request;
 pub use settings::StreamsGroupConfig;
-pub(super) use timers::StreamsTimer;
 
-use member::Member;
-use settings::GroupSettings;
-use tasks::{ByKind, Tasks};
-use timers::MemberTimers;
-use topology::ConfiguredTopology;
-
-/// Epoch of a group, and of its target assignment, that no record tells of.
-const FIRST_EPOCH: i32 = 1;
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;
 
@@ -93,31 +86,30 @@ impl StreamsState {
     }
 }
 
+/// A decision in progress about a streams group.
+type Decision<'a> = modern::Decision<'a, StreamsGroup>;
+
 /// One streams group.
 #[derive(Debug)]
 pub(super) struct StreamsGroup {
-    id: Arc<str>,
+    pub(super) id: Arc<str>,
     /// Its epoch, and what of topics and configs held in that epoch.
     metadata: Arc<StreamsGroupMetadataValue>,
     topology: Option<Arc<StreamsGroupTopologyValue>>,
-    assignment_epoch: i32,
-    /// When the target assignment was computed, in milliseconds since 1970; 0 if not known.
-    assignment_timestamp_ms: i64,
     /// In order of member id.
-    members: BTreeMap<Arc<str>, Member>,
-    /// What each member is to have.
-    targets: BTreeMap<Arc<str>, Arc<ByKind<Tasks>>>,
+    pub(super) members: BTreeMap<Arc<str>, Member>,
+    target: TargetAssignment<ByKind<Tasks>>,
 
     // What follows is derived from the records.
     /// The members that hold each task, be it to give it up, by subtopology and partition.
     holders: BTreeMap<String, BTreeMap<i32, Holders>>,
     /// The topics that the topology reads.
     source_topics: BTreeSet<String>,
-    memory: Reservation,
+    pub(super) memory: Reservation,
 
     // What follows is soft.
     settings: GroupSettings,
-    timers: BTreeMap<Arc<str>, MemberTimers>,
+    pub(super) timers: MemberTimers,
     /// While it runs nothing is assigned: the first members of an application come together.
     initial_delay: Timer,
     /// What the topology comes to with the topics as they are; `None` if it has to be found out.
@@ -131,34 +123,6 @@ pub(super) struct StreamsGroup {
 }
 
 impl StreamsGroup {
-    /// A group without members.
-    pub(super) fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
-        Self {
-            memory: budget.charge(GROUP_SIZE + id.len()),
-            id,
-            metadata: Arc::new(replay::no_metadata()),
-            topology: None,
-            assignment_epoch: FIRST_EPOCH,
-            assignment_timestamp_ms: 0,
-            members: BTreeMap::new(),
-            targets: BTreeMap::new(),
-            holders: BTreeMap::new(),
-            source_topics: BTreeSet::new(),
-            settings: GroupSettings::default(),
-            timers: BTreeMap::new(),
-            initial_delay: Timer::default(),
-            configured: None,
-            checked_topics: None,
-            shutdown_requested_by: None,
-            endpoint_epoch: 0,
-        }
-    }
-
-    /// The group's id.
-    pub(super) fn id(&self) -> &Arc<str> {
-        &self.id
-    }
-
     /// Whether it has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
@@ -180,9 +144,9 @@ impl StreamsGroup {
             StreamsState::Empty
         } else if topology_epoch != Some(self.metadata.validated_topology_epoch) {
             StreamsState::NotReady
-        } else if self.epoch() > self.assignment_epoch {
+        } else if self.epoch() > self.target.epoch {
             StreamsState::Assigning
-        } else if self.members.values().all(|member| member.is_reconciled_to(self.assignment_epoch)) {
+        } else if self.members.values().all(|member| member.is_reconciled_to(self.target.epoch)) {
             StreamsState::Stable
         } else {
             StreamsState::Reconciling
@@ -191,19 +155,6 @@ impl StreamsGroup {
 
     /// The member of this id, under the name that the map has for it.
     fn member(&self, member_id: &str) -> Result<(&Arc<str>, &Member), ApiError> {
-        self.members.get_key_value(member_id).ok_or_else(|| {
-            let message = format!("Member {member_id} is not a member of group {}.", self.id);
-            ApiError::new(ErrorCode::UNKNOWN_MEMBER_ID, message)
-        })
+        self.members.get_key_value(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }
-
-    /// What the target assignment gives a member.
-    fn target(&self, member_id: &str) -> Arc<ByKind<Tasks>> {
-        self.targets.get(member_id).cloned().unwrap_or_default()
-    }
-}
-
-/// The group is of another kind, or there is none.
-fn not_found(message: String) -> ApiError {
-    ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }

@@ -1,9 +1,10 @@
 //! What DescribeGroups and ListGroups show of a group.
 
-use super::super::consumer::{CONSUMER_GROUP_TYPE, ConsumerGroup};
+use super::super::consumer::CONSUMER_GROUP_TYPE;
 use super::super::coordinator::GroupCoordinator;
-use super::super::share::{SHARE_GROUP_TYPE, ShareGroup};
-use super::super::streams::{STREAMS_GROUP_TYPE, StreamsGroup};
+use super::super::groups::Group;
+use super::super::share::SHARE_GROUP_TYPE;
+use super::super::streams::STREAMS_GROUP_TYPE;
 use super::{ClassicGroup, ClassicState};
 use crate::messages::{DescribedGroup, DescribedGroupMember, ErrorCode, ListGroupsRequest, ListedGroup};
 
@@ -39,22 +40,21 @@ pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
 impl GroupCoordinator {
     /// Estimated bytes of a list of all groups.
     pub(in super::super) fn list_size(&self) -> usize {
-        let ids = self.groups.keys().chain(self.consumer_groups.keys());
-        let ids = ids.chain(self.streams_groups.keys()).chain(self.share.groups.keys());
-        let protocol_types = self.groups.values().filter_map(|group| group.protocol_type.as_ref());
-        ids.map(|id| LISTED_SIZE + id.len()).chain(protocol_types.map(String::len)).sum()
+        let protocol_types =
+            self.groups.values::<ClassicGroup>().filter_map(|group| group.protocol_type.as_ref());
+        self.groups
+            .iter()
+            .map(|group| LISTED_SIZE + group.id().len())
+            .chain(protocol_types.map(String::len))
+            .sum()
     }
 
     /// Describes one group. Source: Kafka `GroupMetadataManager.describeGroups`.
     pub(in super::super) fn describe_group(&self, group_id: &str, api_version: i16) -> DescribedGroup {
-        if let Some(group) = self.groups.get(group_id) {
+        if let Some(group) = self.groups.get::<ClassicGroup>(group_id) {
             return group.describe();
         }
-        let message = if self.has_group(group_id) {
-            format!("Group {group_id} is not a classic group.")
-        } else {
-            format!("Group {group_id} not found.")
-        };
+        let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         let dead = DescribedGroup {
             group_id: group_id.to_owned(),
             group_state: "Dead".to_owned(),
@@ -81,19 +81,8 @@ impl GroupCoordinator {
         let types = &request.types_filter;
         let lists =
             |kind: &str| types.is_empty() || types.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind));
-        let classic = self.groups.values().filter(|group| lists(GROUP_TYPE) && is_wanted(group.state.name()));
-        let consumer = self.consumer_groups.values();
-        let consumer = consumer.filter(|group| lists(CONSUMER_GROUP_TYPE) && is_wanted(group.state().name()));
-        let classic = classic.map(ClassicGroup::list);
-        let streams = self.streams_groups.values();
-        let streams = streams.filter(|group| lists(STREAMS_GROUP_TYPE) && is_wanted(group.state().name()));
-        let share = self.share.groups.values();
-        let share = share.filter(|group| lists(SHARE_GROUP_TYPE) && is_wanted(group.state_name()));
-        let modern = consumer.map(ConsumerGroup::list).chain(streams.map(StreamsGroup::list));
-        let modern = modern.chain(share.map(ShareGroup::list));
-        let mut listed: Vec<ListedGroup> = classic.chain(modern).collect();
-        listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        listed
+        let listed = self.groups.iter().map(Group::list);
+        listed.filter(|group| lists(&group.group_type) && is_wanted(&group.group_state)).collect()
     }
 }
 
@@ -119,7 +108,8 @@ impl ClassicGroup {
         }
     }
 
-    fn list(&self) -> ListedGroup {
+    /// Returns the group's entry in a ListGroups response.
+    pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),

@@ -10,7 +10,7 @@ impl GroupCoordinator {
     /// What a Heartbeat is answered. Source: Kafka `classicGroupHeartbeat`.
     pub(in super::super) fn heartbeat(&mut self, request: &HeartbeatRequest) -> ErrorCode {
         let Self { groups, shared, .. } = self;
-        match groups.get_mut(request.group_id.as_str()) {
+        match groups.get_mut::<ClassicGroup>(&request.group_id) {
             None => ErrorCode::UNKNOWN_MEMBER_ID,
             Some(group) => group.heartbeat(shared, request),
         }
@@ -20,7 +20,7 @@ impl GroupCoordinator {
     pub(in super::super) fn group_timer(&mut self, entry: &Entry, key: TimerKey) {
         let Self { groups, shared, .. } = self;
         let (TimerKey::Session(id, _) | TimerKey::Join(id) | TimerKey::Sync(id)) = &key else { return };
-        let Some(group) = groups.get_mut(id) else { return };
+        let Some(group) = groups.get_mut::<ClassicGroup>(id) else { return };
         if let Some(record) = group.timer(shared, entry, key) {
             self.write_group(record, Done::Nothing);
         }
@@ -66,10 +66,8 @@ impl ClassicGroup {
                 // Whoever is excused gets a new session with the answer.
                 if is_due && !member.is_excused() { self.expire_member(shared, &member_id) } else { None }
             }
-            TimerKey::Consumer(..)
-            | TimerKey::Streams(..)
+            TimerKey::Member(..)
             | TimerKey::StreamsAssignment(_)
-            | TimerKey::Share(..)
             | TimerKey::DeletionRetry
             | TimerKey::Expiry => None,
         }

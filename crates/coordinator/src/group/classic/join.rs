@@ -8,6 +8,7 @@ use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::join_error;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::share::ShareGroup;
 use super::super::streams::StreamsGroup;
 use super::memory::admit_join;
 use super::rebalance::EmptyGroupRecord;
@@ -58,16 +59,16 @@ impl GroupCoordinator {
         request: JoinGroupRequest,
     ) {
         let is_new_member = request.member_id.is_empty();
-        if self.share.groups.contains_key(request.group_id.as_str()) {
+        if self.groups.contains::<ShareGroup>(&request.group_id) {
             let response = join_error("", ErrorCode::INCONSISTENT_GROUP_PROTOCOL, context.api_version);
             return self.shared.respond(token, GroupResponse::JoinGroup(response));
         }
         let is_empty_consumer =
-            self.consumer_groups.get(request.group_id.as_str()).map(ConsumerGroup::is_empty);
+            self.groups.get::<ConsumerGroup>(&request.group_id).map(ConsumerGroup::is_empty);
         if is_empty_consumer == Some(false) {
             return self.join_consumer_group(token, context, &request);
         }
-        let group = self.groups.get(request.group_id.as_str());
+        let group = self.groups.get::<ClassicGroup>(&request.group_id);
         if let Err(error) = admit_join(group, context, &request, &self.shared.memory) {
             return self
                 .shared
@@ -77,7 +78,7 @@ impl GroupCoordinator {
         if is_empty_consumer == Some(true) && is_new_member {
             self.delete_empty_consumer_group(&request.group_id);
         }
-        match self.streams_groups.get(request.group_id.as_str()).map(StreamsGroup::is_empty) {
+        match self.groups.get::<StreamsGroup>(&request.group_id).map(StreamsGroup::is_empty) {
             Some(false) => {
                 let join = Join { token, context, request };
                 return join.refuse(&mut self.shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
@@ -87,17 +88,18 @@ impl GroupCoordinator {
         }
         let Self { groups, shared, .. } = self;
         let join = Join { token, context, request };
-        let is_new_group = !groups.contains_key(join.request.group_id.as_str());
+        let is_new_group = !groups.contains::<ClassicGroup>(&join.request.group_id);
         if is_new_group {
             if !is_new_member {
                 return join.refuse(shared, &join.request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
             }
-            let id: Arc<str> = join.request.group_id.as_str().into();
-            groups.insert(Arc::clone(&id), ClassicGroup::new(id, shared.now.wall, &shared.memory));
+            let id = join.request.group_id.as_str().into();
+            groups.insert(ClassicGroup::new(id, shared.now.wall, &shared.memory));
         }
-        let group =
-            groups.get_mut(join.request.group_id.as_str()).expect("it was there, or was just put there");
-        let id = Arc::clone(group.id());
+        let group = groups
+            .get_mut::<ClassicGroup>(&join.request.group_id)
+            .expect("it was there, or was just put there");
+        let id = Arc::clone(&group.id);
         let record = if !group.accepts(&join.request.member_id, shared.config.size_max) {
             join.refuse(shared, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
             group.turn_away(shared, &join.request.member_id)
@@ -110,7 +112,7 @@ impl GroupCoordinator {
             self.write_group(record, Done::Nothing);
         } else if is_new_group {
             // A group exists from its first record on, be it an empty one.
-            let record = self.groups[&id].to_empty_record();
+            let record = group.to_empty_record();
             self.write_group(record, Done::GroupCreated { group: id, reply: None });
         }
     }

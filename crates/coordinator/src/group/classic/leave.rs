@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::interface::{GroupResponse, RequestContext};
 use super::{ClassicGroup, ClassicState};
@@ -20,7 +21,7 @@ impl GroupCoordinator {
         request: LeaveGroupRequest,
     ) {
         let api_version = context.api_version;
-        if self.consumer_groups.contains_key(request.group_id.as_str()) {
+        if self.groups.contains::<ConsumerGroup>(&request.group_id) {
             return self.leave_consumer_group_classic(token, api_version, request);
         }
         let Self { groups, shared, .. } = self;
@@ -29,7 +30,7 @@ impl GroupCoordinator {
         } else {
             vec![MemberIdentity { member_id: request.member_id, ..MemberIdentity::default() }]
         };
-        let mut group = groups.get_mut(request.group_id.as_str());
+        let mut group = groups.get_mut::<ClassicGroup>(&request.group_id);
         let mut has_any_left = false;
         let members = identities.into_iter().map(|identity| {
             let left = group.as_mut().map_or(Err(ErrorCode::UNKNOWN_MEMBER_ID), |group| {

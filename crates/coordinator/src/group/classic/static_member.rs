@@ -155,7 +155,7 @@ impl GroupCoordinator {
     /// The record of a replacement is committed, or is not.
     pub(in super::super) fn finish_static_replacement(&mut self, replacement: StaticReplacement, fate: Fate) {
         let Self { groups, shared, .. } = self;
-        let Some(group) = groups.get_mut(&replacement.group) else { return };
+        let Some(group) = groups.get_mut::<ClassicGroup>(&replacement.group) else { return };
         match fate.error() {
             None => group.static_replaced(shared, &replacement),
             Some(error) => group.undo_static_replacement(shared, replacement, from_append(error)),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 
+use super::super::consumer::ConsumerGroup;
 use super::super::coordinator::{Done, GroupCoordinator, Shared};
 use super::super::error::{from_append, sync_error};
 use super::super::interface::{GroupResponse, RequestContext};
@@ -31,12 +32,12 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &SyncGroupRequest,
     ) {
-        let is_consumer = self.consumer_groups.get(request.group_id.as_str());
+        let is_consumer = self.groups.get::<ConsumerGroup>(&request.group_id);
         if is_consumer.is_some_and(|group| !group.is_empty()) {
             return self.sync_consumer_group(token, context.api_version, request);
         }
         let Self { groups, shared, .. } = self;
-        let group = groups.get_mut(request.group_id.as_str());
+        let group = groups.get_mut::<ClassicGroup>(&request.group_id);
         let Some(group) = group.filter(|group| group.state != ClassicState::Empty) else {
             return shared.respond_sync(token, sync_error(ErrorCode::UNKNOWN_MEMBER_ID));
         };
@@ -53,7 +54,7 @@ impl GroupCoordinator {
     /// The record with a generation's assignments is committed, or is not. Nothing happens if the group moved on.
     pub(in super::super) fn finish_sync(&mut self, assignments: &Assignments, fate: Fate) {
         let Self { groups, shared, .. } = self;
-        let Some(group) = groups.get_mut(&assignments.group) else { return };
+        let Some(group) = groups.get_mut::<ClassicGroup>(&assignments.group) else { return };
         if group.state != ClassicState::CompletingRebalance || group.generation != assignments.generation {
             return;
         }

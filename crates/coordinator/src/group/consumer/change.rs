@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 
+use super::super::modern::GroupChange;
 use super::member::CurrentAssignment;
+use crate::host::Record;
 use crate::memory::strings_size;
+
 pub(super) use crate::messages::ConsumerGroupMemberMetadataValue as MemberMetadata;
 
 /// Partitions by topic. No topic is without partitions.
@@ -42,12 +45,20 @@ pub(in super::super) enum Change {
     Regex(Arc<str>, Option<Arc<ResolvedRegex>>),
 }
 
-impl Change {
+impl GroupChange for Change {
+    fn to_record(&self, group_id: &str) -> Record {
+        super::record::to_record(group_id, self)
+    }
+
+    fn deletes_group(&self) -> bool {
+        matches!(self, Self::Group(None))
+    }
+
     /// Estimated bytes that the value takes in a group; 0 for a tombstone.
     ///
     /// A target includes the cost of owning its partitions, so the memory budget can reject an assignment, and never has
     /// to reject a member's progress towards it.
-    pub(super) fn memory_size(&self) -> usize {
+    fn memory_size(&self) -> usize {
         match self {
             Self::Member(id, Some(metadata)) => {
                 let texts = [&metadata.instance_id, &metadata.rack_id, &metadata.subscribed_topic_regex];
@@ -68,6 +79,17 @@ impl Change {
             }
             Self::Regex(regex, Some(resolved)) => 400 + regex.len() + 2 * strings_size(&resolved.topics),
             _ => 0,
+        }
+    }
+
+    fn is_tombstone(&self) -> bool {
+        match self {
+            Self::Group(value) | Self::TargetEpoch(value) => value.is_none(),
+            Self::SubscriptionMetadata(exists) => !exists,
+            Self::Member(_, value) => value.is_none(),
+            Self::Target(_, value) => value.is_none(),
+            Self::Current(_, value) => value.is_none(),
+            Self::Regex(_, value) => value.is_none(),
         }
     }
 }

@@ -17,16 +17,17 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use super::super::classic::CONSUMER_PROTOCOL_TYPE;
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
-use super::super::error::{join_error, sync_error};
+use super::super::error::{join_error, sync_error, unknown_member};
 use super::super::interface::{GroupResponse, RequestContext};
-use super::ConsumerGroup;
+use super::super::modern::{GroupMember, GroupUpdate, MemberTimer};
+use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
-use super::decision::{ClassicJoin, ConsumerDone, Decision, Undo, unknown_member};
 use super::heartbeat::sorted;
 use super::member::{HeldPartitions, Member, MemberState, without_epochs};
 use super::settings::MigrationPolicy;
-use super::topics::TopicsView;
+use super::{ConsumerGroup, Decision};
 use crate::host::RequestToken;
+use crate::journal::Fate;
 use crate::messages::{
     AssignedTopicPartition, ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment,
     ConsumerProtocolSubscription, ErrorCode, HeartbeatRequest, HeartbeatResponse, HeartbeatTopicPartitions,
@@ -59,9 +60,8 @@ impl GroupCoordinator {
         request: &JoinGroupRequest,
     ) -> Result<(), (String, ApiError)> {
         let api_version = context.api_version;
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let Some(group) = consumer_groups.get_mut(request.group_id.as_str()) else { return Ok(()) };
-        let group_id = Arc::clone(group.id());
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return Ok(()) };
         let refuse = |error: ApiError| (request.member_id.clone(), error);
         let is_new = request.member_id.is_empty();
         let subscription = check_join(group, shared, request).map_err(refuse)?;
@@ -77,26 +77,25 @@ impl GroupCoordinator {
         let mut decision = Decision::new(group);
         let join = Join { context, request, subscription: &subscription };
         let result = join.decide(&mut decision, shared, topics, member_id, replaces_last);
-        let Decision { records, undo: changes, .. } = decision;
-        let undo = Undo { changes, ..Undo::default() };
+        let mut update = decision.into_update(None);
         match result {
             Err(error) => {
-                self.undo_consumer(&group_id, undo, error.code);
+                self.roll_back(update, error.code);
                 Err(refuse(error))
             }
             Ok((member_id, response)) => {
                 let response = GroupResponse::JoinGroup(response);
-                let reply = Some(Reply { token, api_version, response });
+                update.reply = Some(Reply { token, api_version, response });
                 if replaces_last {
-                    self.downgrade_replacing(&group_id, records, undo, reply);
+                    self.downgrade_replacing(update);
                     return Ok(());
                 }
-                let joined = Some(ClassicJoin {
+                update.follow_up = Some(ClassicJoin {
                     member_id,
                     session_timeout_ms: request.session_timeout_ms,
                     rebalance_timeout_ms: request.rebalance_timeout_ms,
                 });
-                self.write_consumer(records, ConsumerDone { group: group_id, reply, joined, undo });
+                self.write_update(update);
                 Ok(())
             }
         }
@@ -109,17 +108,14 @@ impl GroupCoordinator {
         api_version: i16,
         request: &SyncGroupRequest,
     ) {
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let Some(group) = consumer_groups.get_mut(request.group_id.as_str()) else { return };
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
         match group.sync(shared, topics, request) {
             Ok(response) => {
-                let group = Arc::clone(group.id());
                 let response = GroupResponse::SyncGroup(response);
                 let reply = Some(Reply { token, api_version, response });
-                self.write_consumer(
-                    Vec::new(),
-                    ConsumerDone { group, reply, joined: None, undo: Undo::default() },
-                );
+                let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
+                self.write_update(update);
             }
             Err(error) => shared.respond(token, GroupResponse::SyncGroup(sync_error(error.code))),
         }
@@ -132,20 +128,17 @@ impl GroupCoordinator {
         api_version: i16,
         request: &HeartbeatRequest,
     ) {
-        let Self { consumer_groups, shared, .. } = self;
-        let Some(group) = consumer_groups.get_mut(request.group_id.as_str()) else { return };
+        let Self { groups, shared, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
         let answer = |error: ErrorCode| {
             let error_code = error.into();
             GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
         };
         match group.classic_heartbeat(shared, request) {
             Ok(error) => {
-                let group = Arc::clone(group.id());
                 let reply = Some(Reply { token, api_version, response: answer(error) });
-                self.write_consumer(
-                    Vec::new(),
-                    ConsumerDone { group, reply, joined: None, undo: Undo::default() },
-                );
+                let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
+                self.write_update(update);
             }
             Err(error) => shared.respond(token, answer(error.code)),
         }
@@ -158,8 +151,8 @@ impl GroupCoordinator {
         api_version: i16,
         request: LeaveGroupRequest,
     ) {
-        let Some(group) = self.consumer_groups.get(request.group_id.as_str()) else { return };
-        let group_id = Arc::clone(group.id());
+        let Some(group) = self.groups.get::<ConsumerGroup>(&request.group_id) else { return };
+        let group_id = Arc::clone(&group.id);
         let identities = if api_version >= MANY_MEMBERS_FROM {
             request.members
         } else {
@@ -181,6 +174,25 @@ impl GroupCoordinator {
         let reply = Some(Reply { token, api_version, response: GroupResponse::LeaveGroup(response) });
         self.fence_members(&group_id, &leaving, reply);
     }
+
+    /// Completes an update of a consumer group. A classic member whose join is committed must now send SyncGroup.
+    pub(in super::super) fn finish_consumer(&mut self, update: &mut GroupUpdate<ConsumerGroup>, fate: Fate) {
+        self.shared.finish_reply(&mut update.reply, fate);
+        if fate == Fate::Committed
+            && let Some(join) = update.follow_up.take()
+            && let Some(group) = self.groups.get_mut::<ConsumerGroup>(&update.group)
+        {
+            group.await_sync(&mut self.shared, &join);
+        }
+    }
+}
+
+/// A classic member that has joined a consumer group, with the timeouts that start when the join is committed.
+#[derive(Debug)]
+pub(in super::super) struct ClassicJoin {
+    pub(super) member_id: Arc<str>,
+    pub(super) session_timeout_ms: i32,
+    pub(super) rebalance_timeout_ms: i32,
 }
 
 /// What is checked of a JoinGroup before there is a member. Gives its subscription.
@@ -239,7 +251,7 @@ impl Join<'_> {
         if !replaces_last {
             decision.update_target(shared, topics);
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
-        } else if decision.group.assignment_epoch >= decision.group.group_epoch {
+        } else if decision.group.target.epoch >= decision.group.group_epoch {
             // Else the classic group will rebalance anyway.
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
         }
@@ -353,11 +365,11 @@ impl ConsumerGroup {
         }
         // Who gives up partitions has joined already, and joins again when that is done.
         let current = member.current();
-        if self.assignment_epoch > current.member_epoch && current.state != MemberState::UnrevokedPartitions {
+        if self.target.epoch > current.member_epoch && current.state != MemberState::UnrevokedPartitions {
             self.watch_join(shared, &id, member.metadata().rebalance_timeout_ms);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS.into());
         }
-        self.unwatch_sync(shared, &id);
+        self.timers.cancel(shared, MemberTimer::Sync, &id);
         self.watch_session(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
         let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
         Ok(SyncGroupResponse {
@@ -376,7 +388,7 @@ impl ConsumerGroup {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
         self.watch_session(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
-        let must_join = member.epoch() < self.assignment_epoch
+        let must_join = member.epoch() < self.target.epoch
             // If all members are classic, only a JoinGroup computes the target that is due.
             || self.is_target_due(shared.now.wall)
             || match member.current().state {
@@ -394,7 +406,7 @@ impl ConsumerGroup {
     /// Whether a partition that the member is to have is still another's.
     fn waits_for_others(&self, member_id: &str, member: &Member) -> bool {
         let assigned = &member.current().assigned;
-        self.target(member_id).iter().any(|(topic, partitions)| {
+        self.target.get(member_id).iter().any(|(topic, partitions)| {
             let has = assigned.get(topic);
             partitions.iter().any(|partition| {
                 !has.is_some_and(|has| has.contains_key(partition))

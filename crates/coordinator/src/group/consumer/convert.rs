@@ -9,18 +9,17 @@ use ottla_metadata::api_error::ApiError;
 use ottla_protocol::message::Message;
 use ottla_protocol::wire::Reader;
 
-use super::super::classic::{ClassicGroup, ClassicMemberView, ClassicState, ConvertedMember};
+use super::super::classic::{ClassicGroup, ClassicMemberView, ConvertedMember};
 use super::super::config::GroupConfig;
 use super::super::coordinator::{GroupCoordinator, Reply};
-use super::super::records;
+use super::super::error::not_found;
+use super::super::modern::GroupUpdate;
+use super::super::topics::TopicsView;
 use super::change::{MemberMetadata, Partitions};
 use super::classic_members::{encode_assignment, read_subscription};
-use super::decision::{ConsumerDone, Decision, Undo};
-use super::heartbeat::{Opened, not_found, sorted};
+use super::heartbeat::sorted;
 use super::member::{CurrentAssignment, MemberState};
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
-use crate::host::Record;
+use super::{Change, ConsumerGroup, Decision};
 use crate::journal::{DECISION_SIZE_MAX, RECORD_OVERHEAD};
 use crate::messages::{ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment, ErrorCode};
 
@@ -34,14 +33,15 @@ struct UpgradedMember {
 
 impl GroupCoordinator {
     /// Puts a consumer group in the place of a classic one, for a member that joins.
-    pub(super) fn upgrade_group(&mut self, group_id: &str) -> Result<Opened, ApiError> {
+    pub(super) fn upgrade_group(&mut self, group_id: &str) -> Result<GroupUpdate<ConsumerGroup>, ApiError> {
         let Self { groups, shared, topics, .. } = self;
-        let Some(classic) = groups.get_mut(group_id) else { return Err(not_found(String::new())) };
-        let group = Arc::clone(classic.id());
-        let mut records = vec![records::group_metadata(&group, None)];
+        let Some(classic) = groups.get_mut::<ClassicGroup>(group_id) else {
+            return Err(not_found(String::new()));
+        };
+        let group = Arc::clone(&classic.id);
         let mut members = Vec::new();
         let generation = classic.generation();
-        if classic.state() != ClassicState::Empty {
+        if !classic.is_empty() {
             classic.check_upgrade(&shared.config)?;
             let metadata_size: usize =
                 classic.views().map(|it| it.metadata.len() + it.assignment.len()).sum();
@@ -53,25 +53,23 @@ impl GroupCoordinator {
             members = upgraded_members(classic, topics)?;
             classic.answer_all(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         }
-        let is_conversion = !members.is_empty();
-        let classic = self.remove_group(group_id).map(Box::new);
-        let mut undo = Undo { classic_before: classic, is_created: true, ..Undo::default() };
-        self.create_consumer_group(&group);
-        if !is_conversion {
-            return Ok(Opened { group, records, undo });
+        let mut update = self.replace_classic_group(&group);
+        if members.is_empty() {
+            return Ok(update);
         }
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let Some(consumer) = consumer_groups.get_mut(&group) else { return Err(not_found(String::new())) };
+        let Self { groups, shared, topics, .. } = self;
+        let Some(consumer) = groups.get_mut::<ConsumerGroup>(&group) else {
+            return Err(not_found(String::new()));
+        };
         let mut decision = Decision::new(consumer);
         decision.write_upgraded(&members, generation, topics);
-        records.append(&mut decision.records);
-        undo.changes.append(&mut decision.undo);
+        update.append(decision);
         for member in &members {
             let timeout_ms = member.metadata.classic_member_metadata.as_ref();
             let timeout_ms = timeout_ms.map_or(0, |classic| classic.session_timeout_ms);
-            decision.group.watch_session(shared, &member.id, timeout_ms);
+            consumer.watch_session(shared, &member.id, timeout_ms);
         }
-        Ok(Opened { group, records, undo })
+        Ok(update)
     }
 
     /// Members leave, and only those of the classic protocol stay.
@@ -81,54 +79,43 @@ impl GroupCoordinator {
         leaving: &[Arc<str>],
         reply: Option<Reply>,
     ) {
-        let Some(group) = self.consumer_groups.get(group_id) else { return };
-        let records = group.tombstones();
-        self.downgrade(group_id, leaving, records, Undo::default(), true, reply);
+        self.downgrade(GroupUpdate::new(group_id, reply), leaving, true);
     }
 
     /// A static member of the classic protocol took the place of the last member of the newer protocol: `records` and
     /// `undo` are what that took.
-    pub(super) fn downgrade_replacing(
-        &mut self,
-        group_id: &Arc<str>,
-        mut records: Vec<Record>,
-        undo: Undo,
-        reply: Option<Reply>,
-    ) {
-        let Some(group) = self.consumer_groups.get(group_id) else { return };
-        let is_stale = group.assignment_epoch < group.group_epoch;
-        records.append(&mut group.tombstones());
-        self.downgrade(group_id, &[], records, undo, is_stale, reply);
+    pub(super) fn downgrade_replacing(&mut self, update: GroupUpdate<ConsumerGroup>) {
+        let Some(group) = self.groups.get::<ConsumerGroup>(&update.group) else { return };
+        let is_stale = group.target.epoch < group.group_epoch;
+        self.downgrade(update, &[], is_stale);
     }
 
     fn downgrade(
         &mut self,
-        group_id: &Arc<str>,
+        mut update: GroupUpdate<ConsumerGroup>,
         leaving: &[Arc<str>],
-        mut records: Vec<Record>,
-        mut undo: Undo,
         has_to_rebalance: bool,
-        reply: Option<Reply>,
     ) {
-        let Some(mut consumer) = self.consumer_groups.remove(group_id) else { return };
+        let Some(mut consumer) = self.groups.remove::<ConsumerGroup>(&update.group) else { return };
+        update.records.append(&mut consumer.tombstones());
         consumer.cancel_timers(&mut self.shared);
         let members = consumer.downgraded_members(leaving, &self.topics);
         let now = self.shared.now.wall;
         let mut classic = ClassicGroup::from_consumer_group(
-            Arc::clone(group_id),
+            Arc::clone(&update.group),
             consumer.group_epoch,
             members,
             now,
             &self.shared.memory,
         );
-        records.push(classic.to_stored_record());
-        undo.consumer_before = Some(Box::new(consumer));
-        undo.is_classic_made = true;
+        update.records.push(classic.to_stored_record());
+        update.removed = Some(Box::new(consumer));
+        update.is_classic_created = true;
         let record = classic.begin_after_downgrade(&mut self.shared, has_to_rebalance);
         debug_assert!(record.is_none(), "a group with members that have yet to rejoin does not become empty");
         // The group must be in the map first: an oversized decision is rolled back at once.
-        self.groups.insert(Arc::clone(group_id), classic);
-        self.write_consumer(records, ConsumerDone { group: Arc::clone(group_id), reply, joined: None, undo });
+        self.groups.insert(classic);
+        self.write_update(update);
     }
 }
 
@@ -153,7 +140,7 @@ impl ClassicGroup {
     /// Whether the group may become a consumer group with its members. Source: Kafka `validateOnlineUpgrade`.
     fn check_upgrade(&self, config: &GroupConfig) -> Result<(), ApiError> {
         let refuse = |why: &str| {
-            let id = self.id();
+            let id = &self.id;
             Err(not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}.")))
         };
         if !config.consumer.migration_policy.is_upgrade_enabled() {
@@ -180,7 +167,7 @@ fn upgraded_member(
     topics: &TopicsView,
 ) -> Result<UpgradedMember, ApiError> {
     let refuse = |why: &str| {
-        let id = group.id();
+        let id = &group.id;
         not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}."))
     };
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
@@ -273,7 +260,7 @@ impl ConsumerGroup {
             let texts = [&metadata.client_id, &metadata.client_host].into_iter().chain(&metadata.instance_id);
             let protocols = member.classic().into_iter().flat_map(|classic| &classic.supported_protocols);
             let subscription = protocols.map(|it| it.name.len() + it.metadata.len()).max().unwrap_or(0);
-            let target = self.targets.get(id).into_iter().flat_map(|target| target.values());
+            let target = self.target.members.get(id).into_iter().flat_map(|target| target.values());
             // The names of the assigned topics also occur in the subscription.
             let assignment = subscription + target.map(|partitions| 4 + 4 * partitions.len()).sum::<usize>();
             let entry =
@@ -315,7 +302,7 @@ impl ConsumerGroup {
                 protocols: protocols
                     .map(|protocol| (protocol.name.clone(), protocol.metadata.clone()))
                     .collect(),
-                assignment: encode_assignment(&self.target(id), &version, topics),
+                assignment: encode_assignment(&self.target.get(id), &version, topics),
             })
         });
         members.collect()

@@ -6,11 +6,11 @@ use std::sync::Arc;
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::GroupCoordinator;
+use super::super::topics::TopicsView;
+use super::ConsumerGroup;
 use super::change::Partitions;
-use super::member::Member;
+use super::member::{self, Member};
 use super::settings::ConsumerGroupConfig;
-use super::topics::TopicsView;
-use super::{ConsumerGroup, member};
 use crate::messages::{
     ConsumerDescribedGroup, ConsumerDescribedMember, DescribeAssignment, DescribeTopicPartitions, ErrorCode,
     ListedGroup,
@@ -26,14 +26,10 @@ const MEMBER_TYPE_CONSUMER: i8 = 1;
 impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.consumerGroupDescribe`.
     pub(in super::super) fn describe_consumer_group(&self, group_id: &str) -> ConsumerDescribedGroup {
-        if let Some(group) = self.consumer_groups.get(group_id) {
+        if let Some(group) = self.groups.get::<ConsumerGroup>(group_id) {
             return group.describe(&self.shared.config.consumer, &self.topics);
         }
-        let message = if self.has_group(group_id) {
-            format!("Group {group_id} is not a consumer group.")
-        } else {
-            format!("Group {group_id} not found.")
-        };
+        let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         ConsumerDescribedGroup {
             group_id: group_id.to_owned(),
             error_code: ErrorCode::GROUP_ID_NOT_FOUND.into(),
@@ -50,7 +46,7 @@ impl ConsumerGroup {
             group_id: self.id.to_string(),
             group_state: self.state().name().to_owned(),
             group_epoch: self.group_epoch,
-            assignment_epoch: self.assignment_epoch,
+            assignment_epoch: self.target.epoch,
             assignor_name: self.preferred_assignor(config).to_owned(),
             members: members.collect(),
             ..ConsumerDescribedGroup::default()
@@ -80,7 +76,7 @@ impl ConsumerGroup {
             subscribed_topic_names: metadata.subscribed_topic_names.clone(),
             subscribed_topic_regex: metadata.subscribed_topic_regex.clone(),
             assignment: assignment(&held, topics),
-            target_assignment: assignment(&self.target(id), topics),
+            target_assignment: assignment(&self.target.get(id), topics),
             member_type: if member.classic().is_some() { MEMBER_TYPE_CLASSIC } else { MEMBER_TYPE_CONSUMER },
         }
     }

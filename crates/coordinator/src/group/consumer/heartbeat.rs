@@ -5,17 +5,17 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
-pub(super) use super::super::error::not_found;
+use super::super::error::not_found;
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
-use super::decision::{ConsumerDone, Decision, Undo};
-use super::member::{
-    CurrentAssignment, HeldPartitions, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, is_subset,
-};
+use super::describe::GROUP_TYPE;
+use super::member::{CurrentAssignment, HeldPartitions, Member, is_subset};
 use super::regexes::RegexUpdate;
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
-use crate::host::{Record, RequestToken};
+use super::{Change, ConsumerGroup, Decision};
+use crate::host::RequestToken;
 use crate::memory::Growth;
 use crate::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, HeartbeatAssignment,
@@ -52,23 +52,22 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let is_joining = request.member_epoch == JOIN_EPOCH;
-        let Opened { group: group_id, mut records, mut undo } =
-            self.open_consumer_group(&request.group_id, is_joining)?;
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let group = consumer_groups.get_mut(&group_id).expect("it was there, or was just put there");
+        let mut update = self.open_consumer_group(&request.group_id, is_joining)?;
+        let Self { groups, shared, topics, .. } = self;
+        let group =
+            groups.get_mut::<ConsumerGroup>(&update.group).expect("it was there, or was just put there");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
-        records.append(&mut decision.records);
-        undo.changes.append(&mut decision.undo);
+        update.append(decision);
         match result {
             Ok(response) => {
                 let response = GroupResponse::ConsumerGroupHeartbeat(response);
-                let reply = Some(Reply { token, api_version: context.api_version, response });
-                self.write_consumer(records, ConsumerDone { group: group_id, reply, joined: None, undo });
+                update.reply = Some(Reply { token, api_version: context.api_version, response });
+                self.write_update(update);
                 Ok(())
             }
             Err(error) => {
-                self.undo_consumer(&group_id, undo, error.code);
+                self.roll_back(update, error.code);
                 Err(error)
             }
         }
@@ -76,42 +75,19 @@ impl GroupCoordinator {
 
     /// The group of a request. A member that joins makes it if there is none, also in place of a classic one.
     /// Source: Kafka `getOrMaybeCreateConsumerGroup`.
-    fn open_consumer_group(&mut self, group_id: &str, is_joining: bool) -> Result<Opened, ApiError> {
-        if let Some(group) = self.consumer_groups.get(group_id) {
-            return Ok(Opened { group: Arc::clone(group.id()), records: Vec::new(), undo: Undo::default() });
-        }
-        if self.streams_groups.contains_key(group_id) {
-            return Err(not_found(format!("Group {group_id} is not a consumer group.")));
-        }
-        match self.groups.contains_key(group_id) {
-            true if is_joining => self.upgrade_group(group_id),
-            true => Err(not_found(format!("Group {group_id} is not a consumer group."))),
-            false if self.has_group(group_id) => {
-                Err(not_found(format!("Group {group_id} is not a consumer group.")))
-            }
-            false if is_joining => {
-                let group: Arc<str> = group_id.into();
-                self.create_consumer_group(&group);
-                let undo = Undo { is_created: true, ..Undo::default() };
-                Ok(Opened { group, records: Vec::new(), undo })
-            }
-            false => Err(not_found(format!("Consumer group {group_id} not found."))),
+    fn open_consumer_group(
+        &mut self,
+        group_id: &str,
+        is_joining: bool,
+    ) -> Result<GroupUpdate<ConsumerGroup>, ApiError> {
+        match self.groups.get_any(group_id) {
+            Some(Group::Consumer(group)) => Ok(GroupUpdate::new(&group.id, None)),
+            Some(Group::Classic(_)) if is_joining => self.upgrade_group(group_id),
+            Some(_) => Err(self.groups.not_found(group_id, GROUP_TYPE)),
+            None if is_joining => Ok(self.create_group(&group_id.into())),
+            None => Err(not_found(format!("Consumer group {group_id} not found."))),
         }
     }
-
-    /// Puts an empty group in the map.
-    pub(super) fn create_consumer_group(&mut self, id: &Arc<str>) -> &mut ConsumerGroup {
-        let mut group = ConsumerGroup::new(Arc::clone(id), &self.shared.memory);
-        group.read_settings(&self.shared.config.consumer, self.topics.image());
-        self.consumer_groups.entry(Arc::clone(id)).or_insert(group)
-    }
-}
-
-/// The group of a request, and what was done to have it.
-pub(super) struct Opened {
-    pub(super) group: Arc<str>,
-    pub(super) records: Vec<Record>,
-    pub(super) undo: Undo,
 }
 
 /// A response that says why.
@@ -215,7 +191,7 @@ impl Heartbeat<'_> {
             request.topic_partitions.as_deref(),
         )?;
         let group = &mut *decision.group;
-        group.watch_session(self.shared, &member_id, group.settings.session_timeout_ms);
+        group.watch_session(self.shared, &member_id, group.times.session_timeout_ms);
         let current = group.members.get(&member_id).map(Member::current);
         let Some(CurrentAssignment { member_epoch, assigned, .. }) = current else {
             unreachable!("a member that was just written is there")
@@ -227,7 +203,7 @@ impl Heartbeat<'_> {
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: *member_epoch,
-            heartbeat_interval_ms: group.settings.heartbeat_interval_ms,
+            heartbeat_interval_ms: group.times.heartbeat_interval_ms,
             assignment: tells.then(|| assignment(assigned)),
             ..ConsumerGroupHeartbeatResponse::default()
         })

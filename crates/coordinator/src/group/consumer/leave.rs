@@ -7,10 +7,10 @@ use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
-use super::Change;
-use super::decision::{ConsumerDone, Decision, Undo};
-use super::heartbeat::not_found;
-use super::member::{CurrentAssignment, HeldPartitions, LEAVE_STATIC_EPOCH, Member};
+use super::super::modern::{GroupUpdate, LEAVE_STATIC_EPOCH};
+use super::describe::GROUP_TYPE;
+use super::member::{CurrentAssignment, HeldPartitions, Member};
+use super::{Change, ConsumerGroup, Decision};
 use crate::host::RequestToken;
 use crate::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
@@ -23,13 +23,8 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let group_id = &request.group_id;
-        let is_other = self.has_group(group_id);
-        let Some(group) = self.consumer_groups.get_mut(group_id.as_str()) else {
-            return Err(not_found(if is_other {
-                format!("Group {group_id} is not a consumer group.")
-            } else {
-                format!("Group {group_id} not found.")
-            }));
+        let Some(group) = self.groups.get_mut::<ConsumerGroup>(&group_id) else {
+            return Err(self.groups.not_found(group_id, GROUP_TYPE));
         };
         let (member_id, member) = match &request.instance_id {
             None => group.member(&request.member_id)?,
@@ -44,25 +39,28 @@ impl GroupCoordinator {
         let response = GroupResponse::ConsumerGroupHeartbeat(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
         if request.member_epoch != LEAVE_STATIC_EPOCH || request.instance_id.is_none() {
-            let group = Arc::clone(group.id());
+            let group = Arc::clone(&group.id);
             self.fence_members(&group, &[member_id], reply);
             return Ok(());
         }
         let current = away(member);
         let mut decision = Decision::new(group);
         decision.apply(Change::Current(member_id, Some(Arc::new(current))));
-        let Decision { records, undo: changes, group, .. } = decision;
-        let undo = Undo { changes, ..Undo::default() };
-        let done = ConsumerDone { group: Arc::clone(group.id()), reply, joined: None, undo };
-        self.write_consumer(records, done);
+        let update = decision.into_update(reply);
+        self.write_update(update);
         Ok(())
     }
 
     /// Takes members out. If only members of the classic protocol are left, the group becomes a classic one.
     /// Source: Kafka `GroupMetadataManager.consumerGroupFenceMembers`.
-    pub(super) fn fence_members(&mut self, group_id: &Arc<str>, members: &[Arc<str>], reply: Option<Reply>) {
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let Some(group) = consumer_groups.get_mut(group_id) else { return };
+    pub(in super::super) fn fence_members(
+        &mut self,
+        group_id: &Arc<str>,
+        members: &[Arc<str>],
+        reply: Option<Reply>,
+    ) {
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(group_id) else { return };
         if !members.is_empty() && group.may_downgrade_without(members, &shared.config) {
             return self.downgrade_without(group_id, members, reply);
         }
@@ -75,7 +73,7 @@ impl GroupCoordinator {
                     *regexes.entry(regex.to_owned()).or_default() += 1;
                 }
                 decision.remove_member(member_id);
-                decision.group.cancel_member_timers(shared, member_id);
+                decision.group.timers.cancel_member(shared, member_id);
             }
             for regex in regexes.into_keys() {
                 if !decision.group.subscribed_regexes.contains_key(&regex) {
@@ -86,9 +84,16 @@ impl GroupCoordinator {
             let epoch = decision.group.group_epoch.saturating_add(1);
             decision.apply(Change::Group(Some((epoch, hash))));
         }
-        let Decision { records, undo: changes, .. } = decision;
-        let undo = Undo { changes, ..Undo::default() };
-        self.write_consumer(records, ConsumerDone { group: Arc::clone(group_id), reply, joined: None, undo });
+        let update = decision.into_update(reply);
+        self.write_update(update);
+    }
+
+    /// Deletes an empty consumer group, so that a classic group with the same id can be created.
+    pub(in super::super) fn delete_empty_consumer_group(&mut self, group_id: &str) {
+        let Some(mut group) = self.groups.remove::<ConsumerGroup>(group_id) else { return };
+        group.cancel_timers(&mut self.shared);
+        let update = GroupUpdate { records: group.tombstones(), ..GroupUpdate::new(&group.id, None) };
+        self.write_update(GroupUpdate { removed: Some(Box::new(group)), ..update });
     }
 }
 

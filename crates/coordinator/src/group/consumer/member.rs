@@ -1,19 +1,12 @@
 //! One member: what it said of itself, and what it has.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 
+use super::super::modern::{self, GroupMember, JOIN_EPOCH};
 use super::change::{MemberMetadata, Partitions};
 use crate::messages::{ClassicMemberMetadata, HeartbeatTopicPartitions};
-
-/// Epoch of a member that leaves.
-pub(super) const LEAVE_EPOCH: i32 = -1;
-/// Epoch of a static member that leaves for a while.
-pub(super) const LEAVE_STATIC_EPOCH: i32 = -2;
-/// Epoch of a member that joins.
-pub(super) const JOIN_EPOCH: i32 = 0;
 
 /// Partitions of a member, each with the epoch in which the member got it. No topic is without partitions.
 pub(super) type HeldPartitions = BTreeMap<TopicId, BTreeMap<i32, i32>>;
@@ -87,11 +80,22 @@ static NO_METADATA: MemberMetadata = MemberMetadata {
     classic_member_metadata: None,
 };
 
-/// One member. It is there as long as one of its records is.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Member {
-    pub(super) metadata: Option<Arc<MemberMetadata>>,
-    pub(super) current: Option<Arc<CurrentAssignment>>,
+/// A member of a consumer group.
+pub(super) type Member = modern::Member<MemberMetadata, CurrentAssignment>;
+
+impl GroupMember for Member {
+    fn epoch(&self) -> i32 {
+        self.current().member_epoch
+    }
+
+    fn revocation_timeout_ms(&self) -> Option<i32> {
+        let is_revoking = self.current().state == MemberState::UnrevokedPartitions;
+        is_revoking.then(|| self.metadata().rebalance_timeout_ms)
+    }
+
+    fn is_classic(&self) -> bool {
+        self.classic().is_some()
+    }
 }
 
 impl Member {
@@ -103,11 +107,6 @@ impl Member {
     /// What it has.
     pub(super) fn current(&self) -> &CurrentAssignment {
         self.current.as_deref().unwrap_or(&NO_ASSIGNMENT)
-    }
-
-    /// Its epoch.
-    pub(super) fn epoch(&self) -> i32 {
-        self.current().member_epoch
     }
 
     /// Whether it has what the target assignment of this epoch gives it.

@@ -12,11 +12,10 @@ use ottla_protocol::planted::{Bug, has_bug};
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::Shared;
+use super::super::topics::TopicsView;
 use super::change::Partitions;
-use super::decision::Decision;
 use super::member::{CurrentAssignment, HeldPartitions, Member, MemberState, owns_any};
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
+use super::{Change, ConsumerGroup, Decision};
 use crate::messages::{ErrorCode, HeartbeatTopicPartitions};
 
 impl Decision<'_> {
@@ -31,14 +30,14 @@ impl Decision<'_> {
         owned: Option<&[HeartbeatTopicPartitions]>,
     ) -> Result<(), ApiError> {
         let Some(member) = self.group.members.get(member_id) else { return Ok(()) };
-        if !has_subscription_changed && member.is_reconciled_to(self.group.assignment_epoch) {
+        if !has_subscription_changed && member.is_reconciled_to(self.group.target.epoch) {
             return Ok(());
         }
         let reconciliation = Reconciliation {
             group: self.group,
             member,
             current: member.current(),
-            target: &self.group.target(member_id),
+            target: &self.group.target.get(member_id),
             subscribed: self.group.subscribed_topic_ids(member, topics),
             owned,
         };
@@ -47,16 +46,10 @@ impl Decision<'_> {
             return Ok(());
         }
         let uses_classic = member.classic().is_some();
-        let rebalance_timeout_ms = member.metadata().rebalance_timeout_ms;
-        let (state, epoch) = (next.state, next.member_epoch);
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
         // A member of the classic protocol has its own timers.
         if !uses_classic {
-            if state == MemberState::UnrevokedPartitions {
-                self.group.watch_rebalance(shared, member_id, epoch, rebalance_timeout_ms);
-            } else {
-                self.group.unwatch_rebalance(shared, member_id);
-            }
+            self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
         }
         Ok(())
     }
@@ -75,7 +68,7 @@ impl Reconciliation<'_> {
     /// What the member has next; `None` for no change.
     fn next(&self, has_subscription_changed: bool) -> Result<Option<CurrentAssignment>, ApiError> {
         let CurrentAssignment { member_epoch, state, pending_revocation, .. } = self.current;
-        let target_epoch = self.group.assignment_epoch;
+        let target_epoch = self.group.target.epoch;
         Ok(match state {
             MemberState::Stable if *member_epoch != target_epoch => Some(self.towards_target(*member_epoch)),
             MemberState::Stable if has_subscription_changed => self.without_unsubscribed(),
@@ -145,7 +138,7 @@ impl Reconciliation<'_> {
                 pending_revocation: revoked,
             };
         }
-        let target_epoch = self.group.assignment_epoch;
+        let target_epoch = self.group.target.epoch;
         let mut assigned = kept;
         for (topic, partitions) in free {
             let partitions = partitions.into_iter().map(|partition| (partition, target_epoch));

@@ -9,11 +9,9 @@ use ottla_metadata::image::MetadataImage;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::super::interface::Effect;
+use super::super::topics::TopicsView;
 use super::change::ResolvedRegex;
-use super::decision::{ConsumerDone, Decision, Undo};
-
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
+use super::{Change, ConsumerGroup, Decision};
 use crate::journal::DECISION_SIZE_MAX;
 use crate::memory::{Growth, strings_size};
 use crate::messages::ErrorCode;
@@ -171,7 +169,7 @@ fn invalid(regex: &str, error: &str) -> ApiError {
 impl GroupCoordinator {
     /// Writes what regular expressions match.
     pub(in super::super) fn regexes_resolved(&mut self, found: ResolvedRegexes) {
-        let Some(group) = self.consumer_groups.get_mut(&found.group) else { return };
+        let Some(group) = self.groups.get_mut::<ConsumerGroup>(&found.group) else { return };
         group.is_resolving = false;
         // Each record may list thousands of topics, so each is a decision of its own that needs only fit a batch alone.
         // The new epoch is written with the last; if that is lost, the changed metadata hash causes one.
@@ -179,7 +177,7 @@ impl GroupCoordinator {
         resolved.retain(|regex, _| group.subscribed_regexes.contains_key(&**regex));
         let mut is_changed = false;
         loop {
-            let Some(group) = self.consumer_groups.get_mut(&found.group) else { return };
+            let Some(group) = self.groups.get_mut::<ConsumerGroup>(&found.group) else { return };
             let mut decision = Decision::new(group);
             if let Some((regex, resolved)) = resolved.pop_first() {
                 let before = decision.group.regexes.get(&regex);
@@ -192,10 +190,8 @@ impl GroupCoordinator {
             if resolved.is_empty() {
                 decision.update_group_epoch(is_changed, &mut self.topics);
             }
-            let Decision { records, undo: changes, .. } = decision;
-            let undo = Undo { changes, ..Undo::default() };
-            let group = Arc::clone(&found.group);
-            self.write_consumer(records, ConsumerDone { group, reply: None, joined: None, undo });
+            let update = decision.into_update(None);
+            self.write_update(update);
             if resolved.is_empty() {
                 return;
             }

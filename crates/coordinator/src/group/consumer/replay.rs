@@ -3,22 +3,58 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Reservation;
+
+use super::super::config::GroupConfig;
+use super::super::coordinator::{Done, Shared};
+use super::super::modern::{
+    FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
+};
+use super::super::settings::GroupTimes;
 use super::change::{Change, MemberMetadata, ResolvedRegex};
-use super::member::{CurrentAssignment, Member, regex_of};
-use super::{ConsumerGroup, FIRST_EPOCH};
-use crate::memory::adjust;
+use super::classic_members::ClassicJoin;
+use super::member::{CurrentAssignment, regex_of};
+use super::{ConsumerGroup, GROUP_SIZE};
+use crate::memory::{MemoryBudget, adjust};
 
 /// Estimated bytes of an entry of `subscribed_topics` without the name.
 const SUBSCRIBED_TOPIC_SIZE: usize = 100;
 
-impl ConsumerGroup {
-    /// Replays a change. Returns the change that takes it back: replay it while nothing else was replayed since, or all
-    /// that was is taken back before. Source: the `replay` functions of Kafka `GroupMetadataManager`.
-    pub(in super::super) fn replay(&mut self, change: Change) -> Change {
-        let added = change.memory_size();
-        let undo = self.replay_value(change);
-        adjust(&mut self.memory, added, undo.memory_size());
-        undo
+impl ModernGroup for ConsumerGroup {
+    type Change = Change;
+    type FollowUp = ClassicJoin;
+
+    fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
+        Self {
+            memory: budget.charge(GROUP_SIZE + id.len()),
+            timers: MemberTimers::new(&id),
+            id,
+            group_epoch: FIRST_EPOCH,
+            metadata_hash: 0,
+            members: BTreeMap::new(),
+            target: TargetAssignment::new(),
+            regexes: BTreeMap::new(),
+            has_subscription_metadata: false,
+            static_members: BTreeMap::new(),
+            subscribed_topics: BTreeMap::new(),
+            subscribed_regexes: BTreeMap::new(),
+            server_assignors: BTreeMap::new(),
+            classic_count: 0,
+            classic_protocols: BTreeMap::new(),
+            owners: BTreeMap::new(),
+            times: GroupTimes::default(),
+            checked_topics: None,
+            is_resolving: false,
+        }
+    }
+
+    fn done(update: Box<GroupUpdate<Self>>) -> Done {
+        Done::Consumer(update)
+    }
+
+    fn memory(&mut self) -> &mut Reservation {
+        &mut self.memory
     }
 
     fn replay_value(&mut self, change: Change) -> Change {
@@ -35,16 +71,9 @@ impl ConsumerGroup {
                 let before = self.replay_metadata(&id, metadata);
                 Change::Member(id, before)
             }
-            Change::TargetEpoch(value) => {
-                let before = Some((self.assignment_epoch, self.assignment_timestamp_ms));
-                (self.assignment_epoch, self.assignment_timestamp_ms) = value.unwrap_or((-1, 0));
-                Change::TargetEpoch(before)
-            }
+            Change::TargetEpoch(value) => Change::TargetEpoch(self.target.replay_epoch(value)),
             Change::Target(id, target) => {
-                let before = match target {
-                    Some(target) => self.targets.insert(Arc::clone(&id), target),
-                    None => self.targets.remove(&id),
-                };
+                let before = self.target.replay_member(&id, target);
                 Change::Target(id, before)
             }
             Change::Current(id, current) => {
@@ -58,6 +87,21 @@ impl ConsumerGroup {
         }
     }
 
+    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
+        self.times = config.consumer.group_times(&self.id, image);
+    }
+
+    fn resume(&mut self, shared: &mut Shared) {
+        self.checked_topics = None;
+        self.timers.resume(
+            shared,
+            &self.members,
+            super::timers::session_timeout_ms(self.times.session_timeout_ms),
+        );
+    }
+}
+
+impl ConsumerGroup {
     fn replay_metadata(
         &mut self,
         id: &Arc<str>,
@@ -66,9 +110,8 @@ impl ConsumerGroup {
         if let Some(metadata) = &metadata {
             self.count(id, metadata);
         }
-        let member = self.members.entry(Arc::clone(id)).or_default();
-        let before = std::mem::replace(&mut member.metadata, metadata);
-        self.forget_if_gone(id);
+        let before =
+            update_member(&mut self.members, id, |member| std::mem::replace(&mut member.metadata, metadata));
         if let Some(before) = &before {
             self.uncount(id, before);
         }
@@ -80,8 +123,9 @@ impl ConsumerGroup {
         id: &Arc<str>,
         current: Option<&Arc<CurrentAssignment>>,
     ) -> Option<Arc<CurrentAssignment>> {
-        let member = self.members.entry(Arc::clone(id)).or_default();
-        let before = std::mem::replace(&mut member.current, current.cloned());
+        let before = update_member(&mut self.members, id, |member| {
+            std::mem::replace(&mut member.current, current.cloned())
+        });
         for (topic, partitions) in before.iter().flat_map(|before| before.held()) {
             for partition in partitions.keys() {
                 let place = (*topic, *partition);
@@ -95,14 +139,7 @@ impl ConsumerGroup {
                 self.owners.insert((*topic, *partition), Arc::clone(id));
             }
         }
-        self.forget_if_gone(id);
         before
-    }
-
-    fn forget_if_gone(&mut self, id: &Arc<str>) {
-        if self.members.get(id).is_some_and(|member| *member == Member::default()) {
-            self.members.remove(id);
-        }
     }
 
     fn replay_regex(

@@ -2,7 +2,7 @@
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, OwnSettings};
+use super::super::settings::{GroupTime, GroupTimes, OwnSettings};
 
 /// Which conversions between classic and consumer groups are done while members are there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -78,24 +78,14 @@ impl ConsumerGroupConfig {
     pub(super) fn default_assignor(&self) -> &str {
         self.assignors.first().map_or(super::assignor::UNIFORM, String::as_str)
     }
-}
 
-/// The settings of one group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct GroupSettings {
-    pub(super) session_timeout_ms: i32,
-    pub(super) heartbeat_interval_ms: i32,
-    pub(super) assignment_interval_ms: i32,
-}
-
-impl GroupSettings {
     /// What holds for the group of this id.
-    pub(super) fn of(group_id: &str, config: &ConsumerGroupConfig, image: &MetadataImage) -> Self {
+    pub(super) fn group_times(&self, group_id: &str, image: &MetadataImage) -> GroupTimes {
         let own = OwnSettings::of(group_id, image);
-        Self {
-            session_timeout_ms: own.time("consumer.session.timeout.ms", config.session_timeout),
-            heartbeat_interval_ms: own.time("consumer.heartbeat.interval.ms", config.heartbeat_interval),
-            assignment_interval_ms: own.time("consumer.assignment.interval.ms", config.assignment_interval),
+        GroupTimes {
+            session_timeout_ms: own.time("consumer.session.timeout.ms", self.session_timeout),
+            heartbeat_interval_ms: own.time("consumer.heartbeat.interval.ms", self.heartbeat_interval),
+            assignment_interval_ms: own.time("consumer.assignment.interval.ms", self.assignment_interval),
         }
     }
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
-use super::decision::Decision;
-use super::member::{CurrentAssignment, JOIN_EPOCH, LEAVE_STATIC_EPOCH, Member};
-use super::{Change, ConsumerGroup};
+use super::super::modern::{GroupMember, JOIN_EPOCH, LEAVE_STATIC_EPOCH};
+use super::member::{CurrentAssignment, Member};
+use super::{Change, ConsumerGroup, Decision};
 use crate::messages::ErrorCode;
 
 impl ConsumerGroup {
@@ -61,7 +61,7 @@ impl Decision<'_> {
         };
         let new =
             Member { metadata: Some(Arc::new(old.metadata().clone())), current: Some(Arc::new(current)) };
-        let target = self.group.target(&old_id);
+        let target = self.group.target.get(&old_id);
         self.remove_member(&old_id);
         self.apply(Change::Member(Arc::clone(&member_id), new.metadata.clone()));
         self.apply(Change::Target(Arc::clone(&member_id), Some(target)));

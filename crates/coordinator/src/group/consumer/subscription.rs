@@ -4,10 +4,9 @@ use std::collections::BTreeSet;
 
 use ottla_protocol::types::TopicId;
 
-use super::decision::Decision;
+use super::super::topics::TopicsView;
 use super::member::Member;
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
+use super::{Change, ConsumerGroup, Decision};
 
 /// Whether all members are subscribed to the same topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -8,14 +8,12 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
 use super::super::coordinator::Shared;
-use super::super::settings::is_interval_over;
+use super::super::topics::TopicsView;
 use super::assignor::{self, AssignedMember, AssignedTopic, Assignment};
 use super::change::MemberMetadata;
-use super::decision::Decision;
 use super::member::Member;
 use super::subscription::SubscriptionType;
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
+use super::{Change, ConsumerGroup, Decision};
 use crate::memory::Growth;
 
 impl Decision<'_> {
@@ -40,9 +38,8 @@ impl Decision<'_> {
 impl ConsumerGroup {
     /// Whether the group's epoch asks for a new target assignment, and the last is old enough.
     pub(super) fn is_target_due(&self, now: Timestamp) -> bool {
-        let interval_ms = i64::from(self.settings.assignment_interval_ms);
-        self.assignment_epoch < self.group_epoch
-            && is_interval_over(self.assignment_timestamp_ms, interval_ms, now.0)
+        self.target.epoch < self.group_epoch
+            && self.target.has_interval_elapsed(self.times.assignment_interval_ms, now)
     }
 
     /// Runs the assignor; gives the members whose target is another than before.
@@ -55,14 +52,11 @@ impl ConsumerGroup {
             instance_id: member.metadata().instance_id.as_deref(),
             // All are subscribed to the same, so one list is enough.
             topics: if index > 0 && is_homogeneous { Arc::default() } else { subscriptions.of(member) },
-            assigned: self.targets.get(id).map_or(&nothing, |target| target),
+            assigned: self.target.members.get(id).map_or(&nothing, |target| target),
         });
         let members: Vec<_> = members.collect();
         let assignments = assignor::assign(assignor, &subscriptions.topics, &members, is_homogeneous);
-        let assigned = self.members.keys().zip(assignments);
-        // A member without a target gets one, be it empty.
-        let changed = assigned.filter(|(id, new)| self.targets.get(*id).is_none_or(|old| **old != *new));
-        changed.map(|(id, new)| (Arc::clone(id), new)).collect()
+        self.target.changed(self.members.keys(), assignments)
     }
 }
 

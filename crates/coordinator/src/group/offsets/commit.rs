@@ -6,10 +6,11 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
 use super::super::classic::ClassicGroup;
-use super::super::consumer::Admission;
 use super::super::coordinator::{Done, GroupCoordinator, Replay, Reply};
 use super::super::error::{from_append, offset_commit_error, txn_offset_commit_error};
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::modern::Admission;
 use super::super::records;
 use super::{CommittedOffset, TRANSACTIONAL_SIZE};
 use crate::host::{Record, RequestToken};
@@ -75,7 +76,7 @@ impl GroupCoordinator {
         let now = self.shared.now.wall;
         let expire_timestamp = (request.retention_time_ms != -1)
             .then(|| Timestamp(now.0.saturating_add(request.retention_time_ms)));
-        let group = self.known_id(&request.group_id).unwrap_or_else(|| request.group_id.as_str().into());
+        let group = self.groups.intern(&request.group_id);
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -143,7 +144,7 @@ impl GroupCoordinator {
             return self.shared.respond(token, GroupResponse::TxnOffsetCommit(response));
         }
         let now = self.shared.now.wall;
-        let group = self.known_id(&request.group_id).unwrap_or_else(|| request.group_id.as_str().into());
+        let group = self.groups.intern(&request.group_id);
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -187,19 +188,13 @@ impl GroupCoordinator {
         api_version: i16,
         unknown_group: ErrorCode,
     ) -> Result<Admission, ErrorCode> {
-        if let Some(group) = self.consumer_groups.get(group_id) {
-            return group.admit_commit(committer, api_version);
-        }
-        if let Some(group) = self.streams_groups.get(group_id) {
-            return group.admit_commit(committer, api_version, &self.topics);
-        }
-        if self.share.groups.contains_key(group_id) {
-            // They have no offsets that a member could commit.
-            return Err(ErrorCode::GROUP_ID_NOT_FOUND);
-        }
-        let Self { groups, shared, .. } = self;
-        match groups.get_mut(group_id) {
-            Some(group) => group.admit_commit(shared, committer).map(|()| Admission::All),
+        let Self { groups, shared, topics, .. } = self;
+        match groups.get_any_mut(group_id) {
+            Some(Group::Classic(group)) => group.admit_commit(shared, committer).map(|()| Admission::All),
+            Some(Group::Consumer(group)) => group.admit_commit(committer, api_version),
+            Some(Group::Streams(group)) => group.admit_commit(committer, api_version, topics),
+            // Share groups have no committed offsets.
+            Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
             // A client that manages its assignment itself, or a tool.
             None if committer.generation < 0 => Ok(Admission::All),
             None => Err(unknown_group),
@@ -261,7 +256,7 @@ impl GroupCoordinator {
         if records.is_empty() {
             return self.shared.respond(reply.token, reply.response);
         }
-        let has_group = self.has_group(group_id);
+        let has_group = self.groups.contains_any(group_id);
         let sizes = records.iter().map(|(_, replay)| match replay {
             Replay::Offset(key, Some(offset)) if kind == BatchKind::Plain => self.offsets.growth(key, offset),
             Replay::Offset(_, Some(offset)) => TRANSACTIONAL_SIZE + offset.metadata.len(),
@@ -275,7 +270,7 @@ impl GroupCoordinator {
             return self.write(kind, records, Done::Respond(reply));
         }
         let group = ClassicGroup::new(Arc::clone(group_id), self.shared.now.wall, &self.shared.memory);
-        self.groups.insert(Arc::clone(group_id), group);
+        self.groups.insert(group);
         self.write(kind, records, Done::GroupCreated { group: Arc::clone(group_id), reply });
     }
 }

@@ -10,13 +10,13 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
-use super::super::classic::ClassicState;
-use super::super::coordinator::{Done, GroupCoordinator, RemovedGroups, Replay, TimerKey};
+use super::super::coordinator::{Done, GroupCoordinator, Replay, TimerKey};
 use super::super::error::delete_result;
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::records;
 use super::{OffsetKey, Slot};
-use crate::host::{Record, RequestToken};
+use crate::host::RequestToken;
 use crate::journal::BatchKind;
 use crate::messages::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
@@ -37,11 +37,6 @@ pub(in super::super) struct DeletionRetry {
     timer: Timer,
 }
 
-/// The tombstone of a group.
-pub(super) fn group_tombstone(group: &str) -> (Record, Replay) {
-    (records::group_metadata(group, None), Replay::Group)
-}
-
 impl GroupCoordinator {
     /// Deletes offsets of one group. Source: Kafka `OffsetMetadataManager.deleteOffsets`.
     pub(in super::super) fn delete_offsets(
@@ -50,31 +45,23 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &OffsetDeleteRequest,
     ) {
-        let refusal = match self.groups.get(request.group_id.as_str()) {
-            Some(group) if group.state() != ClassicState::Empty && !group.is_consumer() => {
+        let group = self.groups.get_any(&request.group_id);
+        let refusal = match group {
+            Some(Group::Classic(group)) if !group.is_empty() && !group.is_consumer() => {
                 Some(ErrorCode::NON_EMPTY_GROUP)
             }
-            None if !self.consumer_groups.contains_key(request.group_id.as_str())
-                && !self.streams_groups.contains_key(request.group_id.as_str()) =>
-            {
-                Some(ErrorCode::GROUP_ID_NOT_FOUND)
-            }
-            Some(_) | None => None,
+            Some(Group::Share(_)) | None => Some(ErrorCode::GROUP_ID_NOT_FOUND),
+            Some(_) => None,
         };
         if let Some(error) = refusal {
             let response =
                 OffsetDeleteResponse { error_code: error.into(), ..OffsetDeleteResponse::default() };
             return self.shared.respond(token, GroupResponse::OffsetDelete(response));
         }
-        let group = self.groups.get(request.group_id.as_str());
-        let consumer_group = self.consumer_groups.get(request.group_id.as_str());
-        let streams_group = self.streams_groups.get(request.group_id.as_str());
         let known = self.offsets.groups.get(request.group_id.as_str());
         let mut deleted = BTreeSet::new();
         let topics = request.topics.iter().map(|topic| {
-            let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name))
-                || consumer_group.is_some_and(|group| group.is_subscribed_to(&topic.name))
-                || streams_group.is_some_and(|group| group.is_subscribed_to(&topic.name));
+            let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if is_subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             let slots =
                 known.filter(|_| !is_subscribed).and_then(|known| known.get_key_value(topic.name.as_str()));
@@ -124,8 +111,12 @@ impl GroupCoordinator {
     ) {
         let mut has_deleted = false;
         let results = group_ids.iter().map(|group_id| {
-            let refused = refused.get(group_id).copied().or_else(|| self.refuse_deletion(group_id));
-            let error = refused.unwrap_or(ErrorCode::NONE);
+            let error = match (refused.get(group_id), self.groups.get_any(group_id)) {
+                (Some(error), _) => *error,
+                (None, None) => ErrorCode::GROUP_ID_NOT_FOUND,
+                (None, Some(group)) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
+                (None, Some(_)) => ErrorCode::NONE,
+            };
             if error == ErrorCode::NONE {
                 self.write_tombstones(self.offsets.keys(group_id).collect());
                 self.delete_group(group_id);
@@ -141,44 +132,12 @@ impl GroupCoordinator {
         }
     }
 
-    fn refuse_deletion(&self, group_id: &str) -> Option<ErrorCode> {
-        let is_empty = if let Some(group) = self.groups.get(group_id) {
-            group.state() == ClassicState::Empty
-        } else if let Some(group) = self.consumer_groups.get(group_id) {
-            group.is_empty()
-        } else if let Some(group) = self.streams_groups.get(group_id) {
-            group.is_empty()
-        } else if let Some(group) = self.share.groups.get(group_id) {
-            group.is_empty()
-        } else {
-            return Some(ErrorCode::GROUP_ID_NOT_FOUND);
-        };
-        (!is_empty).then_some(ErrorCode::NON_EMPTY_GROUP)
-    }
-
     /// Takes an empty group out of its map, and writes the tombstones of its own records. Its offsets stay.
     pub(in super::super) fn delete_group(&mut self, group_id: &str) {
-        let (mut tombstones, mut removed) = (Vec::new(), Box::<RemovedGroups>::default());
-        if let Some(group) = self.remove_group(group_id) {
-            tombstones.push(group_tombstone(group_id));
-            removed.classic.push(group);
-        }
-        if let Some(mut group) = self.consumer_groups.remove(group_id) {
-            group.cancel_timers(&mut self.shared);
-            tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
-            removed.consumer.push(group);
-        }
-        if let Some(mut group) = self.streams_groups.remove(group_id) {
-            group.cancel_timers(&mut self.shared);
-            tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
-            removed.streams.push(group);
-        }
-        if let Some(mut group) = self.share.groups.remove(group_id) {
-            group.cancel_timers(&mut self.shared);
-            tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
-            removed.share.push(group);
-        }
-        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved(removed));
+        let Some(mut group) = self.groups.remove_any(group_id) else { return };
+        group.cancel_timers(&mut self.shared);
+        let tombstones = group.tombstones().into_iter().map(|record| (record, Replay::Group)).collect();
+        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved(Box::new(group)));
     }
 
     /// Deletes the offsets of topics that are gone. An offset that is known to be of a later life of the name stays.

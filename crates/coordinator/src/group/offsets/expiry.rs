@@ -4,15 +4,13 @@
 //! turn. Source: Kafka `GroupCoordinatorShard.cleanupGroupMetadata`.
 
 use std::collections::BTreeMap;
-use std::ops::Bound;
 use std::sync::Arc;
 
 use ottla_protocol::time::{ClockWatch, Timestamp};
 
-use super::super::classic::{ClassicState, ExpiryClock};
-use super::super::consumer::ConsumerGroup;
+use super::super::classic::ExpiryClock;
 use super::super::coordinator::{GroupCoordinator, TimerKey};
-use super::super::streams::StreamsGroup;
+use super::super::groups::Group;
 use super::{CommittedOffset, OffsetKey};
 use crate::timers::{Entry, Timer};
 
@@ -28,19 +26,6 @@ pub(in super::super) struct ExpiryScan {
     clock: ClockWatch,
     /// When groups of the newer protocols were first found empty by a scan. Their records do not say it.
     empty_since: BTreeMap<Arc<str>, Timestamp>,
-}
-
-/// The ids of two kinds of groups in one order.
-fn merge<'a>(
-    classic: impl Iterator<Item = &'a Arc<str>>,
-    consumer: impl Iterator<Item = &'a Arc<str>>,
-) -> impl Iterator<Item = &'a Arc<str>> {
-    let (mut classic, mut consumer) = (classic.peekable(), consumer.peekable());
-    std::iter::from_fn(move || match (classic.peek(), consumer.peek()) {
-        (Some(a), Some(b)) if b < a => consumer.next(),
-        (None, _) => consumer.next(),
-        _ => classic.next(),
-    })
 }
 
 impl GroupCoordinator {
@@ -69,18 +54,15 @@ impl GroupCoordinator {
     }
 
     fn expire_slice(&mut self) {
-        let after = match self.expiry.last_group.take() {
-            Some(last) => Bound::Excluded(last),
-            None if self.expiry.clock.jump_ms(self.shared.now).is_some() => return self.schedule_expiry(),
-            None => Bound::Unbounded,
-        };
+        let after = self.expiry.last_group.take();
+        if after.is_none() && self.expiry.clock.jump_ms(self.shared.now).is_some() {
+            return self.schedule_expiry();
+        }
         let mut looked_at = 0;
         let mut slice = Vec::new();
-        let range = (after, Bound::Unbounded);
-        let classic = self.groups.range(range.clone()).map(|(id, _)| id);
-        let consumer = self.consumer_groups.range(range.clone()).map(|(id, _)| id);
-        let streams = self.streams_groups.range(range).map(|(id, _)| id);
-        for group_id in merge(merge(classic, consumer), streams) {
+        let groups =
+            self.groups.iter_after(after.as_deref()).filter(|group| !matches!(group, Group::Share(_)));
+        for group_id in groups.map(Group::id) {
             if looked_at >= SLICE {
                 self.expiry.last_group = slice.last().cloned();
                 break;
@@ -95,8 +77,9 @@ impl GroupCoordinator {
             // Due at once, in the host's next turn.
             self.arm_expiry(1);
         } else {
-            let (consumer, streams) = (&self.consumer_groups, &self.streams_groups);
-            self.expiry.empty_since.retain(|id, _| consumer.contains_key(id) || streams.contains_key(id));
+            let is_tracked =
+                |id: &str| matches!(self.groups.get_any(id), Some(Group::Consumer(_) | Group::Streams(_)));
+            self.expiry.empty_since.retain(|id, _| is_tracked(id));
             self.schedule_expiry();
         }
     }
@@ -113,25 +96,17 @@ impl GroupCoordinator {
     }
 
     fn expire_group(&mut self, group_id: &Arc<str>) {
-        let (clock, is_empty) = if let Some(group) = self.groups.get(group_id) {
-            (group.expiry_clock(), group.state() == ClassicState::Empty)
-        } else {
-            let consumer = self.consumer_groups.get(group_id).map(ConsumerGroup::is_empty);
-            let streams = || self.streams_groups.get(group_id).map(StreamsGroup::is_empty);
-            let Some(is_empty) = consumer.or_else(streams) else { return };
-            (Some(self.clock_of_newer(group_id, is_empty)), is_empty)
+        let Some(group) = self.groups.get_any(group_id) else { return };
+        let is_empty = group.is_empty();
+        let clock = match group {
+            Group::Classic(group) => group.expiry_clock(),
+            _ => Some(self.clock_of_newer(group_id, is_empty)),
         };
         let Some((expired, keeps_any)) = self.expired_offsets(group_id, clock) else { return };
         self.write_tombstones(expired);
         if is_empty && !keeps_any {
             self.delete_group(group_id);
         }
-    }
-
-    fn is_subscribed(&self, group_id: &str, topic: &str) -> bool {
-        self.groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || self.consumer_groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
-            || self.streams_groups.get(group_id).is_some_and(|group| group.is_subscribed_to(topic))
     }
 
     /// The group's offsets that have expired, and whether it keeps any. `None` if nothing may expire in its state.
@@ -145,7 +120,8 @@ impl GroupCoordinator {
         let mut expired = Vec::new();
         let mut keeps_any = false;
         for (topic, slots) in topics {
-            let is_subscribed = self.is_subscribed(group_id, topic);
+            let is_subscribed =
+                self.groups.get_any(group_id).is_some_and(|group| group.is_subscribed_to(topic));
             for (&partition, slot) in slots {
                 let is_settled = slot.in_flight == 0 && slot.open_transactions.is_empty();
                 let is_expired = |offset| self.is_expired(offset, clock);

@@ -1,8 +1,12 @@
 //! OffsetFetch.
 
+use ottla_protocol::types::TopicId;
+
 use super::super::coordinator::{Done, GroupCoordinator, StableFetch};
 use super::super::error::{from_append, no_offset, offset_fetch_error};
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, OffsetFetch, RequestContext};
+use super::super::modern;
 use super::Slot;
 use crate::host::RequestToken;
 use crate::journal::Fate;
@@ -10,7 +14,6 @@ use crate::messages::{
     ErrorCode, OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
 };
-use ottla_protocol::types::TopicId;
 
 impl GroupCoordinator {
     /// Answers with what is committed. A fetch of stable offsets first waits for everything that was decided before it.
@@ -56,14 +59,16 @@ impl GroupCoordinator {
     /// Whether who asks may: a member of a consumer group has to be in the epoch that it says.
     fn admit_fetch(&self, request: &OffsetFetch) -> Result<(), ErrorCode> {
         let OffsetFetchRequestGroup { group_id, member_id, member_epoch, .. } = &request.group;
-        if let Some(group) = self.streams_groups.get(group_id.as_str()) {
-            return group.admit_fetch(member_id.as_deref(), *member_epoch);
+        match self.groups.get_any(group_id) {
+            Some(Group::Consumer(group)) => {
+                modern::admit_fetch(&group.members, member_id.as_deref(), *member_epoch)
+            }
+            Some(Group::Streams(group)) => {
+                modern::admit_fetch(&group.members, member_id.as_deref(), *member_epoch)
+            }
+            Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            Some(Group::Classic(_)) | None => Ok(()),
         }
-        if self.share.groups.contains_key(group_id.as_str()) {
-            return Err(ErrorCode::GROUP_ID_NOT_FOUND);
-        }
-        let group = self.consumer_groups.get(group_id.as_str());
-        group.map_or(Ok(()), |group| group.admit_fetch(member_id.as_deref(), *member_epoch))
     }
 
     /// What a fetch of stable offsets waited for is committed, or is not.
@@ -136,7 +141,7 @@ impl GroupCoordinator {
     }
 
     fn known_offsets(&self, group_id: &str) -> Option<&super::Topics> {
-        if self.has_group(group_id) { self.offsets.groups.get(group_id) } else { None }
+        if self.groups.contains_any(group_id) { self.offsets.groups.get(group_id) } else { None }
     }
 }
 

@@ -5,8 +5,11 @@ use std::sync::Arc;
 
 use ottla_protocol::types::TopicId;
 
+use super::super::modern::GroupChange;
 use super::Partitions;
+use crate::host::Record;
 use crate::memory::strings_size;
+
 pub(super) use crate::messages::ShareGroupMemberMetadataValue as MemberMetadata;
 
 /// What a member has, and in which epoch.
@@ -60,9 +63,17 @@ pub(in super::super) enum Change {
     StatePartitions(Option<Arc<StatePartitions>>),
 }
 
-impl Change {
+impl GroupChange for Change {
+    fn to_record(&self, group_id: &str) -> Record {
+        super::record::to_record(group_id, self)
+    }
+
+    fn deletes_group(&self) -> bool {
+        matches!(self, Self::Group(None))
+    }
+
     /// Estimated bytes that the value takes in a group; 0 for a tombstone. A target includes the member's copy of it.
-    pub(super) fn memory_size(&self) -> usize {
+    fn memory_size(&self) -> usize {
         let topic_size = |partitions: &BTreeSet<i32>| 150 + 10 * partitions.len();
         match self {
             Self::Member(id, Some(metadata)) => {
@@ -79,8 +90,7 @@ impl Change {
         }
     }
 
-    /// Whether it takes something away.
-    pub(super) fn is_tombstone(&self) -> bool {
+    fn is_tombstone(&self) -> bool {
         match self {
             Self::Group(value) | Self::TargetEpoch(value) => value.is_none(),
             Self::Member(_, value) => value.is_none(),

@@ -7,9 +7,8 @@ use std::sync::Arc;
 use super::super::coordinator::GroupCoordinator;
 use super::super::interface::RequestContext;
 use super::change::{Change, StatePartitions};
-use super::decision::{Decision, ShareDone};
 use super::jobs::Follows;
-use super::{Partitions, ShareOperation};
+use super::{Decision, Partitions, ShareGroup, ShareOperation};
 use crate::host::RequestToken;
 use crate::messages::ErrorCode;
 
@@ -50,7 +49,7 @@ impl GroupCoordinator {
     ) -> bool {
         let mut with_state = Vec::new();
         for group_id in group_ids {
-            let Some(group) = self.share.groups.get(group_id.as_str()) else { continue };
+            let Some(group) = self.groups.get::<ShareGroup>(group_id) else { continue };
             let state = group.state_partitions.as_deref().filter(|_| group.is_empty());
             let partitions = state.map(|state| self.stored(state)).unwrap_or_default();
             if !partitions.is_empty() {
@@ -71,7 +70,7 @@ impl GroupCoordinator {
         };
         self.share.deletions.pending.insert(deletion, pending);
         for (id, partitions) in with_state {
-            let Some(group) = self.share.groups.get_mut(&id) else { continue };
+            let Some(group) = self.groups.get_mut::<ShareGroup>(&id) else { continue };
             let names = group.state_partitions();
             let name = |topic| {
                 let known = names.initialized.get(topic).or_else(|| names.initializing.get(topic));
@@ -82,10 +81,10 @@ impl GroupCoordinator {
             let state = StatePartitions { deleting, ..StatePartitions::default() };
             let mut decision = Decision::new(group);
             decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-            let Decision { records, undo, .. } = decision;
-            let mut done = ShareDone::quiet(&id, undo);
-            done.job = Some((ShareOperation::Delete { partitions }, Follows::GroupDeletion(deletion)));
-            self.write_share(records, done);
+            let mut update = decision.into_update(None);
+            update.follow_up =
+                Some((ShareOperation::Delete { partitions }, Follows::GroupDeletion(deletion)));
+            self.write_update(update);
         }
         true
     }

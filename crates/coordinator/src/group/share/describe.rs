@@ -1,9 +1,9 @@
 //! What ShareGroupDescribe and ListGroups show of a group.
 
-use super::super::consumer::TopicsView;
 use super::super::coordinator::GroupCoordinator;
+use super::super::topics::TopicsView;
 use super::assignor::SIMPLE;
-use super::{Member, Partitions, ShareGroup, no_group};
+use super::{Member, Partitions, ShareGroup};
 use crate::messages::{
     ListedGroup, ShareDescribeAssignment, ShareDescribeTopicPartitions, ShareDescribedGroup,
     ShareDescribedMember,
@@ -15,14 +15,10 @@ pub(in super::super) const GROUP_TYPE: &str = "share";
 impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.shareGroupDescribe`.
     pub(in super::super) fn describe_share_group(&self, group_id: &str) -> ShareDescribedGroup {
-        if let Some(group) = self.share.groups.get(group_id) {
+        if let Some(group) = self.groups.get::<ShareGroup>(group_id) {
             return group.describe(&self.topics);
         }
-        let error = if self.has_group(group_id) {
-            no_group(group_id, true)
-        } else {
-            super::not_found(format!("Group {group_id} not found."))
-        };
+        let error = self.groups.not_found(group_id, GROUP_TYPE);
         ShareDescribedGroup {
             group_id: group_id.to_owned(),
             error_code: error.code.into(),
@@ -39,7 +35,7 @@ impl ShareGroup {
             group_id: self.id.to_string(),
             group_state: self.state_name().to_owned(),
             group_epoch: self.group_epoch,
-            assignment_epoch: self.assignment_epoch,
+            assignment_epoch: self.target.epoch,
             assignor_name: SIMPLE.to_owned(),
             members: members.collect(),
             ..ShareDescribedGroup::default()

@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
-use super::super::consumer::TopicsView;
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, MemberTimer};
+use super::super::topics::TopicsView;
 use super::change::{Change, CurrentAssignment, MemberMetadata};
-use super::decision::{Decision, ShareDone, Undo};
 use super::jobs::Follows;
-use super::{ShareGroup, ShareOperation, no_group};
+use super::{Decision, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::Growth;
 use crate::messages::{
@@ -18,10 +18,6 @@ use crate::messages::{
     ShareHeartbeatTopicPartitions,
 };
 
-/// Epoch of a member that leaves.
-const LEAVE_EPOCH: i32 = -1;
-/// Epoch of a member that joins.
-const JOIN_EPOCH: i32 = 0;
 /// Most UTF-16 units of a member id: a uuid in Java's form. Source: Kafka `KafkaApis.isMemberIdValid`.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 /// Maximum sum of the sizes of all subscriptions of a group, in topic names. Every heartbeat visits all of them.
@@ -87,42 +83,39 @@ impl GroupCoordinator {
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let group_id = request.group_id.as_str();
-        let is_created = !self.share.groups.contains_key(group_id);
-        if is_created && (request.member_epoch != JOIN_EPOCH || self.has_group(group_id)) {
-            return Err(no_group(group_id, self.has_group(group_id)));
+        let is_created = !self.groups.contains::<ShareGroup>(group_id);
+        if is_created && (request.member_epoch != JOIN_EPOCH || self.groups.contains_any(group_id)) {
+            return Err(no_group(group_id, self.groups.contains_any(group_id)));
         }
-        let id = self.open_share_group(group_id);
-        let Self { share, shared, topics, .. } = self;
-        let Some(group) = share.groups.get_mut(&id) else { return Err(no_group(group_id, false)) };
+        let mut update = self.open_share_group(group_id);
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ShareGroup>(&update.group) else {
+            return Err(no_group(group_id, false));
+        };
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
-        let Decision { records, undo: changes, .. } = decision;
-        let undo = Undo { is_created, changes };
+        update.append(decision);
         match result {
             Ok((response, operation)) => {
                 let response = GroupResponse::ShareGroupHeartbeat(response);
-                let reply = Some(Reply { token, api_version: context.api_version, response });
-                let job = operation.map(|operation| (operation, Follows::Initialized));
-                self.write_share(records, ShareDone { group: id, reply, job, undo });
+                update.reply = Some(Reply { token, api_version: context.api_version, response });
+                update.follow_up = operation.map(|operation| (operation, Follows::Initialized));
+                self.write_update(update);
                 Ok(())
             }
             Err(error) => {
-                self.undo_share(&id, undo);
+                self.roll_back(update, error.code);
                 Err(error)
             }
         }
     }
 
-    /// The id of a share group, which is put in the map if there is none.
-    pub(super) fn open_share_group(&mut self, group_id: &str) -> Arc<str> {
-        if let Some(group) = self.share.groups.get(group_id) {
-            return Arc::clone(&group.id);
+    /// Starts an update of the share group `group_id`, which is created if it does not exist.
+    pub(super) fn open_share_group(&mut self, group_id: &str) -> GroupUpdate<ShareGroup> {
+        match self.groups.get::<ShareGroup>(group_id) {
+            Some(group) => GroupUpdate::new(&group.id, None),
+            None => self.create_group(&group_id.into()),
         }
-        let id: Arc<str> = group_id.into();
-        let mut group = ShareGroup::new(Arc::clone(&id), &self.shared.memory);
-        group.read_settings(&self.shared.config.share, self.topics.image());
-        self.share.groups.insert(Arc::clone(&id), group);
-        id
     }
 
     /// A member leaves by its heartbeat. Source: Kafka `GroupMetadataManager.shareGroupLeave`.
@@ -133,8 +126,8 @@ impl GroupCoordinator {
         request: &ShareGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let group_id = request.group_id.as_str();
-        let Some(group) = self.share.groups.get(group_id) else {
-            return Err(no_group(group_id, self.has_group(group_id)));
+        let Some(group) = self.groups.get::<ShareGroup>(group_id) else {
+            return Err(no_group(group_id, self.groups.contains_any(group_id)));
         };
         let (member_id, _) = group.member(&request.member_id)?;
         let (group_id, member_id) = (Arc::clone(&group.id), Arc::clone(member_id));
@@ -150,15 +143,15 @@ impl GroupCoordinator {
     }
 
     /// Takes a member out. Source: Kafka `GroupMetadataManager.shareGroupFenceMember`.
-    pub(super) fn fence_share_member(
+    pub(in super::super) fn fence_share_member(
         &mut self,
         group_id: &Arc<str>,
         member_id: &Arc<str>,
         reply: Option<Reply>,
     ) {
-        let Self { share, shared, topics, .. } = self;
-        let Some(group) = share.groups.get_mut(group_id) else { return };
-        group.unwatch(shared, member_id);
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
+        group.timers.cancel_member(shared, member_id);
         let mut decision = Decision::new(group);
         decision.apply(Change::Current(Arc::clone(member_id), None));
         decision.apply(Change::Target(Arc::clone(member_id), None));
@@ -166,8 +159,8 @@ impl GroupCoordinator {
         let hash = topics.hash(decision.group.subscribed_topics().into_iter());
         let epoch = decision.group.group_epoch.saturating_add(1);
         decision.apply(Change::Group(Some((epoch, hash))));
-        let Decision { records, undo, .. } = decision;
-        self.write_share(records, ShareDone { reply, ..ShareDone::quiet(group_id, undo) });
+        let update = decision.into_update(reply);
+        self.write_update(update);
     }
 }
 
@@ -191,7 +184,7 @@ impl Heartbeat<'_> {
         let current = before.current();
         // Partitions whose state was made since the last assignment are to be assigned.
         let is_pending =
-            decision.group.assignment_epoch >= decision.group.group_epoch && decision.group.has_unassigned();
+            decision.group.target.epoch >= decision.group.group_epoch && decision.group.has_unassigned();
         let metadata = self.metadata(before.metadata.as_deref());
         let has_changed = metadata.subscribed_topic_names != before.topics();
         let added = metadata.subscribed_topic_names.len().saturating_sub(before.topics().len());
@@ -218,7 +211,7 @@ impl Heartbeat<'_> {
             decision.initialize_missing(self.topics, now_ms, config.initialize_retry_interval_ms)
         };
         let group = &mut *decision.group;
-        group.watch(self.shared, &member_id);
+        group.timers.arm(self.shared, MemberTimer::Session, &member_id, group.times.session_timeout_ms);
         let next = group.members.get(&member_id).map(super::Member::current).unwrap_or_default();
         let tells = request.member_epoch == JOIN_EPOCH
             || request.subscribed_topic_names.is_some()
@@ -226,7 +219,7 @@ impl Heartbeat<'_> {
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: next.member_epoch,
-            heartbeat_interval_ms: group.settings.heartbeat_interval_ms,
+            heartbeat_interval_ms: group.times.heartbeat_interval_ms,
             assignment: tells.then(|| assignment(&next)),
             ..ShareGroupHeartbeatResponse::default()
         };

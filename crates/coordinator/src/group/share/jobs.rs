@@ -7,6 +7,8 @@ use ottla_protocol::types::{Offset, TopicId};
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::Effect;
+use super::super::modern::GroupUpdate;
+use super::ShareGroup;
 use crate::journal::Fate;
 use crate::messages::ErrorCode;
 
@@ -44,7 +46,7 @@ pub enum ShareOperation {
 
 /// What follows when a job is done.
 #[derive(Debug)]
-pub(super) enum Follows {
+pub(in super::super) enum Follows {
     /// The partitions may be assigned.
     Initialized,
     /// They may be, and an AlterShareGroupOffsets is answered.
@@ -57,7 +59,7 @@ pub(super) enum Follows {
 
 impl Follows {
     /// The request that waits.
-    pub(super) fn into_reply(self) -> Option<Reply> {
+    pub(in super::super) fn into_reply(self) -> Option<Reply> {
         match self {
             Self::Altered(reply) | Self::OffsetsDeleted(reply) => reply,
             Self::Initialized | Self::GroupDeletion(_) => None,
@@ -96,8 +98,20 @@ impl ShareJobs {
 }
 
 impl GroupCoordinator {
+    /// Completes an update of a share group, and starts its job if the records are committed.
+    pub(in super::super) fn finish_share(&mut self, update: &mut GroupUpdate<ShareGroup>, fate: Fate) {
+        self.shared.finish_reply(&mut update.reply, fate);
+        if fate == Fate::Committed {
+            if let Some((operation, follows)) = update.follow_up.take() {
+                self.begin_share_job(&update.group, operation, follows);
+            }
+        } else if let Some((_, follows)) = &mut update.follow_up {
+            self.fail_follows(follows, fate);
+        }
+    }
+
     /// Has the host do something.
-    pub(super) fn begin_share_job(&mut self, group: &Arc<str>, operation: ShareOperation, follows: Follows) {
+    fn begin_share_job(&mut self, group: &Arc<str>, operation: ShareOperation, follows: Follows) {
         let jobs = &mut self.share.jobs;
         let token = ShareJobToken(jobs.made);
         jobs.made += 1;
@@ -123,7 +137,7 @@ impl GroupCoordinator {
     }
 
     /// What was to come before a job failed: whoever waits for it learns so.
-    pub(super) fn fail_follows(&mut self, follows: &mut Follows, fate: Fate) {
+    fn fail_follows(&mut self, follows: &mut Follows, fate: Fate) {
         match follows {
             Follows::Initialized => {}
             Follows::Altered(reply) | Follows::OffsetsDeleted(reply) => self.shared.finish_reply(reply, fate),

@@ -8,10 +8,11 @@ use ottla_protocol::types::{Offset, TopicId, Uuid};
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
-use super::change::{Change, StateTopic};
-use super::decision::{Decision, ShareDone, Undo};
+use super::super::modern::GroupUpdate;
+use super::change::StateTopic;
+use super::describe::GROUP_TYPE;
 use super::jobs::{Follows, Outcomes};
-use super::{Partitions, ShareOperation, no_group};
+use super::{Decision, Partitions, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::{self, Growth};
 use crate::messages::{
@@ -30,10 +31,10 @@ impl GroupCoordinator {
         request: &AlterShareGroupOffsetsRequest,
     ) {
         let group_id = request.group_id.as_str();
-        let is_created = !self.share.groups.contains_key(group_id);
-        let error = match self.share.groups.get(group_id) {
+        let is_created = !self.groups.contains::<ShareGroup>(group_id);
+        let error = match self.groups.get::<ShareGroup>(group_id) {
             Some(group) if !group.is_empty() => Some(non_empty()),
-            None if self.has_group(group_id) => Some(no_group(group_id, true)),
+            None if self.groups.contains_any(group_id) => Some(no_group(group_id, true)),
             _ if self.shared.memory.is_full(if is_created { Growth::New } else { Growth::Existing }) => {
                 Some(ApiError::new(memory::EXHAUSTED, memory::EXHAUSTED_MESSAGE))
             }
@@ -47,7 +48,7 @@ impl GroupCoordinator {
             };
             return self.shared.respond(token, GroupResponse::AlterShareGroupOffsets(response));
         }
-        let id = self.open_share_group(group_id);
+        let mut update = self.open_share_group(group_id);
         let now_ms = self.shared.now.wall.0;
         let (mut responses, mut initializing, mut offsets) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
         for asked in &request.topics {
@@ -86,25 +87,22 @@ impl GroupCoordinator {
             AlterShareGroupOffsetsResponse { responses, ..AlterShareGroupOffsetsResponse::default() };
         let response = GroupResponse::AlterShareGroupOffsets(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
-        let Some(group) = self.share.groups.get_mut(&id) else { return };
-        let mut decision = Decision::new(group);
-        let mut done =
-            ShareDone { undo: Undo { is_created, changes: Vec::new() }, ..ShareDone::quiet(&id, Vec::new()) };
         if offsets.is_empty() {
-            done.reply = reply;
+            let unchanged = GroupUpdate::<ShareGroup>::new(&update.group, reply);
             if is_created {
-                // Nothing is written of the group, so there is none.
-                self.undo_share(&id, std::mem::take(&mut done.undo));
+                // No record is written, so the group must not exist in memory either.
+                self.roll_back(update, ErrorCode::NONE);
             }
-            return self.write_share(Vec::new(), done);
+            return self.write_update(unchanged);
         }
+        let Some(group) = self.groups.get_mut::<ShareGroup>(&update.group) else { return };
+        let mut decision = Decision::new(group);
         decision.begin_initializing(initializing);
         let state_epoch = decision.group.group_epoch;
         let operation = ShareOperation::Initialize { state_epoch, partitions: offsets };
-        let Decision { records, undo, .. } = decision;
-        done.undo.changes = undo;
-        done.job = Some((operation, Follows::Altered(reply)));
-        self.write_share(records, done);
+        update.append(decision);
+        update.follow_up = Some((operation, Follows::Altered(reply)));
+        self.write_update(update);
     }
 
     /// Has the share coordinator forget topics. Source: Kafka `GroupCoordinatorShard.initiateDeleteShareGroupOffsets`.
@@ -115,13 +113,11 @@ impl GroupCoordinator {
         request: &DeleteShareGroupOffsetsRequest,
     ) {
         let group_id = request.group_id.as_str();
-        let exists = self.has_group(group_id);
-        let Self { share, shared, topics, .. } = self;
-        let error = match share.groups.get(group_id) {
+        let Self { groups, shared, topics, .. } = self;
+        let error = match groups.get::<ShareGroup>(group_id) {
             Some(group) if !group.is_empty() => Some(non_empty()),
             Some(_) => None,
-            None if exists => Some(no_group(group_id, true)),
-            None => Some(super::not_found(format!("Group {group_id} not found."))),
+            None => Some(groups.not_found(group_id, GROUP_TYPE)),
         };
         let mut response = DeleteShareGroupOffsetsResponse::default();
         if let Some(error) = error {
@@ -129,8 +125,7 @@ impl GroupCoordinator {
             response.error_message = Some(error.text().to_owned());
             return shared.respond(token, GroupResponse::DeleteShareGroupOffsets(response));
         }
-        let Some(group) = share.groups.get_mut(group_id) else { return };
-        let group_id = Arc::clone(&group.id);
+        let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
         let is_known = group.state_partitions.is_some();
         let mut state = group.state_partitions();
         let mut partitions = Partitions::new();
@@ -151,20 +146,15 @@ impl GroupCoordinator {
                 response.responses.push(not_deleted(&asked.topic_name, error, message));
             }
         }
-        let mut decision = Decision::new(group);
-        if state != decision.group.state_partitions() {
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-        }
-        let Decision { records, undo, .. } = decision;
+        let mut update = group.update_state_partitions(state, None);
         let response = GroupResponse::DeleteShareGroupOffsets(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
-        let mut done = ShareDone::quiet(&group_id, undo);
         if partitions.is_empty() {
-            done.reply = reply;
+            update.reply = reply;
         } else {
-            done.job = Some((ShareOperation::Delete { partitions }, Follows::OffsetsDeleted(reply)));
+            update.follow_up = Some((ShareOperation::Delete { partitions }, Follows::OffsetsDeleted(reply)));
         }
-        self.write_share(records, done);
+        self.write_update(update);
     }
 
     /// The share coordinator has forgotten topics, or not. Source: Kafka `completeDeleteShareGroupOffsets`.
@@ -193,18 +183,15 @@ impl GroupCoordinator {
                 response.responses.push(result);
             }
         }
-        let mut done = ShareDone { reply, ..ShareDone::quiet(group_id, Vec::new()) };
-        let mut records = Vec::new();
-        if let Some(group) = self.share.groups.get_mut(group_id) {
-            let mut state = group.state_partitions();
-            state.deleting.retain(|id, _| errors.get(id) != Some(&ErrorCode::NONE));
-            let mut decision = Decision::new(group);
-            if state != decision.group.state_partitions() {
-                decision.apply(Change::StatePartitions(Some(Arc::new(state))));
+        let update = match self.groups.get_mut::<ShareGroup>(group_id) {
+            Some(group) => {
+                let mut state = group.state_partitions();
+                state.deleting.retain(|id, _| errors.get(id) != Some(&ErrorCode::NONE));
+                group.update_state_partitions(state, reply)
             }
-            (records, done.undo.changes) = (decision.records, decision.undo);
-        }
-        self.write_share(records, done);
+            None => GroupUpdate::new(group_id, reply),
+        };
+        self.write_update(update);
     }
 }
 

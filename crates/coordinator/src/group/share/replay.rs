@@ -1,19 +1,47 @@
 //! The only writer of a group's state.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::change::Change;
-use super::{FIRST_EPOCH, Member, ShareGroup};
-use crate::memory::adjust;
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Reservation;
 
-impl ShareGroup {
-    /// Replays a change. Returns the change that takes it back: replay it while nothing else was replayed since, or all
-    /// that was is taken back before. Source: the `replay` functions of Kafka `GroupMetadataManager`.
-    pub(in super::super) fn replay(&mut self, change: Change) -> Change {
-        let added = change.memory_size();
-        let undo = self.replay_value(change);
-        adjust(&mut self.memory, added, undo.memory_size());
-        undo
+use super::super::config::GroupConfig;
+use super::super::coordinator::{Done, Shared};
+use super::super::modern::{
+    FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
+};
+use super::super::settings::GroupTimes;
+use super::change::Change;
+use super::jobs::{Follows, ShareOperation};
+use super::{GROUP_SIZE, ShareGroup};
+use crate::memory::MemoryBudget;
+
+impl ModernGroup for ShareGroup {
+    type Change = Change;
+    type FollowUp = (ShareOperation, Follows);
+
+    fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
+        Self {
+            memory: budget.charge(GROUP_SIZE + id.len()),
+            timers: MemberTimers::new(&id),
+            id,
+            group_epoch: FIRST_EPOCH,
+            metadata_hash: 0,
+            members: BTreeMap::new(),
+            target: TargetAssignment::new(),
+            state_partitions: None,
+            times: GroupTimes::default(),
+            checked_topics: None,
+        }
+    }
+
+    fn done(update: Box<GroupUpdate<Self>>) -> Done {
+        Done::Share(update)
+    }
+
+    fn memory(&mut self) -> &mut Reservation {
+        &mut self.memory
     }
 
     fn replay_value(&mut self, change: Change) -> Change {
@@ -24,27 +52,20 @@ impl ShareGroup {
                 Change::Group(before)
             }
             Change::Member(id, metadata) => {
-                let member = self.members.entry(Arc::clone(&id)).or_default();
-                let before = std::mem::replace(&mut member.metadata, metadata);
-                self.forget_if_gone(&id);
+                let before = update_member(&mut self.members, &id, |member| {
+                    std::mem::replace(&mut member.metadata, metadata)
+                });
                 Change::Member(id, before)
             }
-            Change::TargetEpoch(value) => {
-                let before = Some((self.assignment_epoch, self.assignment_timestamp_ms));
-                (self.assignment_epoch, self.assignment_timestamp_ms) = value.unwrap_or((-1, 0));
-                Change::TargetEpoch(before)
-            }
+            Change::TargetEpoch(value) => Change::TargetEpoch(self.target.replay_epoch(value)),
             Change::Target(id, target) => {
-                let before = match target {
-                    Some(target) => self.targets.insert(Arc::clone(&id), target),
-                    None => self.targets.remove(&id),
-                };
+                let before = self.target.replay_member(&id, target);
                 Change::Target(id, before)
             }
             Change::Current(id, current) => {
-                let member = self.members.entry(Arc::clone(&id)).or_default();
-                let before = std::mem::replace(&mut member.current, current);
-                self.forget_if_gone(&id);
+                let before = update_member(&mut self.members, &id, |member| {
+                    std::mem::replace(&mut member.current, current)
+                });
                 Change::Current(id, before)
             }
             Change::StatePartitions(partitions) => {
@@ -53,9 +74,12 @@ impl ShareGroup {
         }
     }
 
-    fn forget_if_gone(&mut self, id: &Arc<str>) {
-        if self.members.get(id).is_some_and(|member| *member == Member::default()) {
-            self.members.remove(id);
-        }
+    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
+        self.times = config.share.group_times(&self.id, image);
+    }
+
+    fn resume(&mut self, shared: &mut Shared) {
+        self.checked_topics = None;
+        self.timers.resume(shared, &self.members, self.times.session_timeout_ms);
     }
 }

@@ -2,7 +2,7 @@
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, OwnSettings};
+use super::super::settings::{GroupTime, GroupTimes, OwnSettings};
 
 /// The broker's settings of share groups; each is the broker config of the name given.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,22 +32,14 @@ impl Default for ShareGroupConfig {
     }
 }
 
-/// The settings of one group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct GroupSettings {
-    pub(super) session_timeout_ms: i32,
-    pub(super) heartbeat_interval_ms: i32,
-    pub(super) assignment_interval_ms: i32,
-}
-
-impl GroupSettings {
+impl ShareGroupConfig {
     /// What holds for the group of this id.
-    pub(super) fn of(group_id: &str, config: &ShareGroupConfig, image: &MetadataImage) -> Self {
+    pub(super) fn group_times(&self, group_id: &str, image: &MetadataImage) -> GroupTimes {
         let own = OwnSettings::of(group_id, image);
-        Self {
-            session_timeout_ms: own.time("share.session.timeout.ms", config.session_timeout),
-            heartbeat_interval_ms: own.time("share.heartbeat.interval.ms", config.heartbeat_interval),
-            assignment_interval_ms: own.time("share.assignment.interval.ms", config.assignment_interval),
+        GroupTimes {
+            session_timeout_ms: own.time("share.session.timeout.ms", self.session_timeout),
+            heartbeat_interval_ms: own.time("share.heartbeat.interval.ms", self.heartbeat_interval),
+            assignment_interval_ms: own.time("share.assignment.interval.ms", self.assignment_interval),
         }
     }
 }

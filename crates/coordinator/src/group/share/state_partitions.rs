@@ -5,18 +5,31 @@ use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, TopicId};
 
-use super::super::consumer::TopicsView;
 use super::super::coordinator::{GroupCoordinator, Reply};
+use super::super::modern::GroupUpdate;
+use super::super::topics::TopicsView;
 use super::change::{Change, StatePartitions, StateTopic};
-use super::decision::{Decision, ShareDone};
 use super::jobs::Outcomes;
-use super::{ShareGroup, ShareOperation};
+use super::{Decision, ShareGroup, ShareOperation};
 use crate::messages::ErrorCode;
 
 /// What is written for the name of a topic that is gone, as Kafka does.
 const UNKNOWN_TOPIC: &str = "<UNKNOWN>";
 
 impl ShareGroup {
+    /// Replaces the state partition metadata. The update has no record if `state` is unchanged.
+    pub(super) fn update_state_partitions(
+        &mut self,
+        state: StatePartitions,
+        reply: Option<Reply>,
+    ) -> GroupUpdate<Self> {
+        let mut decision = Decision::new(self);
+        if state != decision.group.state_partitions() {
+            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
+        }
+        decision.into_update(reply)
+    }
+
     /// Partitions of subscribed topics that have no state, and for which none is being made, or for too long.
     /// Source: Kafka `GroupMetadataManager.subscribedTopicsChangeMap`.
     pub(super) fn without_state(
@@ -96,11 +109,10 @@ impl GroupCoordinator {
         outcomes: &Outcomes,
         reply: Option<Reply>,
     ) {
-        let Self { share, topics, .. } = self;
-        let Some(group) = share.groups.get_mut(group_id) else {
+        let Self { groups, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ShareGroup>(group_id) else {
             // It was deleted meanwhile.
-            let done = ShareDone { reply, ..ShareDone::quiet(group_id, Vec::new()) };
-            return self.write_share(Vec::new(), done);
+            return self.write_update(GroupUpdate::<ShareGroup>::new(group_id, reply));
         };
         let mut state = group.state_partitions();
         for ((topic_id, partition), error) in outcomes {
@@ -120,31 +132,25 @@ impl GroupCoordinator {
             }
         }
         state.initializing.retain(|_, topic| !topic.partitions.is_empty());
-        let mut decision = Decision::new(group);
-        if state != decision.group.state_partitions() {
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-        }
-        let Decision { records, undo, .. } = decision;
-        self.write_share(records, ShareDone { reply, ..ShareDone::quiet(group_id, undo) });
+        let update = group.update_state_partitions(state, reply);
+        self.write_update(update);
     }
 
     /// Topics are gone: the share coordinator forgets them by itself.
     /// Source: Kafka `GroupMetadataManager.maybeCleanupShareGroupState`.
     pub(in super::super) fn forget_share_topics(&mut self, is_gone: impl Fn(TopicId) -> bool) {
-        let groups = self.share.groups.values().filter(|group| {
+        let groups = self.groups.values::<ShareGroup>().filter(|group| {
             let state = group.state_partitions.as_deref();
             state.is_some_and(|state| state.topics().any(&is_gone))
         });
         for id in groups.map(|group| Arc::clone(&group.id)).collect::<Vec<_>>() {
-            let Some(group) = self.share.groups.get_mut(&id) else { continue };
+            let Some(group) = self.groups.get_mut::<ShareGroup>(&id) else { continue };
             let mut state = group.state_partitions();
             state.initializing.retain(|id, _| !is_gone(*id));
             state.initialized.retain(|id, _| !is_gone(*id));
             state.deleting.retain(|id, _| !is_gone(*id));
-            let mut decision = Decision::new(group);
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-            let Decision { records, undo, .. } = decision;
-            self.write_share(records, ShareDone::quiet(&id, undo));
+            let update = group.update_state_partitions(state, None);
+            self.write_update(update);
         }
     }
 }

@@ -7,12 +7,10 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
-use super::super::consumer::TopicsView;
-use super::super::settings::is_interval_over;
+use super::super::topics::TopicsView;
 use super::assignor::{AssignedMember, assign};
 use super::change::{Change, CurrentAssignment};
-use super::decision::Decision;
-use super::{Member, Partitions, ShareGroup};
+use super::{Decision, Member, Partitions, ShareGroup};
 use crate::memory::{Growth, MemoryBudget};
 
 impl ShareGroup {
@@ -22,7 +20,7 @@ impl ShareGroup {
         let Some(state) = self.state_partitions.as_deref().filter(|_| !self.is_empty()) else { return false };
         let subscribed = self.subscribed_topics();
         let mut assigned = Partitions::new();
-        for (topic, partitions) in self.targets.values().flat_map(|target| target.iter()) {
+        for (topic, partitions) in self.target.members.values().flat_map(|target| target.iter()) {
             assigned.entry(*topic).or_default().extend(partitions);
         }
         let initialized = state.initialized.iter().filter(|(_, topic)| subscribed.contains(&*topic.name));
@@ -60,21 +58,17 @@ impl Decision<'_> {
     /// Writes a new target assignment if the group's epoch asks for one, and the last is old enough.
     pub(super) fn update_target(&mut self, now: Timestamp, topics: &TopicsView, budget: &MemoryBudget) {
         let group = &*self.group;
-        let interval_ms = i64::from(group.settings.assignment_interval_ms);
-        let is_due = is_interval_over(group.assignment_timestamp_ms, interval_ms, now.0);
-        if group.assignment_epoch >= group.group_epoch || !is_due {
+        let is_due = group.target.has_interval_elapsed(group.times.assignment_interval_ms, now);
+        if group.target.epoch >= group.group_epoch || !is_due {
             return;
         }
         let nothing = Partitions::new();
         let members = group.members.iter().map(|(id, member)| AssignedMember {
             topics: member.topic_ids(topics),
-            assigned: group.targets.get(id).map_or(&nothing, |target| target),
+            assigned: group.target.members.get(id).map_or(&nothing, |target| target),
         });
         let targets = assign(&group.initialized(), &members.collect::<Vec<_>>());
-        let targets = group.members.keys().cloned().zip(targets);
-        // A member without a target gets one, be it empty.
-        let changed = targets.filter(|(id, new)| group.targets.get(id).is_none_or(|old| **old != *new));
-        let (changed, epoch): (Vec<_>, _) = (changed.collect(), group.group_epoch);
+        let (changed, epoch) = (group.target.changed(group.members.keys(), targets), group.group_epoch);
         let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
         // Without memory the members keep the previous target, and a later heartbeat tries again.
         if self.try_apply(targets, budget, Growth::Existing).is_ok() {
@@ -90,13 +84,14 @@ impl Decision<'_> {
         topics: &TopicsView,
     ) {
         let Some(member) = self.group.members.get(member_id) else { return };
-        let (current, target_epoch) = (member.current(), self.group.assignment_epoch);
+        let (current, target_epoch) = (member.current(), self.group.target.epoch);
         let is_behind = current.member_epoch != target_epoch;
         if !is_behind && !has_subscription_changed {
             return;
         }
         let subscribed = member.topic_ids(topics);
-        let target = self.group.targets.get(member_id).map(|target| (**target).clone()).unwrap_or_default();
+        let target =
+            self.group.target.members.get(member_id).map(|target| (**target).clone()).unwrap_or_default();
         let assigned = target.into_iter().filter(|(topic, _)| subscribed.contains(topic)).collect();
         let next = if is_behind {
             CurrentAssignment {

@@ -2,11 +2,14 @@
 
 use std::sync::Arc;
 
+use super::super::modern::GroupChange;
 use super::member::CurrentAssignment;
 use super::tasks::{ByKind, Tasks};
+use crate::host::Record;
 use crate::memory::strings_size;
-pub(super) use crate::messages::StreamsGroupMemberMetadataValue as MemberMetadata;
 use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue, StreamsSubtopology};
+
+pub(super) use crate::messages::StreamsGroupMemberMetadataValue as MemberMetadata;
 
 /// A change of one keyed value of a group; `None` is its tombstone.
 #[derive(Clone, Debug, PartialEq)]
@@ -25,12 +28,20 @@ pub(in super::super) enum Change {
     Current(Arc<str>, Option<Arc<CurrentAssignment>>),
 }
 
-impl Change {
+impl GroupChange for Change {
+    fn to_record(&self, group_id: &str) -> Record {
+        super::record::to_record(group_id, self)
+    }
+
+    fn deletes_group(&self) -> bool {
+        matches!(self, Self::Group(None))
+    }
+
     /// Estimated bytes that the value takes in a group; 0 for a tombstone.
     ///
     /// A target includes the cost of holding its tasks, so the memory budget can reject an assignment, and never has to
     /// reject a member's progress towards it.
-    pub(super) fn memory_size(&self) -> usize {
+    fn memory_size(&self) -> usize {
         match self {
             // The source topics and the configured topology repeat most of it.
             Self::Topology(Some(topology)) => {
@@ -56,8 +67,7 @@ impl Change {
         }
     }
 
-    /// Whether it takes a value away.
-    pub(super) fn is_tombstone(&self) -> bool {
+    fn is_tombstone(&self) -> bool {
         match self {
             Self::Group(value) => value.is_none(),
             Self::Topology(value) => value.is_none(),

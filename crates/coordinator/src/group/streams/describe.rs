@@ -21,14 +21,10 @@ const ASSIGNOR: &str = "sticky";
 impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.streamsGroupDescribe`.
     pub(in super::super) fn describe_streams_group(&self, group_id: &str) -> StreamsDescribedGroup {
-        if let Some(group) = self.streams_groups.get(group_id) {
+        if let Some(group) = self.groups.get::<StreamsGroup>(group_id) {
             return group.describe();
         }
-        let message = if self.has_group(group_id) {
-            format!("Group {group_id} is not a streams group.")
-        } else {
-            format!("Group {group_id} not found.")
-        };
+        let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         StreamsDescribedGroup {
             group_id: group_id.to_owned(),
             error_code: ErrorCode::GROUP_ID_NOT_FOUND.into(),
@@ -44,7 +40,7 @@ impl StreamsGroup {
             group_id: self.id.to_string(),
             group_state: self.state().name().to_owned(),
             group_epoch: self.epoch(),
-            assignment_epoch: self.assignment_epoch,
+            assignment_epoch: self.target.epoch,
             topology: self.describe_topology(),
             members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
             assignor_name: Some(ASSIGNOR.to_owned()),
@@ -120,7 +116,7 @@ impl StreamsGroup {
                 .map(|tag| StreamsDescribedKeyValue { key: tag.key.clone(), value: tag.value.clone() })
                 .collect(),
             assignment: held_assignment(&current.assigned),
-            target_assignment: target_assignment(&self.target(id)),
+            target_assignment: target_assignment(&self.target.get(id)),
             ..StreamsDescribedMember::default()
         }
     }

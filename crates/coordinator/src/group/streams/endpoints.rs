@@ -1,7 +1,7 @@
 //! Who has which partitions, for applications that ask each other for what is in their state stores.
 //! Source: Kafka `EndpointToPartitionsManager`, `StreamsGroup.buildEndpointToPartitions`.
 
-use super::super::consumer::TopicsView;
+use super::super::topics::TopicsView;
 use super::tasks::HeldTasks;
 use super::{StreamsGroup, topology};
 use crate::messages::{StreamsEndpoint, StreamsEndpointPartitions, StreamsTopicPartition};

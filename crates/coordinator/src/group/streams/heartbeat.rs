@@ -5,19 +5,20 @@ use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
-use super::super::classic::ClassicState;
-use super::super::consumer::TopicsView;
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
+use super::super::error::not_found;
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext, StreamsHeartbeat};
-use super::super::records;
+use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, MemberTimer};
+use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
-use super::decision::{Decision, StreamsDone, Undo};
-use super::member::{CurrentAssignment, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member};
+use super::describe::GROUP_TYPE;
+use super::member::{CurrentAssignment, Member};
 use super::request::refused;
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
-use super::{Change, StreamsGroup, not_found};
-use crate::host::{Record, RequestToken};
+use super::{Change, Decision, StreamsGroup};
+use crate::host::RequestToken;
 use crate::memory::{Growth, MemoryBudget};
 use crate::messages::{
     ErrorCode, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupMetadataValue,
@@ -53,24 +54,23 @@ impl GroupCoordinator {
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let is_joining = request.member_epoch == JOIN_EPOCH;
-        let Opened { group: group_id, mut records, mut undo } =
-            self.open_streams_group(&request.group_id, is_joining)?;
-        let is_new = undo.is_created;
-        let Self { streams_groups, shared, topics, .. } = self;
-        let group = streams_groups.get_mut(&group_id).expect("it was there, or was just put there");
+        let mut update = self.open_streams_group(&request.group_id, is_joining)?;
+        let is_new = update.is_created;
+        let Self { groups, shared, topics, .. } = self;
+        let group =
+            groups.get_mut::<StreamsGroup>(&update.group).expect("it was there, or was just put there");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request, is_new }.decide(&mut decision);
-        records.append(&mut decision.records);
-        undo.changes.append(&mut decision.undo);
+        update.append(decision);
         match result {
             Ok(response) => {
                 let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
-                let reply = Some(Reply { token, api_version: context.api_version, response });
-                self.write_streams(records, StreamsDone { group: group_id, reply, undo });
+                update.reply = Some(Reply { token, api_version: context.api_version, response });
+                self.write_update(update);
                 Ok(())
             }
             Err(error) => {
-                self.undo_streams(&group_id, undo);
+                self.roll_back(update, error.code);
                 Err(error)
             }
         }
@@ -78,34 +78,21 @@ impl GroupCoordinator {
 
     /// The group of a request. A member that joins makes it if there is none, also in place of an empty classic one.
     /// Source: Kafka `getOrCreateStreamsGroup`.
-    fn open_streams_group(&mut self, group_id: &str, is_joining: bool) -> Result<Opened, ApiError> {
-        if let Some(group) = self.streams_groups.get(group_id) {
-            return Ok(Opened { group: Arc::clone(group.id()), records: Vec::new(), undo: Undo::default() });
+    fn open_streams_group(
+        &mut self,
+        group_id: &str,
+        is_joining: bool,
+    ) -> Result<GroupUpdate<StreamsGroup>, ApiError> {
+        match self.groups.get_any(group_id) {
+            Some(Group::Streams(group)) => Ok(GroupUpdate::new(&group.id, None)),
+            Some(Group::Classic(group)) if is_joining && group.is_empty() => {
+                Ok(self.replace_classic_group(&Arc::clone(&group.id)))
+            }
+            Some(_) => Err(self.groups.not_found(group_id, GROUP_TYPE)),
+            None if is_joining => Ok(self.create_group(&group_id.into())),
+            None => Err(not_found(format!("Streams group {group_id} not found."))),
         }
-        let is_empty_classic =
-            self.groups.get(group_id).is_some_and(|group| group.state() == ClassicState::Empty);
-        if self.has_group(group_id) && !(is_joining && is_empty_classic) {
-            return Err(not_found(format!("Group {group_id} is not a streams group.")));
-        }
-        if !is_joining {
-            return Err(not_found(format!("Streams group {group_id} not found.")));
-        }
-        let group: Arc<str> = self.known_id(group_id).unwrap_or_else(|| group_id.into());
-        let classic_before = self.remove_group(group_id).map(Box::new);
-        let tombstone = classic_before.as_ref().map(|_| records::group_metadata(&group, None));
-        let mut made = StreamsGroup::new(Arc::clone(&group), &self.shared.memory);
-        made.read_settings(&self.shared.config.streams, self.topics.image());
-        self.streams_groups.insert(Arc::clone(&group), made);
-        let undo = Undo { classic_before, is_created: true, ..Undo::default() };
-        Ok(Opened { group, records: tombstone.into_iter().collect(), undo })
     }
-}
-
-/// The group of a request, and what was done to have it.
-struct Opened {
-    group: Arc<str>,
-    records: Vec<Record>,
-    undo: Undo,
 }
 
 /// A heartbeat of a member, or of one to be.
@@ -145,9 +132,10 @@ impl Heartbeat<'_> {
         }
         status.extend(decision.update_target(self.shared, &configured));
         let is_waiting = decision.group.initial_delay.is_set();
-        let target = (!is_waiting).then(|| decision.group.target(&member_id));
+        let target = (!is_waiting).then(|| decision.group.target.get(&member_id));
         decision.reconcile(self.shared, &member_id, target, owned(request).as_ref())?;
-        decision.group.watch_session(self.shared, &member_id);
+        let timeout_ms = decision.group.settings.times.session_timeout_ms;
+        decision.group.timers.arm(self.shared, MemberTimer::Session, &member_id, timeout_ms);
         if request.shutdown_application && decision.group.shutdown_requested_by.is_none() {
             decision.group.shutdown_requested_by = Some(Arc::clone(&member_id));
         }
@@ -277,7 +265,7 @@ impl Heartbeat<'_> {
         StreamsGroupHeartbeatResponse {
             member_id: member_id.to_string(),
             member_epoch: *member_epoch,
-            heartbeat_interval_ms: group.settings.heartbeat_interval_ms,
+            heartbeat_interval_ms: group.settings.times.heartbeat_interval_ms,
             status: Some(status),
             active_tasks: tells.then(|| tasks(&assigned.active)),
             standby_tasks: tells.then(|| tasks(&assigned.standby)),

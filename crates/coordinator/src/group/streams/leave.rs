@@ -6,8 +6,8 @@ use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext, StreamsHeartbeat};
-use super::decision::{Decision, StreamsDone, Undo};
-use super::{Change, not_found};
+use super::describe::GROUP_TYPE;
+use super::{Change, Decision, StreamsGroup};
 use crate::host::RequestToken;
 use crate::messages::{
     StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsGroupMetadataValue,
@@ -22,13 +22,8 @@ impl GroupCoordinator {
         request: &StreamsGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let group_id = request.group_id.as_str();
-        let is_other = self.has_group(group_id);
-        let Some(group) = self.streams_groups.get_mut(group_id) else {
-            return Err(not_found(if is_other {
-                format!("Group {group_id} is not a streams group.")
-            } else {
-                format!("Group {group_id} not found.")
-            }));
+        let Some(group) = self.groups.get_mut::<StreamsGroup>(group_id) else {
+            return Err(self.groups.not_found(group_id, GROUP_TYPE));
         };
         if request.shutdown_application && group.shutdown_requested_by.is_none() {
             group.shutdown_requested_by = Some(request.member_id.as_str().into());
@@ -41,22 +36,22 @@ impl GroupCoordinator {
         };
         let response = StreamsHeartbeat { response, missing_topics: Vec::new() };
         let response = GroupResponse::StreamsGroupHeartbeat(Box::new(response));
-        let group_id = Arc::clone(group.id());
+        let group_id = Arc::clone(&group.id);
         let reply = Some(Reply { token, api_version: context.api_version, response });
         self.fence_streams_member(&group_id, &member_id, reply);
         Ok(())
     }
 
     /// Takes a member out. Source: Kafka `GroupMetadataManager.streamsGroupFenceMember`.
-    pub(super) fn fence_streams_member(
+    pub(in super::super) fn fence_streams_member(
         &mut self,
         group_id: &Arc<str>,
         member_id: &Arc<str>,
         reply: Option<Reply>,
     ) {
-        let Self { streams_groups, shared, .. } = self;
-        let Some(group) = streams_groups.get_mut(group_id) else { return };
-        group.cancel_member_timers(shared, member_id);
+        let Self { groups, shared, .. } = self;
+        let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
+        group.timers.cancel_member(shared, member_id);
         let mut decision = Decision::new(group);
         decision.apply(Change::Current(Arc::clone(member_id), None));
         decision.apply(Change::Target(Arc::clone(member_id), None));
@@ -65,8 +60,7 @@ impl GroupCoordinator {
         let epoch = metadata.epoch.saturating_add(1);
         let metadata = StreamsGroupMetadataValue { epoch, ..(**metadata).clone() };
         decision.apply(Change::Group(Some(Arc::new(metadata))));
-        let Decision { records, undo: changes, .. } = decision;
-        let undo = Undo { changes, ..Undo::default() };
-        self.write_streams(records, StreamsDone { group: Arc::clone(group_id), reply, undo });
+        let update = decision.into_update(reply);
+        self.write_update(update);
     }
 }

@@ -1,17 +1,10 @@
 //! One member: what it said of itself, and what it has.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use super::super::modern::{self, GroupMember, JOIN_EPOCH};
 use super::change::MemberMetadata;
 use super::tasks::{ByKind, HeldTasks};
-
-/// Epoch of a member that leaves.
-pub(super) const LEAVE_EPOCH: i32 = -1;
-/// Epoch of a static member that leaves for a while.
-pub(super) const LEAVE_STATIC_EPOCH: i32 = -2;
-/// Epoch of a member that joins.
-pub(super) const JOIN_EPOCH: i32 = 0;
 
 /// How far a member is on its way to the target assignment.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -82,11 +75,18 @@ static NO_METADATA: MemberMetadata = MemberMetadata {
     client_tags: Vec::new(),
 };
 
-/// One member. It is there as long as one of its records is.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Member {
-    pub(super) metadata: Option<Arc<MemberMetadata>>,
-    pub(super) current: Option<Arc<CurrentAssignment>>,
+/// A member of a streams group.
+pub(super) type Member = modern::Member<MemberMetadata, CurrentAssignment>;
+
+impl GroupMember for Member {
+    fn epoch(&self) -> i32 {
+        self.current().member_epoch
+    }
+
+    fn revocation_timeout_ms(&self) -> Option<i32> {
+        let is_revoking = self.current().state == MemberState::UnrevokedTasks;
+        is_revoking.then(|| self.metadata().rebalance_timeout_ms)
+    }
 }
 
 impl Member {
@@ -98,11 +98,6 @@ impl Member {
     /// What it has.
     pub(super) fn current(&self) -> &CurrentAssignment {
         self.current.as_deref().unwrap_or(&NO_ASSIGNMENT)
-    }
-
-    /// Its epoch.
-    pub(super) fn epoch(&self) -> i32 {
-        self.current().member_epoch
     }
 
     /// The process that it runs in: members of one process share their state directory.

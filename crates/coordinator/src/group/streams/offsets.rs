@@ -3,16 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::super::consumer::{Admission, TopicsView};
+use super::super::modern::{self, Admission};
 use super::super::offsets::Committer;
+use super::super::topics::TopicsView;
 use super::member::Member;
 use super::record::to_record;
 use super::{Change, StreamsGroup, topology};
 use crate::host::Record;
 use crate::messages::ErrorCode;
-
-/// From this version on OffsetCommit speaks of member epochs.
-const MEMBER_EPOCHS_FROM: i16 = 9;
 
 impl StreamsGroup {
     /// Which partitions `committer` may commit. Source: Kafka `StreamsGroup.validateOffsetCommit`.
@@ -22,27 +20,7 @@ impl StreamsGroup {
         api_version: i16,
         topics: &TopicsView,
     ) -> Result<Admission, ErrorCode> {
-        let Committer { member_id, group_instance_id, generation: epoch, is_transactional } = *committer;
-        if epoch < 0 && self.members.is_empty() {
-            return Ok(Admission::All);
-        }
-        if is_transactional && epoch == -1 && member_id.is_empty() && group_instance_id.is_none() {
-            return Ok(Admission::All);
-        }
-        let member = self.members.get(member_id).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        if !is_transactional && api_version < MEMBER_EPOCHS_FROM {
-            return Err(ErrorCode::UNSUPPORTED_VERSION);
-        }
-        // A producer knows no member epochs.
-        let error =
-            if is_transactional { ErrorCode::ILLEGAL_GENERATION } else { ErrorCode::STALE_MEMBER_EPOCH };
-        if epoch > member.epoch() {
-            return Err(error);
-        }
-        if epoch == member.epoch() {
-            return Ok(Admission::All);
-        }
-        Ok(Admission::Held { held: self.held(member, topics), epoch, error })
+        modern::admit_commit(&self.members, committer, api_version, |member| self.held(member, topics))
     }
 
     /// Epoch of assignment by partition of the topics that the member's active tasks read, be it to give them up.
@@ -64,16 +42,6 @@ impl StreamsGroup {
             }
         }
         held
-    }
-
-    /// Whether a member may fetch offsets. Whoever does not say that it is a member may.
-    /// Source: Kafka `StreamsGroup.validateOffsetFetch`.
-    pub(in super::super) fn admit_fetch(&self, member_id: Option<&str>, epoch: i32) -> Result<(), ErrorCode> {
-        if member_id.is_none() && epoch < 0 {
-            return Ok(());
-        }
-        let member = member_id.and_then(|id| self.members.get(id)).ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?;
-        if epoch == member.epoch() { Ok(()) } else { Err(ErrorCode::STALE_MEMBER_EPOCH) }
     }
 
     /// The tombstones of everything that the log has of the group, in Kafka's order.

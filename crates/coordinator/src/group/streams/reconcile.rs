@@ -9,7 +9,7 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::Shared;
-use super::decision::Decision;
+use super::Decision;
 use super::member::{CurrentAssignment, Member, MemberState};
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, TaskKind, Tasks, owns_any};
 use super::{Change, Holders, StreamsGroup};
@@ -26,7 +26,7 @@ impl Decision<'_> {
         owned: Option<&OwnedTasks<'_>>,
     ) -> Result<(), ApiError> {
         let Some(member) = self.group.members.get(member_id) else { return Ok(()) };
-        if member.is_reconciled_to(self.group.assignment_epoch) {
+        if member.is_reconciled_to(self.group.target.epoch) {
             return Ok(());
         }
         let reconciliation = Reconciliation {
@@ -40,14 +40,8 @@ impl Decision<'_> {
         if next == *member.current() {
             return Ok(());
         }
-        let rebalance_timeout_ms = member.metadata().rebalance_timeout_ms;
-        let (state, epoch) = (next.state, next.member_epoch);
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
-        if state == MemberState::UnrevokedTasks {
-            self.group.watch_rebalance(shared, member_id, epoch, rebalance_timeout_ms);
-        } else {
-            self.group.unwatch_rebalance(shared, member_id);
-        }
+        self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
         Ok(())
     }
 }
@@ -79,7 +73,7 @@ impl Reconciliation<'_> {
                          rejoin.",
                     ));
                 }
-                Some(self.towards_target(self.group.assignment_epoch))
+                Some(self.towards_target(self.group.target.epoch))
             }
         })
     }
@@ -109,7 +103,7 @@ impl Reconciliation<'_> {
             }
         }
         CurrentAssignment {
-            member_epoch: self.group.assignment_epoch,
+            member_epoch: self.group.target.epoch,
             previous_member_epoch: self.current.member_epoch,
             state: if has_unreleased { MemberState::UnreleasedTasks } else { MemberState::Stable },
             assigned,
@@ -118,7 +112,7 @@ impl Reconciliation<'_> {
     }
 
     fn split(&self, kind: TaskKind, target: &Tasks, has: &HeldTasks, split: &mut Split) {
-        let epoch = if kind == TaskKind::Active { self.group.assignment_epoch } else { 0 };
+        let epoch = if kind == TaskKind::Active { self.group.target.epoch } else { 0 };
         let nothing = (BTreeSet::new(), BTreeMap::new());
         let subtopologies: BTreeSet<&String> = target.keys().chain(has.keys()).collect();
         for subtopology in subtopologies {

@@ -1,15 +1,27 @@
 //! The only writer of a group's state.
 
+use std::collections::{BTreeMap, BTreeSet};
+use std::convert::Infallible;
 use std::sync::Arc;
 
+use ottla_metadata::image::MetadataImage;
+use ottla_protocol::budget::Reservation;
+
+use super::super::config::GroupConfig;
+use super::super::coordinator::{Done, Shared};
+use super::super::modern::{
+    FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
+};
 use super::change::{Change, MemberMetadata};
-use super::member::{CurrentAssignment, Member};
-use super::{FIRST_EPOCH, StreamsGroup, topology};
-use crate::memory::adjust;
+use super::member::CurrentAssignment;
+use super::settings::GroupSettings;
+use super::{GROUP_SIZE, StreamsGroup, topology};
+use crate::memory::MemoryBudget;
 use crate::messages::StreamsGroupMetadataValue;
+use crate::timers::Timer;
 
 /// What a group is like of which no record tells.
-pub(super) fn no_metadata() -> StreamsGroupMetadataValue {
+fn no_metadata() -> StreamsGroupMetadataValue {
     StreamsGroupMetadataValue {
         epoch: FIRST_EPOCH,
         metadata_hash: 0,
@@ -18,14 +30,36 @@ pub(super) fn no_metadata() -> StreamsGroupMetadataValue {
     }
 }
 
-impl StreamsGroup {
-    /// Replays a change. Returns the change that takes it back: replay it while nothing else was replayed since, or all
-    /// that was is taken back before. Source: the `replay` functions of Kafka `GroupMetadataManager`.
-    pub(in super::super) fn replay(&mut self, change: Change) -> Change {
-        let added = change.memory_size();
-        let undo = self.replay_value(change);
-        adjust(&mut self.memory, added, undo.memory_size());
-        undo
+impl ModernGroup for StreamsGroup {
+    type Change = Change;
+    type FollowUp = Infallible;
+
+    fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
+        Self {
+            memory: budget.charge(GROUP_SIZE + id.len()),
+            timers: MemberTimers::new(&id),
+            id,
+            metadata: Arc::new(no_metadata()),
+            topology: None,
+            members: BTreeMap::new(),
+            target: TargetAssignment::new(),
+            holders: BTreeMap::new(),
+            source_topics: BTreeSet::new(),
+            settings: GroupSettings::default(),
+            initial_delay: Timer::default(),
+            configured: None,
+            checked_topics: None,
+            shutdown_requested_by: None,
+            endpoint_epoch: 0,
+        }
+    }
+
+    fn done(update: Box<GroupUpdate<Self>>) -> Done {
+        Done::Streams(update)
+    }
+
+    fn memory(&mut self) -> &mut Reservation {
+        &mut self.memory
     }
 
     fn replay_value(&mut self, change: Change) -> Change {
@@ -43,16 +77,9 @@ impl StreamsGroup {
                 let before = self.replay_metadata(&id, metadata);
                 Change::Member(id, before)
             }
-            Change::TargetEpoch(value) => {
-                let before = Some((self.assignment_epoch, self.assignment_timestamp_ms));
-                (self.assignment_epoch, self.assignment_timestamp_ms) = value.unwrap_or((-1, 0));
-                Change::TargetEpoch(before)
-            }
+            Change::TargetEpoch(value) => Change::TargetEpoch(self.target.replay_epoch(value)),
             Change::Target(id, target) => {
-                let before = match target {
-                    Some(target) => self.targets.insert(Arc::clone(&id), target),
-                    None => self.targets.remove(&id),
-                };
+                let before = self.target.replay_member(&id, target);
                 Change::Target(id, before)
             }
             Change::Current(id, current) => {
@@ -62,14 +89,26 @@ impl StreamsGroup {
         }
     }
 
+    fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
+        self.settings = GroupSettings::of(&self.id, &config.streams, image);
+    }
+
+    fn resume(&mut self, shared: &mut Shared) {
+        self.configured = None;
+        self.checked_topics = None;
+        self.timers.resume(shared, &self.members, self.settings.times.session_timeout_ms);
+    }
+}
+
+impl StreamsGroup {
     fn replay_metadata(
         &mut self,
         id: &Arc<str>,
         metadata: Option<Arc<MemberMetadata>>,
     ) -> Option<Arc<MemberMetadata>> {
-        let member = self.members.entry(Arc::clone(id)).or_default();
-        let before = std::mem::replace(&mut member.metadata, metadata);
-        self.forget_if_gone(id);
+        let before =
+            update_member(&mut self.members, id, |member| std::mem::replace(&mut member.metadata, metadata));
+        self.clear_shutdown_if_empty();
         before
     }
 
@@ -78,8 +117,9 @@ impl StreamsGroup {
         id: &Arc<str>,
         current: Option<&Arc<CurrentAssignment>>,
     ) -> Option<Arc<CurrentAssignment>> {
-        let member = self.members.entry(Arc::clone(id)).or_default();
-        let before = std::mem::replace(&mut member.current, current.cloned());
+        let before = update_member(&mut self.members, id, |member| {
+            std::mem::replace(&mut member.current, current.cloned())
+        });
         for held in before.iter().flat_map(|before| [&before.assigned, &before.pending_revocation]) {
             for (kind, subtopology, partitions) in held.subtopologies() {
                 let Some(tasks) = self.holders.get_mut(subtopology) else { continue };
@@ -103,14 +143,11 @@ impl StreamsGroup {
                 }
             }
         }
-        self.forget_if_gone(id);
+        self.clear_shutdown_if_empty();
         before
     }
 
-    fn forget_if_gone(&mut self, id: &Arc<str>) {
-        if self.members.get(id).is_some_and(|member| *member == Member::default()) {
-            self.members.remove(id);
-        }
+    fn clear_shutdown_if_empty(&mut self) {
         if self.members.is_empty() {
             self.shutdown_requested_by = None;
         }

@@ -3,7 +3,7 @@
 use ottla_metadata::api_error::ApiError;
 
 use super::super::interface::StreamsHeartbeat;
-use super::member::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::modern::{JOIN_EPOCH, LEAVE_STATIC_EPOCH};
 use crate::messages::{
     ErrorCode, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsOwnedTasks,
 };

@@ -2,7 +2,7 @@
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, OwnSettings};
+use super::super::settings::{GroupTime, GroupTimes, OwnSettings};
 use crate::messages::StreamsAssignmentConfig;
 
 /// Name under which the number of standby replicas is kept with an assignment.
@@ -45,9 +45,7 @@ impl Default for StreamsGroupConfig {
 /// The settings of one group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct GroupSettings {
-    pub(super) session_timeout_ms: i32,
-    pub(super) heartbeat_interval_ms: i32,
-    pub(super) assignment_interval_ms: i32,
+    pub(super) times: GroupTimes,
     pub(super) initial_rebalance_delay_ms: i32,
     /// Copies of each state beside the active one.
     pub(super) standby_replicas: i32,
@@ -59,9 +57,12 @@ impl GroupSettings {
         let own = OwnSettings::of(group_id, image);
         let standby_replicas = own.number("streams.num.standby.replicas");
         Self {
-            session_timeout_ms: own.time("streams.session.timeout.ms", config.session_timeout),
-            heartbeat_interval_ms: own.time("streams.heartbeat.interval.ms", config.heartbeat_interval),
-            assignment_interval_ms: own.time("streams.assignment.interval.ms", config.assignment_interval),
+            times: GroupTimes {
+                session_timeout_ms: own.time("streams.session.timeout.ms", config.session_timeout),
+                heartbeat_interval_ms: own.time("streams.heartbeat.interval.ms", config.heartbeat_interval),
+                assignment_interval_ms: own
+                    .time("streams.assignment.interval.ms", config.assignment_interval),
+            },
             initial_rebalance_delay_ms: own
                 .number("streams.initial.rebalance.delay.ms")
                 .unwrap_or(config.initial_rebalance_delay_ms),

@@ -4,13 +4,11 @@
 use std::sync::Arc;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
-use super::super::settings::is_interval_over;
 use super::assignor::{self, AssignedMember, AssignedSubtopology};
-use super::decision::{Decision, StreamsDone, Undo};
 use super::settings::standby_replicas;
 use super::tasks::{ByKind, Tasks};
 use super::topology::{ConfiguredTopology, StatusCode};
-use super::{Change, StreamsGroup};
+use super::{Change, Decision, StreamsGroup};
 use crate::journal::DECISION_SIZE_MAX;
 use crate::memory::Growth;
 use crate::messages::StreamsStatus;
@@ -28,13 +26,11 @@ impl Decision<'_> {
             let detail = "Assignment delayed due to the configured initial rebalance delay.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
-        if group.assignment_epoch >= group.epoch() {
+        if group.target.epoch >= group.epoch() {
             return None;
         }
         let now_ms = shared.now.wall.0;
-        let interval_ms = i64::from(group.settings.assignment_interval_ms);
-        let is_due = is_interval_over(group.assignment_timestamp_ms, interval_ms, now_ms);
-        if !is_due {
+        if !group.target.has_interval_elapsed(group.settings.times.assignment_interval_ms, shared.now.wall) {
             let detail = "Assignment delayed due to the configured assignment interval.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
@@ -80,17 +76,14 @@ impl StreamsGroup {
             let nothing = ByKind::default();
             let members = self.members.iter().map(|(id, member)| AssignedMember {
                 process_id: member.process_id(),
-                previous: self.targets.get(id).map_or(&nothing, |target| target),
+                previous: self.target.members.get(id).map_or(&nothing, |target| target),
             });
             let configs = self.metadata.last_assignment_configs.as_deref();
             assignor::assign(&subtopologies, &members.collect::<Vec<_>>(), standby_replicas(configs))
         } else {
             vec![ByKind::default(); self.members.len()]
         };
-        let assigned = self.members.keys().zip(assignments);
-        // A member without a target gets one, be it empty.
-        let changed = assigned.filter(|(id, new)| self.targets.get(*id).is_none_or(|old| **old != *new));
-        changed.map(|(id, new)| (Arc::clone(id), new)).collect()
+        self.target.changed(self.members.keys(), assignments)
     }
 }
 
@@ -98,16 +91,15 @@ impl GroupCoordinator {
     /// The first members had their time to come together: they get their tasks.
     /// Source: Kafka `GroupMetadataManager.computeDelayedTargetAssignment`.
     pub(super) fn assign_after_delay(&mut self, group_id: &Arc<str>) {
-        let Self { streams_groups, shared, .. } = self;
-        let Some(group) = streams_groups.get_mut(group_id) else { return };
+        let Self { groups, shared, .. } = self;
+        let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
         let Some(configured) = group.configured.clone().filter(|_| !group.is_empty()) else { return };
         let mut decision = Decision::new(group);
         // Whoever asks is told to wait; nobody does here.
         let _ = decision.update_target(shared, &configured);
-        let Decision { records, undo: changes, .. } = decision;
-        if !records.is_empty() {
-            let undo = Undo { changes, ..Undo::default() };
-            self.write_streams(records, StreamsDone { group: Arc::clone(group_id), reply: None, undo });
+        let update = decision.into_update(None);
+        if !update.records.is_empty() {
+            self.write_update(update);
         }
     }
 }

@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ottla_metadata::api_error::ApiError;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
-use super::super::consumer::TopicsView;
+use super::super::topics::TopicsView;
 use super::partition_counts::{self, CountError};
 use crate::messages::{
     ErrorCode, StreamsGroupTopologyValue, StreamsStatus, StreamsSubtopology, StreamsTopicInfo,

@@ -19,7 +19,7 @@ const CHANGES_MAX: usize = 5_000;
 
 /// The cluster's topics.
 #[derive(Debug, Default)]
-pub(in super::super) struct TopicsView {
+pub(super) struct TopicsView {
     image: Arc<MetadataImage>,
     /// Counts up with each image.
     version: u64,
@@ -35,7 +35,7 @@ pub(in super::super) struct TopicsView {
 
 impl TopicsView {
     /// Takes the next image; `changes` is what differs from the last, or `None` if anything may.
-    pub(in super::super) fn update(&mut self, image: Arc<MetadataImage>, changes: Option<&MetadataChanges>) {
+    pub(super) fn update(&mut self, image: Arc<MetadataImage>, changes: Option<&MetadataChanges>) {
         self.version += 1;
         let offset = image.provenance.last_contained_offset.0;
         let is_new = changes.is_none_or(|changes| changes.topics.values().any(|topic| topic.is_new));
@@ -61,12 +61,12 @@ impl TopicsView {
     }
 
     /// The image.
-    pub(in super::super) fn image(&self) -> &Arc<MetadataImage> {
+    pub(super) fn image(&self) -> &Arc<MetadataImage> {
         &self.image
     }
 
     /// Number of the image.
-    pub(in super::super) fn version(&self) -> u64 {
+    pub(super) fn version(&self) -> u64 {
         self.version
     }
 
@@ -76,11 +76,7 @@ impl TopicsView {
     }
 
     /// Whether one of `topics` has changed since `version`.
-    pub(in super::super) fn has_changed<'a>(
-        &self,
-        mut topics: impl Iterator<Item = &'a str>,
-        version: u64,
-    ) -> bool {
+    pub(super) fn has_changed<'a>(&self, mut topics: impl Iterator<Item = &'a str>, version: u64) -> bool {
         if version == self.version {
             return false;
         }
@@ -89,18 +85,18 @@ impl TopicsView {
     }
 
     /// The topic of this name.
-    pub(in super::super) fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
+    pub(super) fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.image.topics.by_name(name)
     }
 
     /// The id of the topic of this name, or [`TopicId::ZERO`].
-    pub(in super::super) fn topic_id(&self, name: &str) -> TopicId {
+    pub(super) fn topic_id(&self, name: &str) -> TopicId {
         self.topic(name).map_or(TopicId::ZERO, |topic| topic.id)
     }
 
     /// Hash of what the topics of these names, in order of name, are like: 0 if none of them exists.
     /// Source: Kafka `Utils.computeGroupHash`.
-    pub(in super::super) fn hash<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> i64 {
+    pub(super) fn hash<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> i64 {
         let mut bytes = Vec::new();
         for name in names {
             let hash = match self.hashes.get(name) {

@@ -1,0 +1,164 @@
+//! Decisions about one modern group: applied in memory at once, then written, and rolled back on rejection.
+
+use std::sync::Arc;
+
+use ottla_metadata::api_error::ApiError;
+
+use super::super::classic::ClassicGroup;
+use super::super::coordinator::{GroupCoordinator, Replay, Reply};
+use super::super::error::from_append;
+use super::{GroupChange, ModernGroup};
+use crate::host::Record;
+use crate::journal::{self, BatchKind, DECISION_SIZE_MAX, Fate, record_size};
+use crate::memory::{self, Growth, MemoryBudget};
+use crate::messages::ErrorCode;
+
+/// A decision in progress. Each change is applied to the group at once, so later steps see it.
+pub(in super::super) struct Decision<'a, G: ModernGroup> {
+    pub(in super::super) group: &'a mut G,
+    records: Vec<Record>,
+    /// Inverses of the changes, in the order in which the changes were applied.
+    undo: Vec<G::Change>,
+    /// Total size of `records`, in bytes.
+    records_size: usize,
+}
+
+impl<'a, G: ModernGroup> Decision<'a, G> {
+    pub(in super::super) fn new(group: &'a mut G) -> Self {
+        Self { group, records: Vec::new(), undo: Vec::new(), records_size: 0 }
+    }
+
+    /// Applies `change` to the group and adds its record.
+    pub(in super::super) fn apply(&mut self, change: G::Change) {
+        // Beyond the limit `write_update` rejects the decision, so its remaining records are never needed.
+        if self.records_size <= DECISION_SIZE_MAX {
+            let record = change.to_record(self.group.id());
+            self.records_size += record_size(&record);
+            self.records.push(record);
+        }
+        self.undo.push(self.group.replay(change));
+    }
+
+    /// Applies all of `changes`, or none if they enlarge the group beyond what `budget` admits.
+    pub(in super::super) fn try_apply(
+        &mut self,
+        changes: impl IntoIterator<Item = G::Change>,
+        budget: &MemoryBudget,
+        growth: Growth,
+    ) -> Result<(), ApiError> {
+        let (memory_size, records_size) = (self.group.memory().amount(), self.records_size);
+        let (record_count, change_count) = (self.records.len(), self.undo.len());
+        changes.into_iter().for_each(|change| self.apply(change));
+        if self.group.memory().amount() <= memory_size || !budget.is_full(growth) {
+            return Ok(());
+        }
+        self.group.roll_back(self.undo.split_off(change_count));
+        self.records.truncate(record_count);
+        self.records_size = records_size;
+        Err(ApiError::new(memory::EXHAUSTED, memory::EXHAUSTED_MESSAGE))
+    }
+
+    /// Finishes the decision. `reply` is sent when its records are committed.
+    pub(in super::super) fn into_update(self, reply: Option<Reply>) -> GroupUpdate<G> {
+        GroupUpdate { records: self.records, undo: self.undo, ..GroupUpdate::new(self.group.id(), reply) }
+    }
+}
+
+/// A finished decision: its records, the actions after their commit, and the state needed for a rollback.
+#[derive(Debug)]
+pub(in super::super) struct GroupUpdate<G: ModernGroup> {
+    pub(in super::super) group: Arc<str>,
+    /// The records to write. Empty once they are in the journal.
+    pub(in super::super) records: Vec<Record>,
+    /// The pending response. `None` once it is sent, or if no request caused the decision.
+    pub(in super::super) reply: Option<Reply>,
+    pub(in super::super) follow_up: Option<G::FollowUp>,
+    // The remaining fields describe the steps of the decision in order. A rollback reverts them last first.
+    /// The classic group that the decision removed.
+    pub(in super::super) removed_classic: Option<Box<ClassicGroup>>,
+    /// The decision created the modern group.
+    pub(in super::super) is_created: bool,
+    /// Inverses of the changes, in the order in which the changes were applied.
+    pub(in super::super) undo: Vec<G::Change>,
+    /// The modern group that the decision removed.
+    pub(in super::super) removed: Option<Box<G>>,
+    /// The decision created a classic group to replace `removed`.
+    pub(in super::super) is_classic_created: bool,
+}
+
+impl<G: ModernGroup> GroupUpdate<G> {
+    /// Creates an update that changes nothing.
+    pub(in super::super) fn new(group: &Arc<str>, reply: Option<Reply>) -> Self {
+        Self {
+            group: Arc::clone(group),
+            records: Vec::new(),
+            reply,
+            follow_up: None,
+            removed_classic: None,
+            is_created: false,
+            undo: Vec::new(),
+            removed: None,
+            is_classic_created: false,
+        }
+    }
+
+    /// Adds the changes of `decision`.
+    pub(in super::super) fn append(&mut self, mut decision: Decision<'_, G>) {
+        self.records.append(&mut decision.records);
+        self.undo.append(&mut decision.undo);
+    }
+}
+
+impl GroupCoordinator {
+    /// Writes `update`, and completes it when its records are committed.
+    ///
+    /// An update without records waits for the group's earlier records, which its response may reflect. It
+    /// does not wait for offset commits or other groups, so slow replication does not delay heartbeats.
+    pub(in super::super) fn write_update<G: ModernGroup>(&mut self, mut update: GroupUpdate<G>) {
+        let (group, records) = (Arc::clone(&update.group), std::mem::take(&mut update.records));
+        let (mut done, now) = (G::done(Box::new(update)), self.shared.now);
+        if records.is_empty() {
+            if !self.uncommitted_groups.contains_key(&group) {
+                self.finish(&mut done, Fate::Committed);
+            } else if let Err(mut done) = self.shared.journal.push_after_all(done, now) {
+                self.finish(&mut done, Fate::Committed);
+            }
+            return;
+        }
+        if records.iter().map(record_size).sum::<usize>() > DECISION_SIZE_MAX {
+            self.finish(&mut done, Fate::Refused(ErrorCode::RECORD_LIST_TOO_LARGE));
+            return self.undo(done, ErrorCode::RECORD_LIST_TOO_LARGE);
+        }
+        let records = records.into_iter().map(|record| (record, Replay::Group)).collect();
+        let batch =
+            self.shared.journal.push(journal::Decision { kind: BatchKind::Plain, records, done }, now);
+        self.uncommitted_groups.insert(group, batch);
+    }
+
+    /// Rolls `update` back. Requests that wait in a classic group that it created fail with `error`.
+    pub(in super::super) fn roll_back<G: ModernGroup>(&mut self, update: GroupUpdate<G>, error: ErrorCode) {
+        let Self { groups, shared, .. } = self;
+        if update.is_classic_created
+            && let Some(mut group) = groups.remove::<ClassicGroup>(&update.group)
+        {
+            group.answer_all(shared, from_append(error));
+            group.cancel_timers(shared);
+        }
+        if let Some(group) = update.removed {
+            groups.insert(*group);
+        }
+        if let Some(group) = groups.get_mut::<G>(&update.group) {
+            group.roll_back(update.undo);
+            group.resume(shared);
+        }
+        if update.is_created
+            && let Some(group) = groups.remove::<G>(&update.group)
+        {
+            group.into_group().cancel_timers(shared);
+        }
+        if let Some(mut group) = update.removed_classic {
+            group.resume(shared);
+            groups.insert(*group);
+        }
+    }
+}
