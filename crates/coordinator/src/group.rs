@@ -1,8 +1,9 @@
-//! The group coordinator: who is in which group, and which offsets the groups have committed.
+//! The group coordinator: group membership and committed offsets, stored in `__consumer_offsets`.
 //!
-//! Layout: `coordinator` is the machine; `admission` checks requests and hands them to the parts that answer them:
-//! `classic` (JoinGroup and what belongs to it) and `offsets`. Their decisions go through the journal into the log,
-//! as `records`; timers wake them.
+//! `coordinator` is the state machine, and `admission` validates and dispatches requests. `groups` holds all
+//! groups in one map. `classic`, `consumer`, `streams` and `share` implement the four group protocols, and
+//! `modern` has the code that the last three share. `offsets` handles committed offsets. Decisions reach the
+//! log through the journal, encoded by `records`.
 
 mod admission;
 mod classic;
@@ -16,13 +17,12 @@ mod member_ids;
 mod modern;
 mod offsets;
 mod records;
-mod settings;
 mod share;
 mod streams;
 mod topics;
 
 pub use classic::reduce_list_filters;
-pub use config::GroupConfig;
+pub use config::{GroupConfig, GroupTime};
 pub use consumer::{ConsumerGroupConfig, MigrationPolicy, RegexJob, ResolvedRegexes};
 pub use coordinator::{GroupCoordinator, LoadedBatch};
 pub(crate) use error::from_append;
@@ -31,7 +31,6 @@ pub use interface::{
     TxnMarker, TxnResult,
 };
 pub use records::LoadError;
-pub use settings::GroupTime;
 pub use share::{ShareGroupConfig, ShareJob, ShareJobToken, ShareOperation};
 pub use streams::StreamsGroupConfig;
 

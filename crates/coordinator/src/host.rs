@@ -1,16 +1,17 @@
-//! What passes between any coordinator and its host: names for what is under way, and records.
+//! Types that all coordinators exchange with their host: request and append tokens, and records.
 
 use bytes::Bytes;
 
-/// One request of the host, until its response comes out: exactly once, in any order.
+/// Identifier of a request, chosen by the host. Each request gets exactly one response, in any order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestToken(pub u64);
 
-/// One batch of records that a coordinator asked its host to append. Counts up from 0 for each coordinator.
+/// Identifier of a batch that a coordinator passes to its host to append. Counts up from 0 for each
+/// coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct AppendToken(pub u64);
 
-/// One record, without headers.
+/// A coordinator record. It has no headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
     /// The key, with its leading record type.

@@ -1,9 +1,9 @@
 //! Group, transaction and share coordinators as replayed state machines.
 //!
-//! One coordinator value serves one partition of an internal topic, on the broker that leads it. It takes facts
-//! (requests, what became of an append, the time) and gives effects (append these records, send this response); it
-//! owns no clock, socket or log. What is logged changes state in one way only: by replay of the record, which is the
-//! same code at start-up and at run time.
+//! One coordinator serves one partition of an internal topic, on the broker that leads it. It handles inputs
+//! (requests, append results, the time) and returns effects (append these records, send this response); it
+//! owns no clock, socket or log. Logged state changes only by replaying a record, with the same code during
+//! loading and at run time.
 //!
 //! ```text
 //!            requests, appended, committed, timer            append, respond

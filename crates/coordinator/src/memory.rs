@@ -1,26 +1,27 @@
 //! Memory accounting for the state of all coordinators of a broker (docs/decisions/0031).
 //!
-//! Every group, member, offset, transaction and share partition holds a reservation for its estimated size. Replay always
-//! succeeds, because a log must load whatever its size. Requests that would add state check the limit first.
+//! Every group, member, offset, transaction and share partition holds a reservation for its estimated size.
+//! Replay always succeeds, because a log must load whatever its size. Requests that would add state check the
+//! limit first.
 
 use ottla_protocol::budget::{Budget, Reservation};
 use ottla_protocol::error::ErrorCode;
 
-/// The error of a request that the budget does not admit. Clients retry it.
+/// The error for a request that would exceed the budget. Clients retry it.
 pub(crate) const EXHAUSTED: ErrorCode = ErrorCode::COORDINATOR_NOT_AVAILABLE;
-/// The message that goes with [`EXHAUSTED`] where a response has one.
+/// The error message for [`EXHAUSTED`], in responses that have a message field.
 pub(crate) const EXHAUSTED_MESSAGE: &str =
     "The coordinators of this broker have reached ottla.coordinator.memory.max.bytes.";
 
 /// Estimated bytes of a `String` in a collection, without its text.
 pub(crate) const STRING_SIZE: usize = 40;
 
-/// The broker-wide budget for coordinator state. The default is an unlimited budget of its own.
+/// The broker-wide budget for coordinator state. The default is a separate, unlimited budget.
 #[derive(Clone, Debug)]
 pub struct MemoryBudget {
     /// Estimated bytes in use.
     pub usage: Budget,
-    /// `ottla.coordinator.memory.max.bytes`.
+    /// `ottla.coordinator.memory.max.bytes`, in bytes.
     pub limit: usize,
 }
 
@@ -29,8 +30,8 @@ pub struct MemoryBudget {
 pub(crate) enum Growth {
     /// A new group, member, subscription or transactional id.
     New,
-    /// Assignments, offsets and partitions of admitted clients. They may exceed the limit by a quarter, so that a flood
-    /// of new groups does not stop running ones.
+    /// Assignments, offsets and partitions of admitted clients. They may exceed the limit by a quarter, so
+    /// that a flood of new groups does not stop running ones.
     Existing,
 }
 

@@ -1,4 +1,4 @@
-//! The messages and records that the coordinators speak, by their bare names.
+//! Re-exports of the protocol messages and records that the coordinators use.
 
 pub(crate) use ottla_protocol::error::ErrorCode;
 pub(crate) use ottla_protocol::messages::{

@@ -1,9 +1,9 @@
-//! Which partition of an internal topic a group or a transactional id belongs to.
+//! Mapping of group ids and transactional ids to partitions of the internal topics.
 
-/// Index of the partition of `__consumer_offsets` (or `__transaction_state`) that serves `id`, among `count`.
+/// Returns the partition of `__consumer_offsets` (or `__transaction_state`) that owns `id`.
 ///
-/// `count` is the topic's number of partitions, at least 1. The hash is that of a Java `String` (over UTF-16 units);
-/// its absolute value is arithmetic, and that of the smallest `i32` is 0.
+/// `count` is the topic's number of partitions, at least 1. The hash is Java's `String.hashCode`. Its
+/// absolute value is taken arithmetically, and `i32::MIN` maps to 0.
 /// Source: Kafka `GroupCoordinatorService.partitionFor`, `TransactionStateManager.partitionFor`, `Utils.abs`.
 #[must_use]
 pub fn partition_for(id: &str, count: i32) -> i32 {
@@ -11,7 +11,7 @@ pub fn partition_for(id: &str, count: i32) -> i32 {
     java_string_hash(id).checked_abs().unwrap_or(0) % count
 }
 
-/// `String.hashCode` of Java: the polynomial in 31 over UTF-16 units, wrapping.
+/// Computes Java's `String.hashCode`: a wrapping polynomial in 31 over the UTF-16 code units.
 pub(crate) fn java_string_hash(text: &str) -> i32 {
     text.encode_utf16().fold(0i32, |hash, unit| hash.wrapping_mul(31).wrapping_add(i32::from(unit)))
 }
@@ -21,7 +21,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn hash_is_that_of_a_java_string() {
+    fn hash_equals_java_string_hash_code() {
         for (text, hash) in [
             ("", 0),
             ("a", 97),
@@ -35,11 +35,11 @@ mod tests {
     }
 
     #[test]
-    fn partition_is_the_arithmetic_absolute_value_of_the_hash() {
+    fn partition_uses_arithmetic_absolute_value_of_hash() {
         assert_eq!(partition_for("group", 50), 47);
         assert_eq!(partition_for("polygenelubricants", 50), 0);
         assert_eq!(partition_for("anything", 1), 0);
-        // A negative hash, where masking the sign away would choose partition 36.
+        // A negative hash, for which masking the sign bit would choose partition 36.
         assert_eq!(partition_for("my-group", 50), 12);
     }
 }

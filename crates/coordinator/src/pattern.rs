@@ -1,8 +1,8 @@
 //! Regular expressions in the syntax of RE2/J, for topic subscriptions and for ListTransactions.
 //!
-//! Patterns come from clients, so both compiling and matching have a work limit that does not depend on a clock. The
-//! `regex` crate has no such limit, and its syntax differs from RE2's. `compile` translates an expression into a Thompson
-//! NFA; [`Matcher`] runs it and caches the transitions (a lazy DFA).
+//! Patterns come from clients, so both compiling and matching have a work limit that does not depend on a
+//! clock. The `regex` crate has no such limit, and its syntax differs from RE2's. `compile` translates an
+//! expression into a Thompson NFA; [`Matcher`] runs it and caches the transitions (a lazy DFA).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,12 +21,12 @@ const CACHE_ENTRY_SIZE: usize = 16;
 /// A compiled expression that matches whole strings, like RE2/J's `Matcher.matches`.
 #[derive(Clone, Debug)]
 pub struct Pattern {
-    /// A thread that reaches the end of the program has matched.
+    /// The NFA. A thread that reaches the end of the program has matched.
     program: Vec<Instruction>,
     classes: Vec<Class>,
 }
 
-/// Jump distances are relative, so a repeated part of a program can be copied.
+/// An NFA instruction. Jump distances are relative, so a repeated part of a program can be copied.
 #[derive(Clone, Copy, Debug)]
 enum Instruction {
     Char(u32),
@@ -79,7 +79,7 @@ enum Neighbor {
 /// The threads of the NFA after some input, and the last character of that input.
 type State = (Arc<[usize]>, Neighbor);
 
-/// A [`Matcher`] has used up its steps.
+/// The error for a [`Matcher`] that has exceeded its step limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("matching the regular expression takes too long")]
 pub struct TooManySteps;
@@ -102,7 +102,7 @@ pub struct Matcher<'a> {
 impl Pattern {
     /// Compiles `expression`, in a few milliseconds at most.
     ///
-    /// Errors: RE2/J's description of the syntax error, or that the expression is too large.
+    /// Errors: RE2/J's description of the syntax error, or a message that the expression is too large.
     pub fn new(expression: &str) -> Result<Self, &'static str> {
         compile::compile(expression)
     }

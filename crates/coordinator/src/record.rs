@@ -1,4 +1,4 @@
-//! The records of coordinators as bytes.
+//! Binary encoding of coordinator records.
 //!
 //! ```text
 //!   key:    i16 record type,    body of the key in version 0
@@ -12,12 +12,12 @@ use ottla_protocol::wire::{DecodeError, Reader, Writer};
 
 use crate::host::Record;
 
-/// A record whose value is written in version 0, or a tombstone.
+/// Builds a record with a value of version 0, or a tombstone for `None`.
 pub(crate) fn record<K: StoredRecord>(key: &K, value: Option<&impl Message>) -> Record {
     Record { key: encode(K::RECORD_TYPE, key, 0), value: value.map(|value| encode(0, value, 0)) }
 }
 
-/// The type of a key or the version of a value, and what follows it.
+/// Encodes `message` after `prefix`, which is the record type of a key or the version of a value.
 pub(crate) fn encode(prefix: i16, message: &impl Message, version: i16) -> Bytes {
     let mut writer = Writer::new();
     writer.i16(prefix);
@@ -25,25 +25,26 @@ pub(crate) fn encode(prefix: i16, message: &impl Message, version: i16) -> Bytes
     writer.into_vec().into()
 }
 
-/// A value with its leading version. The limits for requests do not apply: every stored record must load.
+/// Decodes a value with its leading version. The size limits for requests do not apply, because every stored
+/// record must load.
 pub(crate) fn decode_value<M: Message>(bytes: &[u8]) -> Result<M, DecodeError> {
     let mut reader = Reader::new(bytes).trusted();
     let version = reader.i16()?;
     M::decode(&mut reader, version)
 }
 
-/// What could not be read of a record.
+/// The part of a record that failed to decode.
 pub(crate) enum Unreadable {
     Key(DecodeError),
     Value(DecodeError),
 }
 
-/// What follows the type in a key.
+/// Decodes the part of a key after the record type.
 pub(crate) fn read_key<K: Message>(reader: &mut Reader<'_>) -> Result<K, Unreadable> {
     K::decode(reader, 0).map_err(Unreadable::Key)
 }
 
-/// The value, if it is no tombstone.
+/// Decodes a value. Returns `None` for a tombstone.
 pub(crate) fn read_value<V: Message>(value: Option<&[u8]>) -> Result<Option<V>, Unreadable> {
     value.map(decode_value).transpose().map_err(Unreadable::Value)
 }

@@ -1,18 +1,19 @@
-//! One partition as one share group works through it: which records are on their way to whom, and which are done with.
+//! The delivery state of one share partition: the records in flight and the members that have acquired them.
 //!
 //! ```text
 //!            start_offset (SPSO)                end_offset (SPEO)
-//!   done with │ acquired  acknowledged  available  archived │ not delivered yet
+//!    complete │ acquired  acknowledged  available  archived │ not delivered yet
 //!             └────────────── in flight ───────────────────┘
 //!
 //!   AVAILABLE ── acquire: delivery count + 1, a lock for some time ──► ACQUIRED ── accept ──► ACKNOWLEDGED
 //!       ▲                                                                 │  │
-//!       └── release, lock expired, member gone; ARCHIVED after so many ───┘  └── reject, gap ──► ARCHIVED
+//!       └── release, lock expired, member left; ARCHIVED at the limit ────┘  └── reject, gap ──► ARCHIVED
 //! ```
-//! The machine lives on the leader of the partition. Before an acknowledgement counts, the share coordinator must have
-//! written it: the machine gives out a [`Write`], and is told what became of it by [`written`](SharePartition::written).
-//! Records are kept in the batches in which they were first acquired, as Kafka keeps them: what a member is given, and how
-//! much at once, depends on them. Records of a batch that are alike share a place, however many they are.
+//! The state machine runs on the partition leader. An acknowledgement takes effect only after the share
+//! coordinator has persisted it: the machine returns a [`Write`], and receives its result through
+//! [`written`](SharePartition::written). As in Kafka, records stay in the batches in which they were first
+//! acquired, because these determine which records a member gets, and how many at once. Within a batch,
+//! adjacent records with the same state are stored as one run.
 //! Source: KIP-932, KIP-1206, KIP-1222; Kafka `SharePartition`, `InFlightBatch`, `InFlightState`.
 
 use std::collections::BTreeMap;
@@ -28,85 +29,88 @@ mod acquire;
 mod batch;
 mod offsets;
 
-pub use acknowledge::{Acknowledgement, Refusal, WriteOutcome};
+pub use acknowledge::{AcknowledgeError, Acknowledgement, WriteOutcome};
 pub use acquire::{Acquire, Acquired, FetchedBatch};
 use batch::{InFlightBatch, RecordState, Run};
 
-/// What the group's config says.
+/// The limits from the group's config.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Limits {
-    /// `share.delivery.count.limit`: deliveries of a record, the first among them.
+    /// `share.delivery.count.limit`: maximum number of deliveries of a record, including the first.
     pub delivery_count_max: i16,
     /// `share.record.lock.duration.ms`
     pub lock_duration: Duration,
-    /// `share.partition.max.record.locks`, in records in flight.
+    /// `share.partition.max.record.locks`: maximum number of records in flight.
     pub in_flight_max: i64,
     /// `share.renew.acknowledge.enable`
     pub is_renew_enabled: bool,
 }
 
-/// Names a write, until its fate is told.
+/// Identifier of a [`Write`], valid until its result is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct WriteToken(pub u64);
 
-/// What the share coordinator must write.
+/// A state change that the share coordinator must persist.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// Its name.
+    /// The token to pass to [`SharePartition::written`].
     pub token: WriteToken,
-    /// Its contents.
+    /// The state to write.
     pub state: StateWrite,
 }
 
-/// Part of the loaded state was never delivered: what lies between the batches that were.
+/// The offset range of the loaded state that may contain gaps: records between state batches that were never
+/// delivered.
 #[derive(Clone, Copy, Debug)]
 struct Gap {
     /// First offset that may be in a gap.
     from: Offset,
-    /// The end offset at load time. When it is another, all gaps are behind.
+    /// The end offset at load time. Once the end offset moves, all gaps have been delivered.
     end: Offset,
 }
 
-/// One partition as one share group works through it.
+/// The delivery state of one partition for one share group.
 #[derive(Debug)]
 pub struct SharePartition {
     limits: Limits,
     state_epoch: i32,
     leader_epoch: LeaderEpoch,
-    /// First offset that is not done with.
+    /// The share-partition start offset (SPSO): the first offset whose delivery is not complete.
     start_offset: Offset,
-    /// Last offset that was ever acquired; with nothing in flight the next one to deliver.
+    /// The share-partition end offset (SPEO): the last offset ever acquired, or the next one to deliver if
+    /// nothing is in flight.
     end_offset: Offset,
-    /// What is in flight, by first offset. Invariant: batches do not overlap.
+    /// In-flight batches by first offset. Invariant: batches do not overlap.
     batches: BTreeMap<Offset, InFlightBatch>,
     gap: Option<Gap>,
-    /// Something in flight may be available.
+    /// `false` if no in-flight record is available.
     may_have_available: bool,
-    /// Records from the start offset on that are done with.
+    /// Number of acknowledged or archived records at or after the start offset.
     complete_count: i64,
-    writes_made: u64,
-    /// No lock expires before.
+    write_count: u64,
+    /// Lower bound for the next expiry of an acquisition lock.
     deadline: Monotonic,
 }
 
-/// The stored state contradicts itself.
+/// The error for an inconsistent persisted state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid state batch {first} to {last}")]
 pub struct InvalidState {
-    /// First offset of the batch.
+    /// First offset of the invalid batch.
     pub first: Offset,
-    /// Its last.
+    /// Last offset of the invalid batch.
     pub last: Offset,
 }
 
-/// No log gets so far: whoever can write to the share coordinator may say anything.
+/// Maximum valid offset. No log reaches it, but a request to the share coordinator may contain any value.
 pub(crate) const OFFSET_MAX: Offset = Offset(i64::MAX >> 2);
 
 impl SharePartition {
-    /// Takes what the share coordinator knows. `start_offset` is where the group is, or begins if the state does not say.
+    /// Creates a share partition from its persisted state. `start_offset` is the start offset in `state`, or
+    /// the group's initial offset if `state` has none.
     ///
-    /// Errors: a batch lies before the start, ends before it begins, or lies before the one before it; an offset that no log
-    /// can have.
+    /// Errors: a batch begins before `start_offset`, ends before it begins or is out of order; or an offset
+    /// is too large for any log.
     pub fn new(
         state: &PartitionState,
         start_offset: Offset,
@@ -127,7 +131,7 @@ impl SharePartition {
             gap: None,
             may_have_available: !state.batches.is_empty(),
             complete_count: 0,
-            writes_made: 0,
+            write_count: 0,
             deadline: Monotonic::NEVER,
         };
         let (mut next, mut gap) = (start_offset, None);
@@ -152,35 +156,35 @@ impl SharePartition {
         Ok(partition)
     }
 
-    /// The group's config is another. It holds for what is acquired or released from here on.
+    /// Applies a change of the group's config to later acquisitions and releases.
     pub fn set_limits(&mut self, limits: Limits) {
         self.limits = limits;
     }
 
-    /// Epoch of the state that this one goes on with.
+    /// Returns the state epoch of the loaded state.
     #[must_use]
     pub fn state_epoch(&self) -> i32 {
         self.state_epoch
     }
 
-    /// The leader epoch in which the state was loaded.
+    /// Returns the leader epoch in which the state was loaded.
     #[must_use]
     pub fn leader_epoch(&self) -> LeaderEpoch {
         self.leader_epoch
     }
 
-    /// When to call [`expire`](Self::expire) at the latest, or [`Monotonic::NEVER`].
+    /// Returns the deadline for calling [`expire`](Self::expire), or [`Monotonic::NEVER`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         self.deadline
     }
 
-    /// The batch that holds `offset`, or ends before it.
+    /// Returns the last batch that begins at or before `offset`.
     fn floor(&self, offset: Offset) -> Option<(Offset, &InFlightBatch)> {
         self.batches.range(..=offset).next_back().map(|(first, batch)| (*first, batch))
     }
 
-    /// First offsets of the batches that begin from `first` to `last`.
+    /// Returns the first offsets of the batches that begin in `first..=last`.
     fn keys(&self, first: Offset, last: Offset) -> Vec<Offset> {
         if first > last {
             Vec::new()
@@ -189,20 +193,22 @@ impl SharePartition {
         }
     }
 
-    /// Has the start written before anything is delivered. Kafka writes it with the first acknowledgement: if the broker dies
-    /// before, a group that begins with the latest record begins later still, and what was delivered is lost.
+    /// Returns a write that persists the start offset before any record is delivered.
+    ///
+    /// Kafka persists it with the first acknowledgement. If the broker crashes before that, a group that
+    /// starts at the latest offset restarts at a later one, and loses the records that were delivered.
     pub fn write_start(&mut self) -> Write {
         self.make_write(Vec::new())
     }
 
-    /// Gives the changed records to the share coordinator.
+    /// Returns a write for the changed `batches`, or `None` if there are none.
     fn write(&mut self, batches: Vec<StateBatch>) -> Option<Write> {
         if batches.is_empty() { None } else { Some(self.make_write(batches)) }
     }
 
     fn make_write(&mut self, batches: Vec<StateBatch>) -> Write {
-        let token = WriteToken(self.writes_made);
-        self.writes_made += 1;
+        let token = WriteToken(self.write_count);
+        self.write_count += 1;
         Write {
             token,
             state: StateWrite {
@@ -216,7 +222,7 @@ impl SharePartition {
     }
 }
 
-/// How many offsets there are from `first` to `last`; none if `last` is before.
+/// Returns the number of offsets in `first..=last`, which is 0 if `last` is less than `first`.
 fn count(first: Offset, last: Offset) -> i64 {
     (last.0 - first.0 + 1).max(0)
 }

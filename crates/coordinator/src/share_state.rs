@@ -1,13 +1,14 @@
-//! The share coordinator: what share groups have delivered, partition by partition, on `__share_group_state`.
+//! The share coordinator: the persisted delivery state of each share partition, in `__share_group_state`.
 //!
 //! ```text
-//!   ShareSnapshot   all that is known of one partition of one group        snapshot epoch + 1
-//!   ShareUpdate     what has changed since: newer deliveries win           the snapshot's epoch
+//!   ShareSnapshot   the full state of one share partition                  snapshot epoch + 1
+//!   ShareUpdate     changes since the snapshot; later deliveries win       the snapshot's epoch
 //! ```
-//! The leader of a partition reads the state when the first member fetches there, and writes what its members
-//! acknowledge; the group coordinator makes and deletes it. Everything is the sum of the records: a decision replays its
-//! records as it makes them, and remembers what they replaced for when the log refuses them. What is older than the last
-//! snapshot of every partition is deleted from the log from time to time.
+//! A partition leader reads the state on the first fetch of a member, and writes its members'
+//! acknowledgements. The group coordinator initializes and deletes the state. All state derives from the
+//! records: a decision replays its records at once, and keeps the previous state for a rollback if the log
+//! rejects them. Records that precede the latest snapshots of all share partitions are pruned from the log
+//! periodically.
 //! Source: KIP-932; Kafka `ShareCoordinatorShard`.
 
 mod combine;

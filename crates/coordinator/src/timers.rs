@@ -1,47 +1,48 @@
-//! Deadlines of members and groups, on the monotonic clock.
+//! Timer queue for members, groups and transactions, on the monotonic clock.
 //!
-//! A member's session deadline moves with every heartbeat. So a deadline that moves *later* only changes the [`Timer`];
-//! its entry in the queue stays where it is, and is moved on when it comes up. A heartbeat costs no queue operation.
+//! A member's session deadline moves with every heartbeat. Moving a deadline *later* therefore changes only
+//! the [`Timer`]: its queue entry stays, and is rescheduled when it is popped. A heartbeat costs no queue
+//! operation.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ottla_protocol::time::Monotonic;
 
-/// Place of an entry in the queue: its time, and a number that no other entry ever had.
-type Place = (Monotonic, u64);
+/// Key of a queue entry: its time and a unique sequence number.
+type QueueKey = (Monotonic, u64);
 
-/// One deadline, kept by whom it is about.
+/// One deadline, stored in the member, group or transaction that owns it.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct Timer {
-    /// When it is due, or `None` if it is off.
+    /// The expiry time, or `None` if the timer is stopped.
     deadline: Option<Monotonic>,
-    /// Its entry in the queue. Invariant: if there is a deadline, there is an entry, and not after the deadline.
-    place: Option<Place>,
+    /// The timer's queue entry. Invariant: if there is a deadline, there is an entry at or before it.
+    queue_key: Option<QueueKey>,
 }
 
 impl Timer {
-    /// Whether it runs.
+    /// Returns `true` if the timer is running.
     pub(crate) fn is_set(&self) -> bool {
         self.deadline.is_some()
     }
 }
 
-/// The queue of all timers of a coordinator. `K` says what an entry is about.
+/// The queue of all timers of a coordinator. `K` identifies the owner of an entry.
 #[derive(Debug)]
 pub(crate) struct Timers<K> {
-    queue: BTreeMap<Place, K>,
-    entries_made: u64,
+    queue: BTreeMap<QueueKey, K>,
+    entry_count: u64,
 }
 
 impl<K> Default for Timers<K> {
     fn default() -> Self {
-        Self { queue: BTreeMap::new(), entries_made: 0 }
+        Self { queue: BTreeMap::new(), entry_count: 0 }
     }
 }
 
 impl<K> Timers<K> {
-    /// Sets `timer` to `timeout` after `now`; a negative time counts as none.
+    /// Sets `timer` to expire `timeout_ms` after `now`. A negative timeout counts as 0.
     pub(crate) fn arm(
         &mut self,
         timer: &mut Timer,
@@ -51,45 +52,47 @@ impl<K> Timers<K> {
     ) {
         let deadline = now + Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
         timer.deadline = Some(deadline);
-        if timer.place.is_some_and(|(at, _)| at <= deadline) {
+        if timer.queue_key.is_some_and(|(at, _)| at <= deadline) {
             return;
         }
         self.remove_entry(timer);
-        self.entries_made += 1;
-        let place = (deadline, self.entries_made);
-        self.queue.insert(place, key());
-        timer.place = Some(place);
+        self.entry_count += 1;
+        let queue_key = (deadline, self.entry_count);
+        self.queue.insert(queue_key, key());
+        timer.queue_key = Some(queue_key);
     }
 
-    /// Turns `timer` off.
+    /// Stops `timer`.
     pub(crate) fn cancel(&mut self, timer: &mut Timer) {
         timer.deadline = None;
         self.remove_entry(timer);
     }
 
     fn remove_entry(&mut self, timer: &mut Timer) {
-        if let Some(place) = timer.place.take() {
-            self.queue.remove(&place);
+        if let Some(queue_key) = timer.queue_key.take() {
+            self.queue.remove(&queue_key);
         }
     }
 
-    /// Takes the next entry that is due at `now` out of the queue. Hand its owner's timer to [`Self::is_due`].
+    /// Removes and returns the next entry that is due at `now`. Pass it to [`Self::is_due`] with its owner's
+    /// timer.
     pub(crate) fn pop(&mut self, now: Monotonic) -> Option<(Entry, K)> {
         let first = self.queue.first_entry()?;
         if first.key().0 > now {
             return None;
         }
-        let (place, key) = first.remove_entry();
-        Some((Entry(place), key))
+        let (queue_key, key) = first.remove_entry();
+        Some((Entry(queue_key), key))
     }
 
-    /// Whether `timer`, whose `entry` was popped, is really due; it is off then. If its deadline has moved on, so does
-    /// its entry. An entry of an owner that no longer exists (another of the same name may) is never due.
+    /// Returns `true`, and stops `timer`, if the timer has expired when its `entry` is popped. If the
+    /// deadline has moved, the entry is rescheduled. An entry of a previous owner with the same key is never
+    /// due.
     pub(crate) fn is_due(&mut self, timer: &mut Timer, entry: &Entry, key: K, now: Monotonic) -> bool {
-        if timer.place != Some(entry.0) {
+        if timer.queue_key != Some(entry.0) {
             return false;
         }
-        timer.place = None;
+        timer.queue_key = None;
         match timer.deadline {
             None => false,
             Some(deadline) if deadline <= now => {
@@ -103,21 +106,21 @@ impl<K> Timers<K> {
         }
     }
 
-    /// When the next entry comes up. The timer itself may be due later.
+    /// Returns the time of the next entry. Its timer may expire later.
     pub(crate) fn next(&self) -> Monotonic {
         self.queue.first_key_value().map_or(Monotonic::NEVER, |((at, _), _)| *at)
     }
 
-    /// Number of entries.
+    /// Returns the number of entries.
     #[cfg(test)]
     pub(crate) fn len(&self) -> usize {
         self.queue.len()
     }
 }
 
-/// An entry that was taken out of the queue.
+/// An entry that was popped from the queue.
 #[derive(Debug)]
-pub(crate) struct Entry(Place);
+pub(crate) struct Entry(QueueKey);
 
 #[cfg(test)]
 mod tests {
@@ -129,7 +132,7 @@ mod tests {
         Monotonic(ms * MS)
     }
 
-    /// Pops everything due at `ms`; `true` for each time that the timer was really due.
+    /// Pops all entries that are due at `ms`, and returns for each whether the timer had expired.
     fn due(timers: &mut Timers<&'static str>, timer: &mut Timer, ms: u64) -> Vec<bool> {
         let mut fired = Vec::new();
         while let Some((entry, key)) = timers.pop(at(ms)) {
@@ -139,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_timer_is_due_at_its_deadline_and_then_off() {
+    fn timer_fires_at_deadline_and_stops() {
         let (mut timers, mut timer) = (Timers::default(), Timer::default());
         timers.arm(&mut timer, at(100), 50, || "scan");
         assert_eq!(timers.next(), at(150));
@@ -150,7 +153,7 @@ mod tests {
     }
 
     #[test]
-    fn moving_a_deadline_later_leaves_the_entry_until_it_comes_up() {
+    fn later_deadline_keeps_entry_until_popped() {
         let (mut timers, mut timer) = (Timers::default(), Timer::default());
         timers.arm(&mut timer, at(0), 100, || "scan");
         for ms in 1..=90 {
@@ -162,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn moving_a_deadline_earlier_moves_the_entry() {
+    fn earlier_deadline_moves_entry() {
         let (mut timers, mut timer) = (Timers::default(), Timer::default());
         timers.arm(&mut timer, at(0), 300_000, || "scan");
         timers.arm(&mut timer, at(0), 10_000, || "scan");
@@ -171,7 +174,7 @@ mod tests {
     }
 
     #[test]
-    fn a_cancelled_timer_is_never_due() {
+    fn canceled_timer_never_fires() {
         let (mut timers, mut timer) = (Timers::default(), Timer::default());
         timers.arm(&mut timer, at(0), 100, || "scan");
         timers.cancel(&mut timer);
@@ -180,7 +183,7 @@ mod tests {
     }
 
     #[test]
-    fn the_entry_of_another_life_is_not_due() {
+    fn entry_of_previous_owner_does_not_fire() {
         let (mut timers, mut new) = (Timers::default(), Timer::default());
         timers.arm(&mut Timer::default(), at(0), 100, || "scan");
         timers.arm(&mut new, at(0), 100, || "scan");

@@ -1,12 +1,13 @@
-//! The transaction coordinator: which producer id a transactional id has, what its transaction has written to, and how
-//! it ends.
+//! The transaction coordinator: the producer id, epoch and transaction state of each transactional id.
 //!
-//! Layout: `coordinator` is the machine; `init_producer_id`, `partitions` and `end` answer the requests that change a
-//! transaction; `markers` brings an ended transaction to its partitions; `scans` ends what takes too long and forgets
-//! what is old; `show` tells. What a transaction may become is in `metadata`, what is written of it in `record`.
+//! `coordinator` is the state machine. `init_producer_id`, `partitions` and `end` handle the requests that
+//! change a transaction, and `describe` those that read it. `markers` writes the transaction markers. `scans`
+//! aborts timed-out transactions and expires unused ids. `metadata` defines the state transitions, and
+//! `record` their encoding.
 
 mod config;
 mod coordinator;
+mod describe;
 mod end;
 mod error;
 mod init_producer_id;
@@ -16,16 +17,15 @@ mod metadata;
 mod partitions;
 mod record;
 mod scans;
-mod show;
 mod state;
 
 pub use config::TransactionConfig;
 pub use coordinator::TransactionCoordinator;
+pub use describe::empty_list_response;
 pub use interface::{
     Effect, Input, MarkerOutcome, MarkerToken, Markers, ProducerIds, TopicPartition, TransactionRequest,
     TransactionResponse, TxnPartitions, VerifiedPartition,
 };
 pub use record::LoadError;
-pub use show::list_nothing;
 
 pub use crate::host::{AppendToken, Record, RequestToken};

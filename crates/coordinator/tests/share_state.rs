@@ -157,7 +157,7 @@ fn state(state_epoch: i32, start_offset: i64, batches: &[(i64, i64, i8, i16)]) -
 
 fn refused(response: ShareStateResponse) -> ErrorCode {
     match response {
-        ShareStateResponse::Refused(error, _) => error,
+        ShareStateResponse::Rejected(error, _) => error,
         other => panic!("{other:?}"),
     }
 }
@@ -272,7 +272,7 @@ fn write_is_rejected_if_no_snapshot_of_the_state_would_fit_a_batch() {
 #[test]
 fn full_memory_budget_rejects_only_writes_that_enlarge_the_state() {
     let is_rejected =
-        |response| matches!(response, ShareStateResponse::Refused(ErrorCode::COORDINATOR_NOT_AVAILABLE, _));
+        |response| matches!(response, ShareStateResponse::Rejected(ErrorCode::COORDINATOR_NOT_AVAILABLE, _));
     let mut world = World::new(500);
     world.coordinator.set_limits(1_000, 0);
     assert!(is_rejected(world.initialize(1, 0)));
@@ -288,5 +288,5 @@ fn full_memory_budget_rejects_only_writes_that_enlarge_the_state() {
 fn offset_that_no_share_partition_could_load_is_rejected() {
     let response =
         World::new(10).ask(0, Operation::Initialize { state_epoch: 1, start_offset: Offset(i64::MAX) });
-    assert!(matches!(response, ShareStateResponse::Refused(ErrorCode::INVALID_REQUEST, _)), "{response:?}");
+    assert!(matches!(response, ShareStateResponse::Rejected(ErrorCode::INVALID_REQUEST, _)), "{response:?}");
 }

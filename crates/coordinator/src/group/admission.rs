@@ -1,4 +1,4 @@
-//! What is checked of a request before any group is looked at, and who answers the rest.
+//! Validation of requests that does not depend on a group, and dispatch to the handlers.
 
 use super::classic::ClassicGroup;
 use super::consumer::{ConsumerGroup, check_request};
@@ -12,12 +12,12 @@ use crate::host::RequestToken;
 use crate::journal::BatchKind;
 use crate::messages::{ErrorCode, HeartbeatResponse, JoinGroupRequest, ListGroupsResponse};
 
-/// From this version on, a SyncGroup has to name the group's protocol. Source: KIP-559.
+/// First version of SyncGroup that must include the protocol type and name. Source: KIP-559.
 const SYNC_PROTOCOL_FROM: i16 = 5;
 
 impl GroupCoordinator {
-    /// Estimated bytes that the response to `request` copies from the coordinator's state; 0 for requests whose response
-    /// concerns a single member.
+    /// Returns the estimated bytes that the response to `request` copies from the coordinator's state; 0 for
+    /// requests whose response concerns a single member.
     #[must_use]
     pub fn response_size(&self, request: &GroupRequest) -> usize {
         fn sum<G: GroupKind>(ids: &[String], groups: &Groups, size: fn(&G) -> usize) -> usize {
@@ -43,9 +43,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// Answers a request, or sees to it that it is answered.
+    /// Handles a request. The response is sent at once or deferred.
     pub(super) fn request(&mut self, token: RequestToken, context: &RequestContext, request: GroupRequest) {
-        if let Some(response) = self.refuse(context, &request) {
+        if let Some(response) = self.reject(context, &request) {
             return self.shared.respond(token, response);
         }
         match request {
@@ -115,8 +115,9 @@ impl GroupCoordinator {
         }
     }
 
-    /// The answer to a request that gets no further. Source: Kafka `GroupCoordinatorService`.
-    fn refuse(&self, context: &RequestContext, request: &GroupRequest) -> Option<GroupResponse> {
+    /// Returns the early response for a request that is invalid, or that arrives while the coordinator is not
+    /// active. Source: Kafka `GroupCoordinatorService`.
+    fn reject(&self, context: &RequestContext, request: &GroupRequest) -> Option<GroupResponse> {
         let version = context.api_version;
         if let GroupRequest::SyncGroup(sync) = request {
             let names_protocol = sync.protocol_type.is_some() && sync.protocol_name.is_some();
@@ -125,7 +126,7 @@ impl GroupCoordinator {
             }
         }
         if let GroupRequest::JoinGroup(join) = request
-            && let Some(error) = self.refuse_join(join)
+            && let Some(error) = self.reject_join(join)
         {
             return Some(GroupResponse::JoinGroup(join_error(&join.member_id, error, version)));
         }
@@ -152,7 +153,7 @@ impl GroupCoordinator {
             GroupRequest::LeaveGroup(request) => request.group_id.is_empty(),
             GroupRequest::TxnOffsetCommit(request) => request.group_id.is_empty(),
             GroupRequest::OffsetDelete(request) => request.group_id.is_empty(),
-            // The empty id names a simple group of clients from before groups had coordinators.
+            // The empty group id is valid here: old clients use it for a simple group.
             _ => false,
         };
         if lacks_group_id {
@@ -160,7 +161,7 @@ impl GroupCoordinator {
         }
         match self.phase {
             Phase::Active => None,
-            // A member that is alive shall not lose its patience meanwhile.
+            // Heartbeats succeed during loading, so that live members keep their sessions.
             Phase::Loading if matches!(request, GroupRequest::Heartbeat(_)) => {
                 Some(request.error_response(ErrorCode::NONE, version))
             }
@@ -169,7 +170,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn refuse_join(&self, request: &JoinGroupRequest) -> Option<ErrorCode> {
+    fn reject_join(&self, request: &JoinGroupRequest) -> Option<ErrorCode> {
         let config = &self.shared.config;
         let session_timeouts = config.session_timeout_ms_min..=config.session_timeout_ms_max;
         if request.group_id.is_empty() {

@@ -1,18 +1,19 @@
-//! One classic group: the members meet (JoinGroup), agree on a protocol, and their leader hands out the assignment
-//! (SyncGroup).
+//! The classic group protocol: members join (JoinGroup) and agree on a protocol, and the group leader
+//! distributes the assignment (SyncGroup).
 //!
 //! ```text
 //!             first join            initial delay over            leader's Sync committed
 //!   Empty ----------------> PreparingRebalance ----------> CompletingRebalance ----------> Stable
 //!     ^                       |  ^         ^                       |                         |
 //!     +-----------------------+  |         +-----------------------+-------------------------+
-//!       nobody joined            |           a member joined, left, changed or went silent
-//!                                +-- from Empty it waits group.initial.rebalance.delay.ms, else for all members
+//!       no member joined         |           a member joined, left, changed or timed out
+//!                                +-- waits for all members; from Empty, for the initial delay
 //! ```
 //!
-//! What is logged is the outcome of a rebalance: the generation, its members and their assignments, when the leader's
-//! SyncGroup brings them, and the generation that is empty. Everything else is soft: a new coordinator begins with the
-//! last outcome. Source: Kafka `ClassicGroup`, `GroupMetadataManager`; KIP-62, KIP-345, KIP-394, KIP-559, KIP-814.
+//! Only the outcome of a rebalance is logged: a generation with its members and the assignments from the
+//! leader's SyncGroup, or an empty generation. All other state is in memory, so a new coordinator starts from
+//! the last outcome. Source: Kafka `ClassicGroup`, `GroupMetadataManager`; KIP-62, KIP-345, KIP-394, KIP-559,
+//! KIP-814.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -34,10 +35,10 @@ mod describe;
 mod heartbeat;
 mod join;
 mod leave;
-mod log;
 mod membership;
 mod memory;
 mod rebalance;
+mod record;
 mod static_member;
 mod sync;
 
@@ -47,27 +48,28 @@ pub(super) use leave::response as leave_response;
 pub(super) use static_member::StaticReplacement;
 pub(super) use sync::Assignments;
 
-/// The protocol type of consumers; others (`connect`) have subscriptions that the coordinator cannot read.
+/// The protocol type of consumers. The coordinator cannot decode the subscriptions of other types, such as
+/// `connect`.
 pub(super) const CONSUMER_PROTOCOL_TYPE: &str = "consumer";
 
-/// Member ids that a group remembers to have given out. Beyond this the oldest is forgotten.
+/// Maximum number of pending member ids of a group. Beyond it the oldest id is evicted.
 const PENDING_MEMBERS_MAX: usize = 10_000;
 
-/// Where a group stands. `Dead` is no state here: a group that is gone is not in the map.
+/// The state of a classic group. There is no `Dead` state, because a deleted group is removed from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ClassicState {
-    /// No members.
+    /// The group has no members.
     Empty,
-    /// Waits for the members to join.
+    /// The group waits for its members to join.
     PreparingRebalance,
-    /// Waits for the leader's assignment.
+    /// The group waits for the leader's assignment.
     CompletingRebalance,
-    /// Every member has, or can get, its assignment.
+    /// Every member has received its assignment, or can fetch it.
     Stable,
 }
 
 impl ClassicState {
-    /// The state's name on the wire.
+    /// Returns the state's name on the wire.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -78,14 +80,14 @@ impl ClassicState {
     }
 }
 
-/// A JoinGroup that waits for the generation to be made up.
+/// A JoinGroup request that waits for the join phase to complete.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct WaitingJoin {
     token: RequestToken,
     api_version: i16,
 }
 
-/// One member.
+/// A member of a classic group.
 #[derive(Debug)]
 struct Member {
     group_instance_id: Option<String>,
@@ -93,13 +95,13 @@ struct Member {
     client_host: String,
     rebalance_timeout_ms: i32,
     session_timeout_ms: i32,
-    /// What it can do, in its order of preference. After a load only the chosen protocol is known.
+    /// The supported protocols, in order of preference. After a load only the selected protocol is known.
     protocols: Vec<JoinGroupRequestProtocol>,
-    /// What the leader gave it last.
+    /// The member's latest assignment from the leader.
     assignment: Bytes,
     waiting_join: Option<WaitingJoin>,
     waiting_sync: Option<RequestToken>,
-    /// Its first join is not answered yet: it cannot know its id, nor send heartbeats.
+    /// The first JoinGroup response is pending, so the member may not know its id and cannot send heartbeats.
     is_new: bool,
     session: Timer,
     /// Updated by [`Member::update_memory`].
@@ -107,64 +109,66 @@ struct Member {
 }
 
 impl Member {
-    /// Whether the coordinator owes it an answer, so that its silence means nothing.
-    fn is_excused(&self) -> bool {
+    /// Returns `true` if the member waits for a JoinGroup or SyncGroup response, so that its session must not
+    /// expire.
+    fn is_awaiting_response(&self) -> bool {
         !self.is_new && (self.waiting_join.is_some() || self.waiting_sync.is_some())
     }
 
-    /// Its metadata for a protocol; empty if it has none.
+    /// Returns the member's metadata for a protocol, or empty bytes if it does not support the protocol.
     fn metadata(&self, protocol_name: &str) -> Bytes {
         let found = self.protocols.iter().find(|protocol| protocol.name == protocol_name);
         found.map_or_else(Bytes::new, |protocol| protocol.metadata.clone())
     }
 
-    /// The names of its protocols, each once.
+    /// Returns the distinct names of the member's protocols.
     fn protocol_names(&self) -> BTreeSet<&str> {
         self.protocols.iter().map(|protocol| protocol.name.as_str()).collect()
     }
 }
 
-/// What happens when the join timer comes due.
+/// The kind of join phase, which determines the action when the join timer expires.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum JoinPhase {
-    /// The group was empty: it waits for more members, `delay_ms` this time and `remaining_ms` at most after that.
+    /// The initial rebalance delay of a group that was empty: it waits `delay_ms` for more members, and can
+    /// extend the wait by at most `remaining_ms`.
     Initial { delay_ms: i32, remaining_ms: i32 },
-    /// The members were asked to rejoin: who has not by then is out.
+    /// The members must rejoin. Those that have not when the timer expires are removed.
     Rejoin,
 }
 
-/// One classic group.
+/// A group that uses the classic protocol.
 #[derive(Debug)]
 pub(super) struct ClassicGroup {
     pub(super) id: Arc<str>,
     state: ClassicState,
-    /// The state before; `None` until the first change.
+    /// The previous state, or `None` before the first transition.
     previous_state: Option<ClassicState>,
-    /// When the state changed last, or `None` if an old record does not say.
+    /// Time of the last transition, or `None` if the group was loaded from an old record without it.
     state_timestamp: Option<Timestamp>,
     generation: i32,
-    /// `None` for a group that only keeps offsets (a simple group).
+    /// `None` for a simple group, which only stores offsets.
     protocol_type: Option<String>,
     protocol_name: Option<String>,
-    /// Invariant: if there are members, it is one of them.
+    /// Member id of the leader. Invariant: if the group has members, the leader is one of them.
     leader: Option<Arc<str>>,
-    /// In order of member id.
+    /// Members by member id.
     members: BTreeMap<Arc<str>, Member>,
     /// Member id by instance id.
     static_members: BTreeMap<String, Arc<str>>,
-    /// Ids that were given out by MEMBER_ID_REQUIRED and did not come back yet.
+    /// Pending member ids: returned with MEMBER_ID_REQUIRED and not yet used in a JoinGroup.
     pending_joins: BTreeMap<Arc<str>, Timer>,
-    /// The ids of `pending_joins`, oldest first, and some that are there no more.
+    /// The ids of `pending_joins`, oldest first. May also contain ids that were removed from it.
     pending_order: VecDeque<Arc<str>>,
     /// Members that have not sent SyncGroup in this generation.
     pending_syncs: BTreeSet<Arc<str>>,
-    /// Number of members that offer each protocol.
+    /// Number of members that support each protocol.
     protocol_counts: BTreeMap<String, usize>,
-    /// The topics of all members, or `None` if their metadata cannot be read.
+    /// The union of the members' subscriptions, or `None` if their metadata cannot be decoded.
     subscribed_topics: Option<BTreeSet<String>>,
-    /// Number of members that wait in JoinGroup.
+    /// Number of members with a pending JoinGroup.
     waiting_joins: usize,
-    /// A member came since the initial delay began, or was last extended.
+    /// A member has joined since the initial delay began or was last extended.
     is_new_member_added: bool,
     join_phase: JoinPhase,
     join_timer: Timer,
@@ -178,7 +182,7 @@ pub(super) struct ClassicGroup {
 }
 
 impl ClassicGroup {
-    /// A group without members.
+    /// Creates a group without members.
     pub(super) fn new(id: Arc<str>, now: Timestamp, budget: &MemoryBudget) -> Self {
         Self {
             memory: budget.charge(memory::GROUP_SIZE + id.len()),
@@ -212,17 +216,19 @@ impl ClassicGroup {
         self.state == ClassicState::Empty
     }
 
-    /// Whether it has members of type `consumer`.
+    /// Returns `true` if the protocol type is `consumer`.
     pub(super) fn is_consumer(&self) -> bool {
         self.protocol_type.as_deref() == Some(CONSUMER_PROTOCOL_TYPE)
     }
 
-    /// Whether a member may be reading `topic`. A consumer group whose subscriptions cannot be read may read any.
+    /// Returns `true` if a member may be consuming `topic`. If the subscriptions of consumers cannot be
+    /// decoded, that holds for every topic.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.subscribed_topics.as_ref().map_or(self.is_consumer(), |topics| topics.contains(topic))
     }
 
-    /// Whether its offsets may expire, and when their time starts to run. `None` if nothing may.
+    /// Returns the start of the retention period of the group's offsets, or `None` if no offset may expire in
+    /// the current state.
     pub(super) fn expiry_clock(&self) -> Option<ExpiryClock> {
         match self.state {
             _ if self.protocol_type.is_none() => Some(ExpiryClock::Commit),
@@ -236,7 +242,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Checks that a member may speak for itself. Source: Kafka `ClassicGroup.validateMember`.
+    /// Checks that the member exists and owns `group_instance_id`. Source: Kafka
+    /// `ClassicGroup.validateMember`.
     fn validate_member(&self, member_id: &str, group_instance_id: Option<&str>) -> Result<(), ErrorCode> {
         if let Some(instance_id) = group_instance_id {
             match self.static_members.get(instance_id) {
@@ -248,7 +255,8 @@ impl ClassicGroup {
         if self.members.contains_key(member_id) { Ok(()) } else { Err(ErrorCode::UNKNOWN_MEMBER_ID) }
     }
 
-    /// Whether `committer` may commit offsets. In the states where a consumer polls, that keeps its session alive.
+    /// Checks that `committer` may commit offsets. In the states in which a consumer polls, a commit also
+    /// renews its session.
     /// Source: Kafka `ClassicGroup.validateOffsetCommit`, `OffsetMetadataManager.validateOffsetCommit`.
     pub(super) fn admit_commit(
         &mut self,
@@ -291,25 +299,25 @@ impl ClassicGroup {
             CompletingRebalance | Empty => self.state == PreparingRebalance,
             Stable => self.state == CompletingRebalance,
         };
-        assert!(is_allowed, "a group went from {} to {}", self.state.name(), state.name());
+        assert!(is_allowed, "invalid group state transition from {} to {}", self.state.name(), state.name());
         self.previous_state = Some(self.state);
         self.state = state;
         self.state_timestamp = Some(now);
     }
 
-    /// The longest time that a member may take to rejoin.
+    /// Returns the largest rebalance timeout of the members, in milliseconds.
     fn rebalance_timeout_ms(&self) -> i32 {
         self.members.values().map(|member| member.rebalance_timeout_ms).max().unwrap_or(0).max(0)
     }
 }
 
-/// From when on an offset's retention counts.
+/// The start of an offset's retention period.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ExpiryClock {
-    /// From its commit.
+    /// The commit time.
     Commit,
-    /// From when the group became empty.
+    /// The time at which the group became empty.
     EmptySince(Timestamp),
-    /// From its commit, and not before this time.
+    /// The later of the commit time and this time.
     NotBefore(Timestamp),
 }

@@ -1,18 +1,20 @@
-//! One consumer group of KIP-848: the coordinator assigns, the members reconcile with what they were assigned.
+//! The consumer group protocol of KIP-848: the coordinator computes a target assignment, and each member
+//! reconciles towards it.
 //!
 //! ```text
 //!   group epoch       grows when members, subscriptions or topics change
-//!   assignment epoch  follows: a target assignment is computed for the group epoch, one in an interval at most
+//!   assignment epoch  follows: a new target assignment is computed, at most once per interval
 //!   member epoch      follows: each member moves to the target by its own heartbeats
 //!
-//!   STABLE ── target is new ──► UNREVOKED_PARTITIONS   keeps its epoch until it owns no partition that it must give up
+//!   STABLE ── target is new ──► UNREVOKED_PARTITIONS   keeps its epoch until it has revoked the partitions
 //!     ▲                                │
 //!     └───────────── UNRELEASED_PARTITIONS   in the new epoch; waits for partitions that others still own
 //! ```
 //!
-//! Everything but timers is the sum of the group's records: [`replay`](ConsumerGroup::replay) is its only writer, at
-//! start-up and at run time. A decision replays its records as it makes them, so that what is decided next sees them;
-//! each replay gives back the change that takes it back, for when the log refuses the records.
+//! All state except timers derives from the group's records.
+//! [`ModernGroup::replay`](super::modern::ModernGroup::replay) is its only writer, during loading and at run
+//! time. A decision replays its records at once, so that the next decision sees them, and keeps the inverse
+//! changes for a rollback if the log rejects the records.
 //! Source: KIP-848; Kafka `ConsumerGroup`, `ModernGroup`, `GroupMetadataManager`.
 
 use std::collections::BTreeMap;
@@ -22,57 +24,56 @@ use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
 
+use super::config::GroupTimes;
 use super::error::unknown_member;
 use super::modern::{self, MemberTimers, TargetAssignment};
-use super::settings::GroupTimes;
 use change::{Partitions, ResolvedRegex};
 use member::Member;
 
 mod assignor;
 mod change;
 mod classic_members;
+mod config;
 mod convert;
 mod describe;
 mod heartbeat;
 mod leave;
 mod member;
 mod offsets;
-
 mod reconcile;
 mod record;
 mod regexes;
 mod replay;
-mod settings;
 mod static_member;
 mod subscription;
 mod target;
 mod timers;
 
 pub(super) use change::Change;
+pub use config::{ConsumerGroupConfig, MigrationPolicy};
 pub(super) use describe::GROUP_TYPE as CONSUMER_GROUP_TYPE;
 pub(super) use heartbeat::check_request;
 pub(super) use record::{decode, is_consumer_record};
 pub use regexes::{RegexJob, ResolvedRegexes};
-pub use settings::{ConsumerGroupConfig, MigrationPolicy};
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;
 
-/// Where a group stands. `Dead` is no state here: a group that is gone is not in the map.
+/// The state of a consumer group. There is no `Dead` state, because a deleted group is removed from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConsumerState {
-    /// No members.
+    /// The group has no members.
     Empty,
-    /// The target assignment is behind the group epoch.
+    /// The assignment epoch is lower than the group epoch.
     Assigning,
-    /// Some member is behind the target assignment.
+    /// At least one member has not reached its target assignment.
     Reconciling,
-    /// Every member has what the target assignment gives it.
+    /// Every member has reached its target assignment.
     Stable,
 }
 
 impl ConsumerState {
-    /// The state's name on the wire.
+    /// Returns the state's name on the wire.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -83,71 +84,72 @@ impl ConsumerState {
     }
 }
 
-/// In how many ways a group is subscribed to a topic.
+/// Reference counts of a subscribed topic.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct SubscriptionCount {
-    /// Members that name it.
+    /// Number of members that subscribe to the topic by name.
     by_name: usize,
-    /// Regular expressions of the group that match it.
+    /// Number of the group's regular expressions that match the topic.
     by_regex: usize,
 }
 
 /// A decision in progress about a consumer group.
 type Decision<'a> = modern::Decision<'a, ConsumerGroup>;
 
-/// One consumer group.
+/// A group that uses the consumer protocol.
 #[derive(Debug)]
 pub(super) struct ConsumerGroup {
     pub(super) id: Arc<str>,
     group_epoch: i32,
-    /// Hash of what the topics that the group is subscribed to were like in this group epoch.
+    /// Hash of the metadata of the subscribed topics in this group epoch.
     metadata_hash: i64,
-    /// In order of member id.
+    /// Members by member id.
     pub(super) members: BTreeMap<Arc<str>, Member>,
     target: TargetAssignment<Partitions>,
-    /// The topics that each regular expression matched when it was resolved last.
+    /// The topics that each regular expression matched when it was last resolved.
     regexes: BTreeMap<Arc<str>, Arc<ResolvedRegex>>,
-    /// Whether the log has a record of a kind that was written before 4.1, to be deleted.
+    /// The log has a partition metadata record, which Kafka wrote before 4.1 and which must be deleted.
     has_subscription_metadata: bool,
 
-    // What follows is derived from the records.
+    // The following fields are derived from the records.
     /// Member id by instance id.
     static_members: BTreeMap<String, Arc<str>>,
     subscribed_topics: BTreeMap<String, SubscriptionCount>,
     /// Number of members by regular expression.
     subscribed_regexes: BTreeMap<String, usize>,
-    /// Number of members that ask for each assignor.
+    /// Number of members that request each assignor.
     server_assignors: BTreeMap<String, usize>,
     /// Number of members that use the classic protocol.
     classic_count: usize,
-    /// Number of those by protocol that they offer.
+    /// Number of classic members that support each protocol.
     classic_protocols: BTreeMap<String, usize>,
-    /// Who holds each partition, be it to give it up. Invariant: one member at most, until its current assignment says
-    /// otherwise.
+    /// The owner of each partition, including partitions pending revocation. Invariant: a partition keeps its
+    /// single owner until that member's current assignment drops it.
     owners: BTreeMap<(TopicId, i32), Arc<str>>,
     pub(super) memory: Reservation,
 
-    // What follows is soft.
+    // The following fields are not persisted.
     times: GroupTimes,
     pub(super) timers: MemberTimers,
-    /// The topics' version at which the metadata hash was compared last; `None` if it has to be.
+    /// The [`TopicsView`](super::topics::TopicsView) version at which the metadata hash was last checked, or
+    /// `None` to force a check.
     checked_topics: Option<u64>,
-    /// A resolution of the regular expressions is under way.
+    /// A [`RegexJob`] for this group is in progress.
     is_resolving: bool,
 }
 
 impl ConsumerGroup {
-    /// Whether it has no members.
+    /// Returns `true` if the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// Whether a member may be reading `topic`.
+    /// Returns `true` if a member subscribes to `topic`.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         self.subscribed_topics.contains_key(topic)
     }
 
-    /// Where it stands. O(members).
+    /// Returns the group's state. O(members).
     pub(super) fn state(&self) -> ConsumerState {
         if self.members.is_empty() {
             ConsumerState::Empty
@@ -160,17 +162,17 @@ impl ConsumerGroup {
         }
     }
 
-    /// The member of this id, under the name that the map has for it.
+    /// Returns the member with this id and its key in the map, or UNKNOWN_MEMBER_ID.
     fn member(&self, member_id: &str) -> Result<(&Arc<str>, &Member), ApiError> {
         self.members.get_key_value(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }
 
-    /// The member of this instance id.
+    /// Returns the member with this instance id, and its member id.
     fn static_member(&self, instance_id: &str) -> Option<(&Arc<str>, &Member)> {
         self.members.get_key_value(self.static_members.get(instance_id)?)
     }
 
-    /// The assignor that most members ask for, or the broker's first.
+    /// Returns the assignor that most members request, or the broker's default.
     fn preferred_assignor<'a>(&'a self, config: &'a ConsumerGroupConfig) -> &'a str {
         let preferred = self.server_assignors.iter().max_by_key(|(_, count)| **count);
         preferred.map_or_else(|| config.default_assignor(), |(name, _)| name)

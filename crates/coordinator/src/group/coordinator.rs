@@ -1,4 +1,4 @@
-//! The coordinator of one partition of `__consumer_offsets`.
+//! The state machine that coordinates the groups of one partition of `__consumer_offsets`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -17,37 +17,37 @@ use super::member_ids::MemberIds;
 use super::modern::{GroupUpdate, MemberTimer};
 use super::offsets::{CommittedOffset, DeletedTopics, DeletionRetry, ExpiryScan, OffsetKey, Offsets};
 use super::records::{self, GroupRecord, LoadError};
-use super::share::{ShareGroup, ShareGroups};
+use super::share::{PendingShareOperations, ShareGroup};
 use super::streams::StreamsGroup;
 use super::topics::TopicsView;
 use crate::host::{AppendToken, Record, RequestToken};
-use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
+use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult};
 use crate::memory::MemoryBudget;
 use crate::messages::ErrorCode;
 use crate::timers::Timers;
 
-/// The batch that a record of the log is in, as far as replay needs it.
+/// The properties of a record's batch that replay needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LoadedBatch {
-    /// The producer whose transaction the batch is part of, or [`ProducerId::NONE`] if it is not transactional.
+    /// The producer id of a transactional batch, or [`ProducerId::NONE`] for other batches.
     pub producer_id: ProducerId,
 }
 
 /// The coordinator of the groups of one partition of `__consumer_offsets`, on the broker that leads it.
 ///
-/// Life: [`new`](Self::new); every record and transaction marker of the log in order through [`load`](Self::load) and
-/// [`load_marker`](Self::load_marker); [`loaded`](Self::loaded); then facts through [`handle`](Self::handle). The host
-/// hands over every fact it has at hand, then performs [`poll_effect`](Self::poll_effect) until `None`: what was
-/// decided in between shares one batch. When the broker stops to lead the partition, [`unload`](Self::unload) answers
-/// everything that waits.
+/// Lifecycle: call [`new`](Self::new); pass every record and transaction marker of the log in order to
+/// [`load`](Self::load) and [`load_marker`](Self::load_marker); call [`loaded`](Self::loaded); then pass
+/// inputs to [`handle`](Self::handle). The host passes all available inputs and then drains
+/// [`poll_effect`](Self::poll_effect), so that their decisions share one batch. When the broker loses
+/// leadership of the partition, [`unload`](Self::unload) fails all pending requests.
 ///
-/// Every request gets exactly one response. A response that promises something leaves when its records are committed,
-/// or after `offsets.commit.timeout.ms` with COORDINATOR_NOT_AVAILABLE.
+/// Every request gets exactly one response. A response that depends on records is sent when they are
+/// committed, or fails with COORDINATOR_NOT_AVAILABLE after `offsets.commit.timeout.ms`.
 #[derive(Debug)]
 pub struct GroupCoordinator {
     pub(super) phase: Phase,
     pub(super) groups: Groups,
-    pub(super) share: ShareGroups,
+    pub(super) share: PendingShareOperations,
     pub(super) topics: TopicsView,
     pub(super) offsets: Offsets,
     pub(super) expiry: ExpiryScan,
@@ -57,18 +57,18 @@ pub struct GroupCoordinator {
     pub(super) shared: Shared,
 }
 
-/// Where a coordinator is in its life.
+/// The lifecycle phase of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The log is being replayed.
     Loading,
-    /// It serves its groups.
+    /// The coordinator serves requests.
     Active,
-    /// The partition is led elsewhere.
+    /// The broker no longer leads the partition.
     Unloaded,
 }
 
-/// What every part of a coordinator works with.
+/// State that the handlers of all group types use, borrowed separately from the groups.
 #[derive(Debug)]
 pub(super) struct Shared {
     pub(super) config: GroupConfig,
@@ -77,22 +77,22 @@ pub(super) struct Shared {
     pub(super) timers: Timers<TimerKey>,
     pub(super) journal: Journal<Replay, Done>,
     pub(super) memory: MemoryBudget,
-    /// Responses, and work for other threads.
-    responses: VecDeque<Effect>,
+    /// Pending effects other than appends: responses and jobs.
+    effects: VecDeque<Effect>,
 }
 
-/// What a timer is about.
+/// The owner and purpose of a timer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TimerKey {
-    /// The session of a member, or of a member id that was given out: group, member id.
+    /// The session of a classic member or of a pending member id: group id, member id.
     Session(Arc<str>, Arc<str>),
-    /// The end of a group's join phase.
+    /// The join timeout of a classic group.
     Join(Arc<str>),
-    /// The end of a group's wait for SyncGroup.
+    /// The SyncGroup timeout of a classic group.
     Sync(Arc<str>),
     /// A timeout of a member of a consumer, streams or share group: group id, member id.
     Member(MemberTimer, Arc<str>, Arc<str>),
-    /// The first assignment of a streams group.
+    /// The initial rebalance delay of a streams group.
     StreamsAssignment(Arc<str>),
     /// The scan for expired offsets.
     Expiry,
@@ -100,64 +100,64 @@ pub(super) enum TimerKey {
     DeletionRetry,
 }
 
-/// How a committed record is replayed.
+/// The action that applies a record when it is committed.
 #[derive(Debug)]
 pub(super) enum Replay {
-    /// An offset, or its tombstone.
+    /// Stores an offset, or deletes it for `None`.
     Offset(OffsetKey, Option<CommittedOffset>),
-    /// A record of a group: the group in memory knows already, or knows better.
+    /// No action: the group in memory already has this state or a newer one.
     Group,
 }
 
-/// What follows when a decision's records are committed, or refused, or take too long.
+/// The action to take when a decision is committed, rejected or timed out.
 #[derive(Debug)]
 pub(super) enum Done {
-    /// Nothing.
+    /// No action.
     Nothing,
-    /// A request is answered. `None` once it is.
+    /// Sends a response. `None` once it is sent.
     Respond(Option<Reply>),
-    /// An OffsetFetch looks at what is committed then. `None` once it did.
+    /// Serves an OffsetFetch from the offsets that are committed by then. `None` once it is served.
     StableFetch(Option<Box<StableFetch>>),
-    /// A group exists, and a request is answered.
+    /// Completes the creation of a classic group, which is removed if the log rejects the records.
     GroupCreated {
-        /// Its id.
+        /// The group id.
         group: Arc<str>,
-        /// `None` once it is answered, or if it waits in the group.
+        /// The pending response. `None` once it is sent, or if the request waits in the group.
         reply: Option<Reply>,
     },
-    /// Groups are gone. They are restored if the log rejects their tombstones.
-    GroupsRemoved(Box<Group>),
-    /// The offsets of topics are gone. The deletion is repeated if the log rejects their tombstones.
+    /// A deleted group. It is restored if the log rejects its tombstones.
+    GroupDeleted(Box<Group>),
+    /// Topics whose offsets were deleted. The deletion is retried if the log rejects the tombstones.
     TopicsDeleted(DeletedTopics),
-    /// A consumer group has changed, or has told what it was before.
+    /// Completes or rolls back an update of a consumer group.
     Consumer(Box<GroupUpdate<ConsumerGroup>>),
-    /// The same of a streams group.
+    /// Completes or rolls back an update of a streams group.
     Streams(Box<GroupUpdate<StreamsGroup>>),
-    /// A share group has changed, or has told what it was before.
+    /// Completes or rolls back an update of a share group.
     Share(Box<GroupUpdate<ShareGroup>>),
-    /// A generation has its assignments.
+    /// Distributes the assignments of a generation.
     Synced(Assignments),
-    /// A static member has another id. `None` once that is settled.
+    /// Completes or rolls back the replacement of a static member. `None` once that is done.
     StaticReplaced(Option<Box<StaticReplacement>>),
 }
 
 impl Done {
-    /// A response that waits.
+    /// Creates an action that sends `response`.
     pub(super) fn respond(token: RequestToken, api_version: i16, response: GroupResponse) -> Self {
         Self::Respond(Some(Reply { token, api_version, response }))
     }
 }
 
-/// A response that waits for its records.
+/// A response that waits for its records to be committed.
 #[derive(Debug)]
 pub(super) struct Reply {
     pub(super) token: RequestToken,
     pub(super) api_version: i16,
-    /// If all goes well.
+    /// The response to send on success.
     pub(super) response: GroupResponse,
 }
 
-/// An OffsetFetch that waits for what was decided before it.
+/// An OffsetFetch with `require_stable` that waits for all earlier decisions to be committed.
 #[derive(Debug)]
 pub(super) struct StableFetch {
     pub(super) token: RequestToken,
@@ -166,8 +166,8 @@ pub(super) struct StableFetch {
 }
 
 impl GroupCoordinator {
-    /// A coordinator that knows no groups and answers COORDINATOR_LOAD_IN_PROGRESS until it has
-    /// [`loaded`](Self::loaded). `seed` is where member ids come from: take it from the machine's randomness.
+    /// Creates an empty coordinator, which responds with COORDINATOR_LOAD_IN_PROGRESS until
+    /// [`loaded`](Self::loaded) is called. `seed` seeds the generator of member ids and should be random.
     #[must_use]
     pub fn new(config: GroupConfig, seed: u64) -> Self {
         Self::with_memory(config, seed, MemoryBudget::default())
@@ -181,7 +181,7 @@ impl GroupCoordinator {
         Self {
             phase: Phase::Loading,
             groups: Groups::default(),
-            share: ShareGroups::default(),
+            share: PendingShareOperations::default(),
             topics: TopicsView::default(),
             offsets: Offsets::new(&memory),
             expiry: ExpiryScan::default(),
@@ -194,7 +194,7 @@ impl GroupCoordinator {
                 timers: Timers::default(),
                 journal,
                 memory,
-                responses: VecDeque::new(),
+                effects: VecDeque::new(),
             },
         }
     }
@@ -206,10 +206,9 @@ impl GroupCoordinator {
         self.shared.memory.limit = memory_size_max;
     }
 
-    /// Replays one record of the log. Records of types that are not served here (other kinds of groups, newer brokers)
-    /// are skipped.
+    /// Replays one record of the log. Records of unknown types, as written by newer brokers, are skipped.
     ///
-    /// Errors: the key or value cannot be read; the partition must not be served then.
+    /// Errors: the key or value cannot be decoded. The partition must not be served then.
     pub fn load(
         &mut self,
         offset: Offset,
@@ -222,7 +221,7 @@ impl GroupCoordinator {
             Some(GroupRecord::Offset { group, topic, partition, value }) => {
                 let group = self.groups.intern(&group);
                 let key = self.offsets.key(&group, &topic, partition);
-                // Who commits offsets without being a member makes a simple group.
+                // An offset without a group creates a simple group.
                 if value.is_some() && !self.groups.contains_any(&group) {
                     let now = self.shared.now.wall;
                     self.groups.insert(ClassicGroup::new(group, now, &self.shared.memory));
@@ -249,13 +248,13 @@ impl GroupCoordinator {
         self.offsets.replay_marker(producer_id, result);
     }
 
-    /// The log is replayed up to its end, and all of it is committed: the host waits until its high watermark has
-    /// reached where its log ended when it became the leader. Timers start.
+    /// Activates the coordinator and starts its timers. The whole log must be replayed and committed: the
+    /// host waits until the high watermark reaches the log end offset that it had when it became the leader.
     pub fn loaded(&mut self, now: Now) {
-        assert_eq!(self.phase, Phase::Loading, "a log is loaded once");
+        assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
         self.shared.now = now;
         self.phase = Phase::Active;
-        self.shared.member_ids.stir(now.mono.0 ^ now.wall.0.cast_unsigned());
+        self.shared.member_ids.reseed(now.mono.0 ^ now.wall.0.cast_unsigned());
         let Self { groups, shared, .. } = self;
         for group in groups.values_mut::<ClassicGroup>() {
             if let Some(record) = group.loaded(shared) {
@@ -265,12 +264,12 @@ impl GroupCoordinator {
         self.activate_groups::<ConsumerGroup>();
         self.activate_groups::<StreamsGroup>();
         self.share_loaded();
-        self.forget_lost_topics();
+        self.clean_up_missing_topics();
         self.begin_expiry();
     }
 
-    /// The broker leads the partition no longer: answers NOT_COORDINATOR to everything that waits. Poll the effects
-    /// for the last time after this; there are only responses.
+    /// Fails all pending requests with NOT_COORDINATOR after the broker has lost leadership of the partition.
+    /// Drain the effects once more afterwards; they are only responses.
     pub fn unload(&mut self) {
         self.phase = Phase::Unloaded;
         let error = ErrorCode::NOT_COORDINATOR;
@@ -291,22 +290,22 @@ impl GroupCoordinator {
                     }
                 }
                 Done::Share(done) => {
-                    let pending = done.follow_up.and_then(|(_, follows)| follows.into_reply());
+                    let pending = done.follow_up.and_then(|(_, completion)| completion.into_reply());
                     done.reply.into_iter().chain(pending).for_each(|reply| self.shared.fail(reply, error));
                 }
-                // The requests of these wait in the groups.
+                // The requests of the other actions wait in their classic groups, and fail below.
                 _ => {}
             }
         }
         for group in std::mem::take(&mut self.groups).values_mut::<ClassicGroup>() {
-            group.answer_all(&mut self.shared, error);
+            group.fail_pending_requests(&mut self.shared, error);
         }
         self.share.unload(&mut self.shared, error);
         self.offsets = Offsets::new(&self.shared.memory);
         self.shared.timers = Timers::default();
     }
 
-    /// Takes a fact. What follows from it comes out of [`Self::poll_effect`].
+    /// Handles one input. The resulting effects are returned by [`Self::poll_effect`].
     pub fn handle(&mut self, input: Input, now: Now) {
         self.shared.now = now;
         match input {
@@ -330,7 +329,7 @@ impl GroupCoordinator {
             Input::Appended { batch, result: Ok(base_offset) } => {
                 self.shared.journal.appended(batch, base_offset);
             }
-            Input::Appended { batch, result: Err(error) } => self.refused(batch, error),
+            Input::Appended { batch, result: Err(error) } => self.rejected(batch, error),
             Input::Committed { end_offset } => {
                 while let Some(batch) = self.shared.journal.pop_committed(end_offset) {
                     self.committed(batch);
@@ -339,20 +338,20 @@ impl GroupCoordinator {
             Input::TopicsDeleted { topics } => {
                 self.topics_deleted(&topics);
                 let ids: BTreeSet<_> = topics.iter().map(|(_, id)| *id).collect();
-                self.forget_share_topics(|id| ids.contains(&id));
+                self.remove_share_topics(|id| ids.contains(&id));
             }
             Input::Timer => self.timer(),
         }
     }
 
-    /// The next thing that the host must do, or `None` for now. Responses come before appends.
+    /// Returns the next effect that the host must perform, if any. Responses come before appends.
     pub fn poll_effect(&mut self) -> Option<Effect> {
-        if let Some(response) = self.shared.responses.pop_front() {
+        if let Some(response) = self.shared.effects.pop_front() {
             return Some(response);
         }
         let (batch, kind, records) = self.shared.journal.poll(|replay| match replay {
             Replay::Offset(key, _) => records::offset_commit(key, None),
-            Replay::Group => unreachable!("records of groups are encoded when they are decided"),
+            Replay::Group => unreachable!("group records are encoded eagerly"),
         })?;
         let contents = match kind {
             BatchKind::Plain => BatchContents::Records(records),
@@ -364,20 +363,20 @@ impl GroupCoordinator {
         Some(Effect::Append { batch, timestamp: self.shared.now.wall, contents })
     }
 
-    /// Whether the last request decided more than fits a batch. Its effects should be done before the next request: if the log refuses it,
-    /// what others have decided on top of it falls, too.
+    /// Returns `true` if the last decision exceeds the batch size. Perform the effects before the next
+    /// request: if the log rejects the decision, later ones fail with it.
     #[must_use]
     pub fn has_oversized_decision(&self) -> bool {
         self.shared.journal.has_oversized()
     }
 
-    /// When to hand over [`Input::Timer`] at the latest, or [`Monotonic::NEVER`].
+    /// Returns the deadline for the next [`Input::Timer`], or [`Monotonic::NEVER`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         self.shared.timers.next().min(self.shared.journal.deadline())
     }
 
-    /// Answers when everything that was decided is committed: the response may tell of it.
+    /// Sends `response` once all earlier decisions are committed, because it may reflect them.
     pub(super) fn respond_after_all(
         &mut self,
         token: RequestToken,
@@ -386,20 +385,20 @@ impl GroupCoordinator {
     ) {
         let done = Done::respond(token, context.api_version, response);
         if let Err(mut done) = self.shared.journal.push_after_all(done, self.shared.now) {
-            self.finish(&mut done, Fate::Committed);
+            self.finish(&mut done, WriteResult::Committed);
         }
     }
 
-    /// Writes a record of a group.
+    /// Writes a record of a classic group.
     pub(super) fn write_group(&mut self, record: Record, done: Done) {
         self.shared.write_group(record, done);
     }
 
-    /// Writes offsets and tombstones, and what else belongs to the decision.
+    /// Writes a decision that may contain offsets and offset tombstones, and marks those as in flight.
     pub(super) fn write(&mut self, kind: BatchKind, records: Vec<(Record, Replay)>, done: Done) {
         for (_, replay) in &records {
             if let Replay::Offset(key, _) = replay {
-                self.offsets.decided(key);
+                self.offsets.begin_write(key);
             }
         }
         self.shared.journal.push(Decision { kind, records, done }, self.shared.now);
@@ -418,60 +417,61 @@ impl GroupCoordinator {
         let mut offset = batch.base_offset;
         for replay in batch.replays {
             if let Replay::Offset(key, value) = replay {
-                self.offsets.settled(&key);
+                self.offsets.end_write(&key);
                 self.offsets.replay(offset, producer_id, &key, value);
             }
             offset = offset.next();
         }
         for mut done in batch.done {
-            self.finish(&mut done, Fate::Committed);
+            self.finish(&mut done, WriteResult::Committed);
         }
     }
 
-    /// A batch was refused, and with it all that was decided on top of it. First everyone learns, then it is undone
-    /// in reverse, so that each undo finds the state that its decision left.
-    fn refused(&mut self, batch: AppendToken, error: ErrorCode) {
-        let (mut batches, blame) = self.shared.journal.refused(batch, error);
+    /// Handles a rejected batch, which also fails all later decisions. First all their requests fail. Then
+    /// the decisions are rolled back in reverse order, so that each rollback finds the state that its
+    /// decision left.
+    fn rejected(&mut self, batch: AppendToken, error: ErrorCode) {
+        let (mut batches, errors) = self.shared.journal.rejected(batch, error);
         for (at, batch) in batches.iter_mut().enumerate() {
             for (index, done) in batch.done.iter_mut().enumerate() {
-                self.finish(done, Fate::Refused(blame.of(at, index)));
+                self.finish(done, WriteResult::Rejected(errors.of(at, index)));
             }
         }
         for (at, batch) in batches.into_iter().enumerate().rev() {
             for (index, done) in batch.done.into_iter().enumerate().rev() {
-                self.undo(done, blame.of(at, index));
+                self.undo(done, errors.of(at, index));
             }
             for replay in batch.replays {
                 if let Replay::Offset(key, _) = replay {
-                    self.offsets.settled(&key);
+                    self.offsets.end_write(&key);
                 }
             }
         }
     }
 
-    pub(super) fn finish(&mut self, done: &mut Done, fate: Fate) {
+    pub(super) fn finish(&mut self, done: &mut Done, result: WriteResult) {
         match done {
-            Done::Consumer(done) => self.finish_consumer(done, fate),
-            Done::Streams(done) => self.shared.finish_reply(&mut done.reply, fate),
-            Done::Share(done) => self.finish_share(done, fate),
-            Done::Nothing | Done::GroupsRemoved(_) | Done::TopicsDeleted(_) => {}
-            Done::Respond(reply) => self.shared.finish_reply(reply, fate),
+            Done::Consumer(done) => self.finish_consumer(done, result),
+            Done::Streams(done) => self.shared.finish_reply(&mut done.reply, result),
+            Done::Share(done) => self.finish_share(done, result),
+            Done::Nothing | Done::GroupDeleted(_) | Done::TopicsDeleted(_) => {}
+            Done::Respond(reply) => self.shared.finish_reply(reply, result),
             Done::StableFetch(fetch) => {
                 if let Some(fetch) = fetch.take() {
-                    self.finish_stable_fetch(&fetch, fate);
+                    self.finish_stable_fetch(&fetch, result);
                 }
             }
             Done::GroupCreated { group, reply } => {
-                self.shared.finish_reply(reply, fate);
+                self.shared.finish_reply(reply, result);
                 let Self { groups, shared, .. } = self;
-                if let (Some(error), Some(group)) = (fate.error(), groups.get_mut::<ClassicGroup>(group)) {
-                    group.answer_joins(shared, from_append(error));
+                if let (Some(error), Some(group)) = (result.error(), groups.get_mut::<ClassicGroup>(group)) {
+                    group.fail_pending_joins(shared, from_append(error));
                 }
             }
-            Done::Synced(assignments) => self.finish_sync(assignments, fate),
+            Done::Synced(assignments) => self.finish_sync(assignments, result),
             Done::StaticReplaced(replacement) => {
                 if let Some(replacement) = replacement.take() {
-                    self.finish_static_replacement(*replacement, fate);
+                    self.finish_static_replacement(*replacement, result);
                 }
             }
         }
@@ -481,12 +481,12 @@ impl GroupCoordinator {
         match done {
             Done::GroupCreated { group, .. } => {
                 if let Some(mut group) = self.groups.remove::<ClassicGroup>(&group) {
-                    group.answer_all(&mut self.shared, from_append(error));
+                    group.fail_pending_requests(&mut self.shared, from_append(error));
                     group.cancel_timers(&mut self.shared);
                 }
             }
             Done::TopicsDeleted(topics) => self.retry_deletion_later(topics),
-            Done::GroupsRemoved(group) => {
+            Done::GroupDeleted(group) => {
                 let replaced = self.groups.insert_any(*group);
                 assert!(
                     replaced.is_none(),
@@ -508,7 +508,7 @@ impl GroupCoordinator {
         let now = self.shared.now.mono;
         for (batch, mut dones) in self.shared.journal.take_expired(now) {
             for done in &mut dones {
-                self.finish(done, Fate::TimedOut);
+                self.finish(done, WriteResult::TimedOut);
             }
             self.shared.journal.put_back(batch, dones);
         }
@@ -529,24 +529,24 @@ impl GroupCoordinator {
 impl Shared {
     /// Sends a response.
     pub(super) fn respond(&mut self, token: RequestToken, response: GroupResponse) {
-        self.responses.push_back(Effect::Respond { token, response });
+        self.effects.push_back(Effect::Respond { token, response });
     }
 
-    /// Has the host do something else.
-    pub(super) fn ask(&mut self, effect: Effect) {
-        self.responses.push_back(effect);
+    /// Queues an effect for the host.
+    pub(super) fn push_effect(&mut self, effect: Effect) {
+        self.effects.push_back(effect);
     }
 
-    pub(super) fn finish_reply(&mut self, reply: &mut Option<Reply>, fate: Fate) {
+    pub(super) fn finish_reply(&mut self, reply: &mut Option<Reply>, result: WriteResult) {
         if let Some(reply) = reply.take() {
-            match fate.error() {
+            match result.error() {
                 None => self.respond(reply.token, reply.response),
                 Some(error) => self.fail(reply, from_append(error)),
             }
         }
     }
 
-    /// Answers a request that waited with an error.
+    /// Fails a pending request with `error`.
     pub(super) fn fail(&mut self, reply: Reply, error: ErrorCode) {
         let response = reply.response.failed(error, reply.api_version);
         self.respond(reply.token, response);
@@ -557,7 +557,7 @@ impl Shared {
         self.respond(fetch.token, GroupResponse::OffsetFetch(response));
     }
 
-    /// Writes a record of a group.
+    /// Writes a record of a classic group.
     pub(super) fn write_group(&mut self, record: Record, done: Done) {
         let records = vec![(record, Replay::Group)];
         self.journal.push(Decision { kind: BatchKind::Plain, records, done }, self.now);

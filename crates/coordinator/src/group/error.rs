@@ -1,4 +1,4 @@
-//! Where failures of a group request meet the wire: the error table, and each response's way to say an error.
+//! Error mapping and error responses of the group APIs.
 
 use ottla_metadata::api_error::ApiError;
 
@@ -14,8 +14,9 @@ use crate::messages::{
     TxnOffsetCommitResponseTopic,
 };
 
-/// What a request is answered when its records could not be written, or its answer could not be found out.
-/// Source: Kafka `CoordinatorOperationExceptionHelper`, `GroupMetadataManager.appendGroupMetadataErrorToResponseError`.
+/// Maps the error of a failed write or read of the log to the error that the client receives.
+/// Source: Kafka `CoordinatorOperationExceptionHelper`,
+/// `GroupMetadataManager.appendGroupMetadataErrorToResponseError`.
 pub(crate) fn from_append(error: ErrorCode) -> ErrorCode {
     match error {
         ErrorCode::NETWORK_EXCEPTION => ErrorCode::COORDINATOR_LOAD_IN_PROGRESS,
@@ -30,7 +31,7 @@ pub(crate) fn from_append(error: ErrorCode) -> ErrorCode {
     }
 }
 
-/// There is no such group of the kind that is asked for.
+/// Returns a GROUP_ID_NOT_FOUND error with `message`.
 pub(super) fn not_found(message: String) -> ApiError {
     ApiError::new(ErrorCode::GROUP_ID_NOT_FOUND, message)
 }
@@ -42,16 +43,16 @@ pub(super) fn unknown_member(group_id: &str, member_id: &str) -> ApiError {
 }
 
 impl GroupRequest {
-    /// The response to a request whose records the partition's log cannot take, for this reason.
+    /// Returns the response for a request whose records the log rejects with `error`.
     #[must_use]
-    pub fn refused_by_log(&self, error: ErrorCode, api_version: i16) -> GroupResponse {
+    pub fn append_error_response(&self, error: ErrorCode, api_version: i16) -> GroupResponse {
         self.error_response(from_append(error), api_version)
     }
 
-    /// The response that says `error` and nothing else, as `api_version` says it.
+    /// Returns a response of version `api_version` that contains only `error`.
     ///
-    /// For the host: an error of the authorizer, or NOT_COORDINATOR and COORDINATOR_NOT_AVAILABLE where no coordinator
-    /// is at hand to answer.
+    /// The host uses it for authorization errors, and for NOT_COORDINATOR and COORDINATOR_NOT_AVAILABLE when
+    /// it has no coordinator for the request.
     #[must_use]
     pub fn error_response(&self, error: ErrorCode, api_version: i16) -> GroupResponse {
         match self {
@@ -120,7 +121,7 @@ impl GroupRequest {
 }
 
 impl GroupResponse {
-    /// This response, of a request whose records could not be written, as the response that says so.
+    /// Converts this response into an error response, after the records of its request failed to be written.
     pub(super) fn failed(self, error: ErrorCode, api_version: i16) -> Self {
         match self {
             Self::OffsetCommit(mut response) => {
@@ -168,7 +169,7 @@ impl GroupResponse {
             Self::DeleteShareGroupOffsets(_) => {
                 Self::DeleteShareGroupOffsets(delete_share_offsets_error(error))
             }
-            // These wait where members of the classic protocol are in a consumer group.
+            // These responses are deferred for classic members of a consumer group.
             Self::JoinGroup(response) => Self::JoinGroup(join_error(&response.member_id, error, api_version)),
             Self::SyncGroup(_) => Self::SyncGroup(sync_error(error)),
             Self::Heartbeat(_) => Self::Heartbeat(HeartbeatResponse {
@@ -176,13 +177,13 @@ impl GroupResponse {
                 ..HeartbeatResponse::default()
             }),
             Self::OffsetFetch(_) | Self::DescribeGroups(_) | Self::ListGroups(_) => {
-                unreachable!("these never wait for records as a whole")
+                unreachable!("these responses are never deferred")
             }
         }
     }
 }
 
-/// A ConsumerGroupHeartbeat response with `error` alone.
+/// Builds a ConsumerGroupHeartbeat error response.
 fn consumer_heartbeat_error(error: ErrorCode) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code: error.into(),
@@ -191,7 +192,7 @@ fn consumer_heartbeat_error(error: ErrorCode) -> ConsumerGroupHeartbeatResponse 
     }
 }
 
-/// One group's result of ConsumerGroupDescribe with `error` alone.
+/// Builds the ConsumerGroupDescribe error result of one group.
 fn consumer_describe_error(group_id: &str, error: ErrorCode) -> ConsumerDescribedGroup {
     ConsumerDescribedGroup {
         group_id: group_id.to_owned(),
@@ -200,7 +201,7 @@ fn consumer_describe_error(group_id: &str, error: ErrorCode) -> ConsumerDescribe
     }
 }
 
-/// A StreamsGroupHeartbeat response with `error` alone.
+/// Builds a StreamsGroupHeartbeat error response.
 fn streams_heartbeat_error(error: ErrorCode) -> GroupResponse {
     let response = StreamsGroupHeartbeatResponse {
         error_code: error.into(),
@@ -210,7 +211,7 @@ fn streams_heartbeat_error(error: ErrorCode) -> GroupResponse {
     GroupResponse::StreamsGroupHeartbeat(Box::new(StreamsHeartbeat { response, missing_topics: Vec::new() }))
 }
 
-/// One group's result of StreamsGroupDescribe with `error` alone.
+/// Builds the StreamsGroupDescribe error result of one group.
 fn streams_describe_error(group_id: &str, error: ErrorCode) -> StreamsDescribedGroup {
     StreamsDescribedGroup {
         group_id: group_id.to_owned(),
@@ -219,7 +220,7 @@ fn streams_describe_error(group_id: &str, error: ErrorCode) -> StreamsDescribedG
     }
 }
 
-/// A ShareGroupHeartbeat response with `error` alone.
+/// Builds a ShareGroupHeartbeat error response.
 fn share_heartbeat_error(error: ErrorCode) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse {
         error_code: error.into(),
@@ -228,7 +229,7 @@ fn share_heartbeat_error(error: ErrorCode) -> ShareGroupHeartbeatResponse {
     }
 }
 
-/// One group's result of ShareGroupDescribe with `error` alone.
+/// Builds the ShareGroupDescribe error result of one group.
 fn share_describe_error(group_id: &str, error: ErrorCode) -> ShareDescribedGroup {
     ShareDescribedGroup {
         group_id: group_id.to_owned(),
@@ -237,7 +238,7 @@ fn share_describe_error(group_id: &str, error: ErrorCode) -> ShareDescribedGroup
     }
 }
 
-/// An AlterShareGroupOffsets response with `error` alone.
+/// Builds an AlterShareGroupOffsets error response.
 fn alter_share_offsets_error(error: ErrorCode) -> AlterShareGroupOffsetsResponse {
     AlterShareGroupOffsetsResponse {
         error_code: error.into(),
@@ -246,7 +247,7 @@ fn alter_share_offsets_error(error: ErrorCode) -> AlterShareGroupOffsetsResponse
     }
 }
 
-/// A DeleteShareGroupOffsets response with `error` alone.
+/// Builds a DeleteShareGroupOffsets error response.
 fn delete_share_offsets_error(error: ErrorCode) -> DeleteShareGroupOffsetsResponse {
     DeleteShareGroupOffsetsResponse {
         error_code: error.into(),
@@ -255,7 +256,7 @@ fn delete_share_offsets_error(error: ErrorCode) -> DeleteShareGroupOffsetsRespon
     }
 }
 
-/// A JoinGroup response with `error` alone.
+/// Builds a JoinGroup error response.
 pub(super) fn join_error(member_id: &str, error: ErrorCode, api_version: i16) -> JoinGroupResponse {
     JoinGroupResponse {
         error_code: error.into(),
@@ -265,7 +266,7 @@ pub(super) fn join_error(member_id: &str, error: ErrorCode, api_version: i16) ->
     }
 }
 
-/// The protocol name as `api_version` of JoinGroup says it: null came with version 7.
+/// Returns the protocol name for a JoinGroup response. The field is nullable only from version 7.
 /// Source: Kafka `JoinGroupResponse`.
 pub(super) fn join_protocol_name(name: Option<&str>, api_version: i16) -> Option<String> {
     match name {
@@ -274,7 +275,7 @@ pub(super) fn join_protocol_name(name: Option<&str>, api_version: i16) -> Option
     }
 }
 
-/// A SyncGroup response with `error` alone.
+/// Builds a SyncGroup error response.
 pub(super) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
     SyncGroupResponse {
         error_code: error.into(),
@@ -284,7 +285,7 @@ pub(super) fn sync_error(error: ErrorCode) -> SyncGroupResponse {
     }
 }
 
-/// An OffsetCommit response with `error` for every partition.
+/// Builds an OffsetCommit response with `error` for every partition.
 pub(super) fn offset_commit_error(request: &OffsetCommitRequest, error: ErrorCode) -> OffsetCommitResponse {
     let topics = request.topics.iter().map(|topic| OffsetCommitResponseTopic {
         name: topic.name.clone(),
@@ -301,7 +302,7 @@ pub(super) fn offset_commit_error(request: &OffsetCommitRequest, error: ErrorCod
     OffsetCommitResponse { topics: topics.collect(), ..OffsetCommitResponse::default() }
 }
 
-/// A TxnOffsetCommit response with `error` for every partition.
+/// Builds a TxnOffsetCommit response with `error` for every partition.
 pub(super) fn txn_offset_commit_error(
     request: &TxnOffsetCommitRequest,
     error: ErrorCode,
@@ -323,7 +324,8 @@ pub(super) fn txn_offset_commit_error(
     TxnOffsetCommitResponse { topics: topics.collect(), ..TxnOffsetCommitResponse::default() }
 }
 
-/// Producers before version 2 of TxnOffsetCommit may crash on COORDINATOR_LOAD_IN_PROGRESS (KAFKA-7296).
+/// Replaces COORDINATOR_LOAD_IN_PROGRESS before version 2 of TxnOffsetCommit, because those producers may
+/// crash on it (KAFKA-7296).
 fn txn_error_before_v2(error: ErrorCode, api_version: i16) -> ErrorCode {
     match error {
         ErrorCode::COORDINATOR_LOAD_IN_PROGRESS if api_version < 2 => ErrorCode::COORDINATOR_NOT_AVAILABLE,
@@ -331,7 +333,7 @@ fn txn_error_before_v2(error: ErrorCode, api_version: i16) -> ErrorCode {
     }
 }
 
-/// An OffsetFetch response with `error` for the group; before version 2, for every partition.
+/// Builds an OffsetFetch result with `error` for the group or, before version 2, for every partition.
 /// Source: Kafka `OffsetFetchResponse.groupError`.
 pub(super) fn offset_fetch_error(
     group: &OffsetFetchRequestGroup,
@@ -365,7 +367,7 @@ pub(super) fn offset_fetch_error(
     }
 }
 
-/// What OffsetFetch says of a partition without a committed offset.
+/// Builds the OffsetFetch result of a partition without a committed offset.
 pub(super) fn no_offset(partition_index: i32) -> OffsetFetchResponsePartitions {
     OffsetFetchResponsePartitions {
         partition_index,
@@ -376,7 +378,7 @@ pub(super) fn no_offset(partition_index: i32) -> OffsetFetchResponsePartitions {
     }
 }
 
-/// One group's result of DeleteGroups.
+/// Builds the DeleteGroups result of one group.
 pub(super) fn delete_result(group_id: &str, error: ErrorCode) -> DeletableGroupResult {
     DeletableGroupResult {
         group_id: group_id.to_owned(),
@@ -385,7 +387,7 @@ pub(super) fn delete_result(group_id: &str, error: ErrorCode) -> DeletableGroupR
     }
 }
 
-/// The transaction coordinator knows no coordinator errors: it learns that the partition is not ready.
+/// Maps coordinator errors, which the sender of WriteTxnMarkers does not expect, to NOT_LEADER_OR_FOLLOWER.
 /// Source: Kafka `KafkaApis.handleWriteTxnMarkersRequest`.
 fn txn_marker_error(error: ErrorCode) -> ErrorCode {
     match error {

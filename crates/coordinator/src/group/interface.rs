@@ -1,4 +1,4 @@
-//! What passes between a group coordinator and its host.
+//! Inputs and effects of the group coordinator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,262 +26,269 @@ use crate::messages::{
     TxnOffsetCommitRequest, TxnOffsetCommitResponse,
 };
 
-/// Who asks, and in which version.
+/// The client identity and API version of a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RequestContext {
-    /// The header's client id; empty if it has none.
+    /// The client id from the request header, or an empty string.
     pub client_id: String,
-    /// The peer's address as Java's `InetAddress.toString` shows one without a name: `/127.0.0.1`.
+    /// The client's address in the format of Java's `InetAddress.toString` without a host name: `/127.0.0.1`.
     pub client_host: String,
     /// Version of the request and of its response.
     pub api_version: i16,
 }
 
-/// A request, checked as far as the wire and the authorizer go.
+/// A decoded and authorized request.
 ///
-/// The host has done what needs the metadata image or the authorizer: partitions that are unauthorized or unknown are
-/// taken out (and put into the response afterwards), and both the name and the id of every topic are set.
+/// The host has done the checks that need the metadata image or the authorizer. It removes unauthorized and
+/// unknown partitions (and adds them to the response afterwards), and sets both the name and the id of every
+/// topic.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupRequest {
-    /// A member (or one to be) takes part in the next generation. Answered when the generation is made up.
+    /// Joins the next generation of a classic group. The response is sent when the join phase completes.
     JoinGroup(JoinGroupRequest),
-    /// A member asks for its assignment; the leader brings them all. Answered when they are committed.
+    /// Fetches a member's assignment; the leader's request contains all assignments. The response is sent
+    /// when they are committed.
     SyncGroup(SyncGroupRequest),
-    /// A member is alive.
+    /// Renews the session of a classic member.
     Heartbeat(HeartbeatRequest),
-    /// A member of a consumer group joins, goes on or leaves.
+    /// Joins, renews or leaves the membership in a consumer group.
     ConsumerGroupHeartbeat(Box<ConsumerGroupHeartbeatRequest>),
-    /// Consumer groups of this partition, in full.
+    /// Describes consumer groups.
     ConsumerGroupDescribe {
         /// Ids of the groups; each must belong to this partition.
         groups: Vec<String>,
     },
-    /// A member of a streams group joins with its topology, goes on or leaves. The names of its topics are valid.
+    /// Joins (with a topology), renews or leaves the membership in a streams group. The host has validated
+    /// the topic names.
     StreamsGroupHeartbeat(Box<StreamsGroupHeartbeatRequest>),
-    /// Streams groups of this partition, in full.
+    /// Describes streams groups.
     StreamsGroupDescribe {
         /// Ids of the groups; each must belong to this partition.
         groups: Vec<String>,
     },
-    /// A member of a share group joins, goes on or leaves.
+    /// Joins, renews or leaves the membership in a share group.
     ShareGroupHeartbeat(Box<ShareGroupHeartbeatRequest>),
-    /// Share groups of this partition, in full.
+    /// Describes share groups.
     ShareGroupDescribe {
         /// Ids of the groups; each must belong to this partition.
         groups: Vec<String>,
     },
-    /// Partitions that a share group has begun to read.
+    /// Lists the partitions of a share group that have initialized state.
     SharePartitions {
         /// Id of the group.
         group: String,
     },
-    /// Have a share group without members begin elsewhere. Topics that do not exist are answered as such.
+    /// Resets the start offsets of an empty share group. Unknown topics get an error in the response.
     AlterShareGroupOffsets(AlterShareGroupOffsetsRequest),
-    /// Forget what a share group without members has done with topics.
+    /// Deletes the state of topics in an empty share group.
     DeleteShareGroupOffsets(DeleteShareGroupOffsetsRequest),
-    /// Members leave. Versions 0 to 2 use `member_id`, later ones `members`.
+    /// Removes members from a group. Versions 0 to 2 use `member_id`, later ones `members`.
     LeaveGroup(LeaveGroupRequest),
-    /// Offsets to keep. `name` and `topic_id` of every topic are set; a `topic_id` of zero means unknown.
+    /// Commits offsets. `name` and `topic_id` of every topic are set; a `topic_id` of zero means unknown.
     OffsetCommit(OffsetCommitRequest),
-    /// Offsets to keep if the producer's transaction commits.
+    /// Commits offsets as part of a producer's transaction.
     TxnOffsetCommit(TxnOffsetCommitRequest),
-    /// Offsets of one group.
+    /// Fetches the committed offsets of one group.
     OffsetFetch(OffsetFetch),
-    /// The groups of this partition, in full.
+    /// Describes classic groups.
     DescribeGroups {
         /// Ids of the groups; each must belong to this partition.
         groups: Vec<String>,
     },
-    /// All groups of this partition, in brief.
+    /// Lists the groups of this partition.
     ListGroups(ListGroupsRequest),
-    /// Delete whole groups.
+    /// Deletes empty groups and their offsets.
     DeleteGroups {
         /// Ids of the groups; each must belong to this partition.
         groups: Vec<String>,
     },
-    /// Delete offsets of one group.
+    /// Deletes offsets of one group.
     OffsetDelete(OffsetDeleteRequest),
-    /// A transaction that may hold offsets of this partition has ended.
+    /// Ends a transaction that may have committed offsets in this partition.
     WriteTxnMarker(TxnMarker),
 }
 
 /// One group of an OffsetFetch request, in any version.
 #[derive(Clone, Debug, PartialEq)]
 pub struct OffsetFetch {
-    /// The group, in the shape of version 8 and later. `topics: None` asks for all; `name` of every topic is set.
+    /// The group, in the format of version 8 and later. `topics: None` requests all offsets; `name` of every
+    /// topic is set.
     pub group: OffsetFetchRequestGroup,
-    /// Answer UNSTABLE_OFFSET_COMMIT for a partition with an open transactional commit.
+    /// Return UNSTABLE_OFFSET_COMMIT for a partition with a pending transactional commit.
     pub require_stable: bool,
 }
 
-/// The answer to a member of a streams group, and what its host has to do for the group.
+/// The result of a StreamsGroupHeartbeat: the response, and the topics that the host must create.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct StreamsHeartbeat {
-    /// The answer.
+    /// The response for the member.
     pub response: StreamsGroupHeartbeatResponse,
-    /// Internal topics of the application that have yet to be created.
+    /// Internal topics of the application that do not exist yet.
     pub missing_topics: Vec<CreatableTopic>,
 }
 
-/// The end of a transaction, as the transaction coordinator wants it written.
+/// A transaction marker, as sent by the transaction coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TxnMarker {
-    /// The producer.
+    /// The producer id of the transaction.
     pub producer_id: ProducerId,
-    /// Its epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
     /// Epoch of the transaction coordinator.
     pub coordinator_epoch: LeaderEpoch,
     /// Whether the transaction commits or aborts.
     pub result: TxnResult,
-    /// The transaction protocol: 2 means that the producer's epoch must be above the last one of the partition.
+    /// The transaction version. From 2, the producer epoch must exceed the last one in the partition.
     pub transaction_version: i8,
 }
 
-/// How a transaction ends.
+/// The result of a transaction: commit or abort.
 pub type TxnResult = TransactionResult;
 
-/// The answer to the [`GroupRequest`] of the same name.
+/// The response to the [`GroupRequest`] variant of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum GroupResponse {
-    /// To a JoinGroup.
+    /// The JoinGroup response.
     JoinGroup(JoinGroupResponse),
-    /// To a SyncGroup.
+    /// The SyncGroup response.
     SyncGroup(SyncGroupResponse),
-    /// To a Heartbeat.
+    /// The Heartbeat response.
     Heartbeat(HeartbeatResponse),
-    /// To a ConsumerGroupHeartbeat.
+    /// The ConsumerGroupHeartbeat response.
     ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse),
-    /// To a ConsumerGroupDescribe: in the request's order. `authorized_operations` is left at its default.
+    /// The described consumer groups, in request order. `authorized_operations` is left at its default.
     ConsumerGroupDescribe(Vec<ConsumerDescribedGroup>),
-    /// To a StreamsGroupHeartbeat.
+    /// The StreamsGroupHeartbeat response.
     StreamsGroupHeartbeat(Box<StreamsHeartbeat>),
-    /// To a StreamsGroupDescribe: in the request's order. `authorized_operations` is left at its default.
+    /// The described streams groups, in request order. `authorized_operations` is left at its default.
     StreamsGroupDescribe(Vec<StreamsDescribedGroup>),
-    /// To a ShareGroupHeartbeat.
+    /// The ShareGroupHeartbeat response.
     ShareGroupHeartbeat(ShareGroupHeartbeatResponse),
-    /// To a ShareGroupDescribe: in the request's order. `authorized_operations` is left at its default.
+    /// The described share groups, in request order. `authorized_operations` is left at its default.
     ShareGroupDescribe(Vec<ShareDescribedGroup>),
-    /// To a SharePartitions: none if there is no such group.
+    /// The initialized partitions by topic. Empty if the group does not exist.
     SharePartitions(Result<BTreeMap<TopicId, BTreeSet<i32>>, ErrorCode>),
-    /// To an AlterShareGroupOffsets.
+    /// The AlterShareGroupOffsets response.
     AlterShareGroupOffsets(AlterShareGroupOffsetsResponse),
-    /// To a DeleteShareGroupOffsets.
+    /// The DeleteShareGroupOffsets response.
     DeleteShareGroupOffsets(DeleteShareGroupOffsetsResponse),
-    /// To a LeaveGroup.
+    /// The LeaveGroup response.
     LeaveGroup(LeaveGroupResponse),
-    /// To an OffsetCommit: topics and partitions in the request's order, with both `name` and `topic_id`.
+    /// The OffsetCommit response: topics and partitions in request order, with both `name` and `topic_id`.
     OffsetCommit(OffsetCommitResponse),
-    /// To a TxnOffsetCommit.
+    /// The TxnOffsetCommit response.
     TxnOffsetCommit(TxnOffsetCommitResponse),
-    /// To an OffsetFetch: one group. `name` is always set, `topic_id` as in the request.
+    /// The offsets of one group. `name` is always set, and `topic_id` is copied from the request.
     OffsetFetch(OffsetFetchResponseGroup),
-    /// To a DescribeGroups: in the request's order. `authorized_operations` is left at its default.
+    /// The described classic groups, in request order. `authorized_operations` is left at its default.
     DescribeGroups(Vec<DescribedGroup>),
-    /// To a ListGroups: in order of group id.
+    /// The ListGroups response, sorted by group id.
     ListGroups(ListGroupsResponse),
-    /// To a DeleteGroups: in the request's order.
+    /// The result for each group, in request order.
     DeleteGroups(Vec<DeletableGroupResult>),
-    /// To an OffsetDelete.
+    /// The OffsetDelete response.
     OffsetDelete(OffsetDeleteResponse),
-    /// To a WriteTxnMarker: the error of this partition.
+    /// The error code of the marker for this partition.
     WriteTxnMarker(ErrorCode),
 }
 
-/// A fact.
+/// An input of the group coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// A request arrived.
     Request {
-        /// The host's name for it.
+        /// The token that identifies the response.
         token: RequestToken,
-        /// Who asks.
+        /// The client identity and API version.
         context: RequestContext,
-        /// What is asked.
+        /// The request body.
         request: GroupRequest,
     },
-    /// The log took the batch of an [`Effect::Append`], or refused it as a whole. Must be the next input about the log
-    /// after the effect was polled: no other batch is given out before.
+    /// The result of an [`Effect::Append`]: the log has appended or rejected the whole batch. Must be the
+    /// next input about the log after the effect was polled. No other batch is returned until then.
     Appended {
-        /// The batch.
+        /// The token of the batch.
         batch: AppendToken,
-        /// Offset of its first record; or the error, which means that nothing of the batch is in the log.
+        /// The base offset of the batch, or an error if none of its records is in the log.
         result: Result<Offset, ErrorCode>,
     },
-    /// Every record below `end_offset` is committed: on all in-sync replicas, and as durable as the topic asks.
+    /// Every record below `end_offset` is committed: on all in-sync replicas, and as durable as the topic's
+    /// config requires.
     Committed {
-        /// Exclusive.
+        /// The exclusive end of the committed records.
         end_offset: Offset,
     },
     /// Topics were deleted from the cluster.
     TopicsDeleted {
-        /// Name and id of each.
+        /// Name and id of each deleted topic.
         topics: Vec<(String, TopicId)>,
     },
-    /// There is another metadata image. Also while the log is loaded: the coordinator needs one to begin.
+    /// A new metadata image. Also accepted during loading, because the coordinator needs an image to start.
     Metadata {
-        /// The image.
+        /// The new image.
         image: Arc<MetadataImage>,
-        /// What differs from the last image; `None` if anything may.
+        /// The changes since the previous image, or `None` if anything may have changed.
         changes: Option<Arc<MetadataChanges>>,
     },
-    /// The broker's settings of consumer groups are these from here on.
+    /// A new broker config for consumer groups.
     ConsumerGroupConfig(Box<ConsumerGroupConfig>),
-    /// The broker's settings of streams groups are these from here on.
+    /// A new broker config for streams groups.
     StreamsGroupConfig(Box<StreamsGroupConfig>),
-    /// The broker's settings of share groups are these from here on.
+    /// A new broker config for share groups.
     ShareGroupConfig(Box<ShareGroupConfig>),
-    /// What an [`Effect::ShareState`] came to.
+    /// The result of an [`Effect::ShareState`].
     ShareStateDone {
-        /// The job.
+        /// The token of the job.
         job: ShareJobToken,
-        /// The error of each partition.
+        /// The error code of each partition.
         outcomes: BTreeMap<(TopicId, i32), ErrorCode>,
     },
-    /// The work of an [`Effect::ResolveRegexes`] is done.
+    /// The result of an [`Effect::ResolveRegexes`].
     RegexesResolved(ResolvedRegexes),
-    /// Time passed. Needed when the deadline has come; harmless at any other time.
+    /// A timer tick. Required when the deadline is reached, and harmless at any other time.
     Timer,
 }
 
-/// Something that the host must do, in the order given.
+/// An action that the host must perform. Effects are performed in the order in which they are returned.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Append one batch (acks=all) to the coordinator's partition, and tell with [`Input::Appended`].
+    /// Append one batch (acks=all) to the coordinator's partition, and report the result with
+    /// [`Input::Appended`].
     Append {
-        /// Name of the batch.
+        /// The token of the batch.
         batch: AppendToken,
-        /// CreateTime of all its records.
+        /// CreateTime of all records in the batch.
         timestamp: Timestamp,
-        /// What is in it.
+        /// The records or the marker.
         contents: BatchContents,
     },
-    /// Do this work on another thread, and tell with [`Input::RegexesResolved`].
+    /// Run the job on another thread, and report the result with [`Input::RegexesResolved`].
     ResolveRegexes(RegexJob),
-    /// Do this at the share coordinator, and tell with [`Input::ShareStateDone`].
+    /// Send the operation to the share coordinator, and report the result with [`Input::ShareStateDone`].
     ShareState(ShareJob),
     /// Send the response to a request.
     Respond {
-        /// The request.
+        /// The token of the request.
         token: RequestToken,
-        /// Its response.
+        /// The response body.
         response: GroupResponse,
     },
 }
 
-/// The contents of a batch. Every batch but a marker's has base sequence 0, as Kafka writes them, and is appended as the
-/// coordinator's own: its sequence is not checked.
+/// The contents of a batch. As in Kafka, every batch except a marker has base sequence 0. It is appended with
+/// coordinator origin, so its sequence is not validated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BatchContents {
-    /// Plain records.
+    /// Non-transactional records.
     Records(Vec<Record>),
-    /// Records in the producer's transaction: the batch carries the producer's id and epoch, and the transactional flag. The host has verified the transaction, or does so on append.
+    /// Records in the producer's transaction: the batch carries the producer's id and epoch, and the
+    /// transactional flag. The host has verified the transaction, or does so on append.
     Transactional {
-        /// The producer.
+        /// The producer id of the transaction.
         producer_id: ProducerId,
-        /// Its epoch.
+        /// The producer epoch.
         producer_epoch: ProducerEpoch,
-        /// The records.
+        /// The offset commit records.
         records: Vec<Record>,
     },
     /// A control batch that ends the producer's transaction.

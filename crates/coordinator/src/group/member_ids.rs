@@ -1,8 +1,8 @@
-//! Member ids that nobody guesses by accident, from one seed.
+//! Seeded generator of member ids.
 
 use ottla_protocol::random::Random;
 
-/// Makes member ids. The same seed makes the same ids.
+/// Generates member ids. The same seed yields the same ids.
 #[derive(Debug)]
 pub(super) struct MemberIds {
     random: Random,
@@ -13,22 +13,22 @@ impl MemberIds {
         Self { random: Random::new(seed) }
     }
 
-    /// Makes the ids of this life of a coordinator differ from those of an earlier one that had the same seed.
-    pub(super) fn stir(&mut self, entropy: u64) {
+    /// Mixes in `entropy`, so that the ids differ from those of an earlier coordinator with the same seed.
+    pub(super) fn reseed(&mut self, entropy: u64) {
         self.random = Random::new(self.random.next_u64() ^ entropy);
     }
 
-    /// `<prefix>-<random uuid>`; the prefix is the member's instance id, or else the client id.
+    /// Returns `<prefix>-<random uuid>`. The prefix is the member's instance id, or else its client id.
     /// Source: Kafka `ClassicGroup.generateMemberId`.
     pub(super) fn next(&mut self, prefix: &str) -> String {
         let bits = (u128::from(self.random.next_u64()) << 64) | u128::from(self.random.next_u64());
-        // A version 4 uuid, as `java.util.UUID.randomUUID` makes.
+        // A version 4 UUID, like those of `java.util.UUID.randomUUID`.
         let id = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
         let hex = format!("{id:032x}");
         format!("{prefix}-{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
     }
 
-    /// A random id in Kafka's own form of 22 characters. Source: Kafka `Uuid.randomUuid`.
+    /// Returns a random UUID in Kafka's 22-character format. Source: Kafka `Uuid.randomUuid`.
     pub(super) fn next_uuid(&mut self) -> String {
         self.random.uuid().to_string()
     }
@@ -39,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_the_prefix_and_a_version_4_uuid() {
+    fn member_id_is_prefix_and_version_4_uuid() {
         let mut ids = MemberIds::new(7);
         let id = ids.next("consumer-a-1");
         let uuid = id.strip_prefix("consumer-a-1-").unwrap();

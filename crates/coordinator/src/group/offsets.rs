@@ -1,8 +1,8 @@
-//! Committed offsets of all groups of a partition, and those of transactions that are still open.
+//! The committed offsets of all groups of a partition, and the pending offsets of open transactions.
 //!
-//! [`Offsets::replay`] and [`Offsets::replay_marker`] are the only writers of committed offsets, at start-up and at run
-//! time. A record that is decided but not yet committed only counts as *in flight*: it can be seen by what deletes and
-//! expires, and by nothing else.
+//! [`Offsets::replay`] and [`Offsets::replay_marker`] are the only writers of committed offsets, during
+//! loading and at run time. A record that is decided but not yet committed is only counted as *in flight*.
+//! Deletion and expiry take it into account; fetches do not see it.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,14 +24,14 @@ pub(super) use commit::Committer;
 pub(super) use delete::{DeletedTopics, DeletionRetry};
 pub(super) use expiry::ExpiryScan;
 
-/// Estimated bytes of the map entries of a group, a topic, a partition and a transactional commit, without their strings.
-/// The first two include the first node of the nested map.
+/// Estimated bytes of the map entries of a group, a topic, a partition and a transactional commit, without
+/// their strings. The first two include the first node of the nested map.
 const GROUP_SIZE: usize = 550;
 const TOPIC_SIZE: usize = 1_400;
 const SLOT_SIZE: usize = 200;
 const TRANSACTIONAL_SIZE: usize = 300;
 
-/// One partition's place in one group.
+/// The key of a committed offset: group, topic and partition.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct OffsetKey {
     /// The group's id.
@@ -45,21 +45,21 @@ pub(super) struct OffsetKey {
 /// One committed offset. Source: Kafka `OffsetAndMetadata`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct CommittedOffset {
-    /// The next offset that the group will read.
+    /// The next offset that the group will consume.
     pub(super) offset: Offset,
     /// Leader epoch of the last record read, or [`LeaderEpoch::UNKNOWN`].
     pub(super) leader_epoch: LeaderEpoch,
-    /// The client's own text.
+    /// The metadata string supplied by the client.
     pub(super) metadata: Box<str>,
-    /// When it was committed.
+    /// The time of the commit.
     pub(super) commit_timestamp: Timestamp,
-    /// When it expires, if an old client said so.
+    /// The explicit expiry time, which only old clients set.
     pub(super) expire_timestamp: Option<Timestamp>,
     /// The topic's id, or [`TopicId::ZERO`] if it was not known.
     pub(super) topic_id: TopicId,
 }
 
-/// A committed offset and where it is logged.
+/// A committed offset and the log offset of its record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Logged {
     offset: CommittedOffset,
@@ -72,13 +72,13 @@ impl Logged {
     }
 }
 
-/// What is known of one partition in one group. A slot that knows nothing is taken out.
+/// The offset state of one partition in one group. An empty slot is removed.
 #[derive(Debug, Default)]
 struct Slot {
     committed: Option<Logged>,
-    /// Number of its records, tombstones among them, that are decided and not yet committed.
+    /// Number of uncommitted records for this key, including tombstones.
     in_flight: u32,
-    /// Producers with an open transaction that commits an offset here.
+    /// Producers whose open transaction has an offset for this key.
     open_transactions: Vec<ProducerId>,
 }
 
@@ -98,8 +98,8 @@ type Topics = BTreeMap<Arc<str>, BTreeMap<i32, Slot>>;
 #[derive(Debug)]
 pub(super) struct Offsets {
     groups: BTreeMap<Arc<str>, Topics>,
-    /// What open transactions have committed. Invariant: a key is here for a producer exactly if the producer is in the
-    /// key's slot.
+    /// Pending offsets of open transactions. Invariant: a key is listed for a producer exactly if the key's
+    /// slot lists that producer.
     transactions: BTreeMap<ProducerId, BTreeMap<OffsetKey, Logged>>,
     memory: Reservation,
 }
@@ -109,7 +109,7 @@ impl Offsets {
         Self { groups: BTreeMap::new(), transactions: BTreeMap::new(), memory: memory.charge(0) }
     }
 
-    /// Estimated bytes that committing `offset` adds, if the commit is not transactional.
+    /// Returns the estimated bytes that a non-transactional commit of `offset` adds.
     fn growth(&self, key: &OffsetKey, offset: &CommittedOffset) -> usize {
         match self.slot(key) {
             Some(slot) => offset.metadata.len().saturating_sub(slot.metadata_size()),
@@ -117,18 +117,18 @@ impl Offsets {
         }
     }
 
-    /// Counts a record as in flight: it is decided, and will be replayed or settled.
-    pub(super) fn decided(&mut self, key: &OffsetKey) {
+    /// Counts a record as in flight, until [`Self::end_write`] is called for it.
+    pub(super) fn begin_write(&mut self, key: &OffsetKey) {
         self.slot_mut(key).in_flight += 1;
     }
 
-    /// A decided record is in flight no longer: the log refused it, or it is about to be replayed.
-    pub(super) fn settled(&mut self, key: &OffsetKey) {
+    /// Stops counting a record as in flight, because it was rejected or is about to be replayed.
+    pub(super) fn end_write(&mut self, key: &OffsetKey) {
         self.change_slot(key, |slot| slot.in_flight = slot.in_flight.saturating_sub(1));
     }
 
-    /// Replays a record. `producer_id` is that of its batch if it is transactional, else [`ProducerId::NONE`]; `None` is
-    /// a tombstone, which also ends what open transactions have committed there.
+    /// Replays a record. `producer_id` is that of a transactional batch, or else [`ProducerId::NONE`]. A
+    /// `value` of `None` is a tombstone, which also drops the pending transactional offsets of the key.
     /// Source: Kafka `OffsetMetadataManager.replay`.
     pub(super) fn replay(
         &mut self,
@@ -166,7 +166,8 @@ impl Offsets {
         }
     }
 
-    /// Replays the end of a producer's transaction. A plain commit that was logged after the transaction's own stays.
+    /// Replays a transaction marker. A non-transactional commit that was logged after the transactional one
+    /// wins.
     /// Source: Kafka `OffsetMetadataManager.replayEndTransactionMarker`.
     pub(super) fn replay_marker(&mut self, producer_id: ProducerId, result: TxnResult) {
         for (key, logged) in self.transactions.remove(&producer_id).unwrap_or_default() {
@@ -182,19 +183,19 @@ impl Offsets {
         }
     }
 
-    /// Number of partitions of which a group has, or will have, an offset.
+    /// Returns the number of partitions for which `group` has a committed, pending or in-flight offset.
     fn count(&self, group: &str) -> usize {
         self.groups.get(group).map_or(0, |topics| topics.values().map(BTreeMap::len).sum())
     }
 
-    /// The key of one partition, which shares its texts with the map's.
+    /// Builds a key that shares its strings with the map.
     pub(super) fn key(&self, group: &Arc<str>, topic: &str, partition: i32) -> OffsetKey {
         let known = self.groups.get(group).and_then(|topics| topics.get_key_value(topic));
         let topic = known.map_or_else(|| topic.into(), |(topic, _)| Arc::clone(topic));
         OffsetKey { group: Arc::clone(group), topic, partition }
     }
 
-    /// Every partition of which a group has, or will have, an offset.
+    /// Returns the keys of all committed, pending and in-flight offsets of `group`.
     fn keys<'a>(&'a self, group: &str) -> impl Iterator<Item = OffsetKey> + use<'a> {
         self.groups.get_key_value(group).into_iter().flat_map(|(group, topics)| {
             topics.iter().flat_map(move |(topic, slots)| {
@@ -227,7 +228,8 @@ impl Offsets {
         })
     }
 
-    /// Changes a slot if there is one, and takes it out, with its topic and group, if nothing is left in it.
+    /// Applies `change` to a slot if it exists. Removes the slot, and its topic and group entries, if they
+    /// become empty.
     fn change_slot(&mut self, key: &OffsetKey, change: impl FnOnce(&mut Slot)) {
         let Some(topics) = self.groups.get_mut(&key.group) else { return };
         let Some(slots) = topics.get_mut(&key.topic) else { return };

@@ -1,5 +1,6 @@
-//! The records of groups and offsets in `__consumer_offsets`, as bytes. Record types of other kinds of groups, and of newer brokers, are skipped. Source: Kafka
-//! `GroupCoordinatorRecordSerde`, `GroupCoordinatorRecordHelpers`.
+//! Encoding of offsets and classic groups in `__consumer_offsets`, and decoding of all its record types.
+//! Unknown types, as written by newer brokers, are skipped. Source: Kafka `GroupCoordinatorRecordSerde`,
+//! `GroupCoordinatorRecordHelpers`.
 
 use ottla_protocol::message::{Message, StoredRecord};
 use ottla_protocol::time::Timestamp;
@@ -24,50 +25,51 @@ const OFFSET_COMMIT_VERSION: i16 = 4;
 /// The only version that can carry an expire timestamp.
 const OFFSET_COMMIT_VERSION_WITH_EXPIRY: i16 = 1;
 
-/// A record that cannot be replayed. The partition must not be served without it.
+/// The error for a record that cannot be replayed. The partition must not be served without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// The key cannot be read.
+    /// The key cannot be decoded.
     #[error("unreadable key of the record at offset {offset}: {source}")]
     Key {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// The value cannot be read.
+    /// The value cannot be decoded.
     #[error("unreadable value of type {record_type} at offset {offset}: {source}")]
     Value {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
         /// Type of the record.
         record_type: i16,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
 }
 
-/// A record that tells of groups or offsets.
+/// A decoded record of `__consumer_offsets`.
 #[derive(Clone, Debug, PartialEq)]
 pub(super) enum GroupRecord {
-    /// An offset was committed, or deleted.
+    /// An offset commit, or its tombstone.
     Offset { group: String, topic: String, partition: i32, value: Option<CommittedOffset> },
-    /// A classic group has a new generation, or is gone.
+    /// A generation of a classic group, or the group's tombstone.
     Group { group: String, value: Option<GroupMetadataValue> },
-    /// A consumer group has changed.
+    /// A change of a consumer group.
     Consumer { group: String, change: Change },
-    /// A streams group has changed.
+    /// A change of a streams group.
     Streams { group: String, change: streams::Change },
-    /// A share group has changed.
+    /// A change of a share group.
     Share { group: String, change: ShareChange },
 }
 
-/// Size of an offset's key in bytes: record type, two strings with their lengths, and the partition.
+/// Returns the size of an offset's key in bytes: record type, two strings with their lengths, and the
+/// partition.
 pub(super) fn offset_key_size(group: &str, topic: &str) -> usize {
     2 + 2 + group.len() + 2 + topic.len() + 4
 }
 
-/// The record of a committed offset, or its tombstone.
+/// Encodes a committed offset, or its tombstone for `None`.
 pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>) -> Record {
     let OffsetKey { group, topic, partition } = key;
     let key = OffsetCommitKey { group: (**group).into(), topic: (**topic).into(), partition: *partition };
@@ -89,7 +91,7 @@ pub(super) fn offset_commit(key: &OffsetKey, value: Option<&CommittedOffset>) ->
     Record { key: encode(OffsetCommitKey::RECORD_TYPE, &key, 0), value }
 }
 
-/// The record of a classic group's generation, or its tombstone.
+/// Encodes a generation of a classic group, or the group's tombstone for `None`.
 pub(super) fn group_metadata(group: &str, value: Option<&GroupMetadataValue>) -> Record {
     let key = GroupMetadataKey { group: group.to_owned() };
     Record {
@@ -98,7 +100,7 @@ pub(super) fn group_metadata(group: &str, value: Option<&GroupMetadataValue>) ->
     }
 }
 
-/// Reads a record of the log; `None` if its type is none of ours.
+/// Decodes a record of the log. Returns `None` for an unknown record type.
 pub(super) fn decode(
     offset: Offset,
     key: &[u8],

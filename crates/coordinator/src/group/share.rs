@@ -1,16 +1,16 @@
-//! One share group of KIP-932: a queue that its members work off together.
+//! The share group protocol of KIP-932: members consume partitions cooperatively, like a queue.
 //!
-//! Several members may read the same partition, so nobody has to give anything up before another gets it: a member has its
-//! target assignment at once, and there is nothing to reconcile. What a partition has delivered is not known here but to
-//! the share coordinator; before a partition is assigned for the first time, its state there is made.
+//! Several members may consume the same partition, so there is no revocation and no reconciliation: a member
+//! receives its target assignment at once. The share coordinator stores the delivery state of each partition,
+//! which must be initialized before the partition is first assigned.
 //!
 //! ```text
-//!   subscribed ──► INITIALIZING ──► the host has the state made ──► INITIALIZED: may be assigned
-//!                       ▲ └── failed: tried again with a later heartbeat
-//!   offsets or group deleted ──► DELETING ──► the host has the state deleted ──► gone
+//!   subscribed ──► INITIALIZING ──► the state is initialized ─────► INITIALIZED: may be assigned
+//!                       ▲ └── failed: retried on a later heartbeat
+//!   offsets or group deleted ──► DELETING ──► the state is deleted ──► removed
 //! ```
-//! As with consumer groups, everything but timers is the sum of the group's records, and a decision replays its records as
-//! it makes them. Source: KIP-932; Kafka `ShareGroup`, `GroupMetadataManager`.
+//! As in consumer groups, all state except timers derives from the group's records, and a decision replays
+//! its records at once. Source: KIP-932; Kafka `ShareGroup`, `GroupMetadataManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -19,15 +19,16 @@ use ottla_metadata::api_error::ApiError;
 use ottla_protocol::budget::Reservation;
 use ottla_protocol::types::TopicId;
 
+use super::config::GroupTimes;
 use super::error::{not_found, unknown_member};
 use super::modern::{self, GroupMember, JOIN_EPOCH, MemberTimers, TargetAssignment};
-use super::settings::GroupTimes;
 use change::{CurrentAssignment, MemberMetadata, StatePartitions};
 use delete::Deletions;
 use jobs::ShareJobs;
 
 mod assignor;
 mod change;
+mod config;
 mod delete;
 mod describe;
 mod heartbeat;
@@ -36,26 +37,25 @@ mod lifecycle;
 mod offsets;
 mod record;
 mod replay;
-mod settings;
 mod state_partitions;
 mod target;
 
 pub(super) use change::Change as ShareChange;
+pub use config::ShareGroupConfig;
 pub(super) use describe::GROUP_TYPE as SHARE_GROUP_TYPE;
 pub(super) use heartbeat::check_request as check_share_request;
 pub use jobs::{ShareJob, ShareJobToken, ShareOperation};
 pub(super) use record::{decode as decode_share, is_share_record};
-pub use settings::ShareGroupConfig;
 
-/// Partitions by topic. No topic is without partitions.
+/// Partitions by topic. Every topic has at least one partition.
 pub(super) type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 3_000;
 
-/// The share groups of a coordinator, and what is under way for them.
+/// Operations of share groups that wait for the share coordinator.
 #[derive(Debug, Default)]
-pub(super) struct ShareGroups {
+pub(super) struct PendingShareOperations {
     pub(super) jobs: ShareJobs,
     pub(super) deletions: Deletions,
 }
@@ -70,12 +70,12 @@ impl GroupMember for Member {
 }
 
 impl Member {
-    /// The topics that it is subscribed to, in order.
+    /// Returns the subscribed topic names, sorted.
     fn topics(&self) -> &[String] {
         self.metadata.as_ref().map_or(&[], |metadata| &metadata.subscribed_topic_names)
     }
 
-    /// What it has; nothing, in epoch 0, if it just came.
+    /// Returns the current assignment, which for a new member is empty and has epoch 0.
     fn current(&self) -> CurrentAssignment {
         self.current.as_deref().cloned().unwrap_or_default()
     }
@@ -84,39 +84,41 @@ impl Member {
 /// A decision in progress about a share group.
 type Decision<'a> = modern::Decision<'a, ShareGroup>;
 
-/// One share group.
+/// A group that uses the share protocol.
 #[derive(Debug)]
 pub(super) struct ShareGroup {
     pub(super) id: Arc<str>,
     group_epoch: i32,
-    /// Hash of what the topics that the group is subscribed to were like in this group epoch.
+    /// Hash of the metadata of the subscribed topics in this group epoch.
     metadata_hash: i64,
-    /// In order of member id.
+    /// Members by member id.
     pub(super) members: BTreeMap<Arc<str>, Member>,
     target: TargetAssignment<Partitions>,
-    /// The partitions whose state the share coordinator has, or had; `None` if no record tells of any.
+    /// The partitions whose state is initializing, initialized or being deleted, or `None` without such a
+    /// record.
     state_partitions: Option<Arc<StatePartitions>>,
     pub(super) memory: Reservation,
 
-    // What follows is soft.
+    // The following fields are not persisted.
     times: GroupTimes,
     pub(super) timers: MemberTimers,
-    /// The topics' version at which the metadata hash was compared last; `None` if it has to be.
+    /// The [`TopicsView`](super::topics::TopicsView) version at which the metadata hash was last checked, or
+    /// `None` to force a check.
     checked_topics: Option<u64>,
 }
 
 impl ShareGroup {
-    /// Whether it has no members.
+    /// Returns `true` if the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
 
-    /// The state's name on the wire.
+    /// Returns the name of the group's state on the wire.
     pub(super) fn state_name(&self) -> &'static str {
         if self.is_empty() { "Empty" } else { "Stable" }
     }
 
-    /// All topics that members are subscribed to, in order.
+    /// Returns the union of the members' subscriptions.
     fn subscribed_topics(&self) -> BTreeSet<&str> {
         self.members.values().flat_map(Member::topics).map(String::as_str).collect()
     }
@@ -125,19 +127,19 @@ impl ShareGroup {
         self.members.get_key_value(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }
 
-    /// What the share coordinator keeps for the group.
+    /// Returns a copy of the state partition metadata.
     fn state_partitions(&self) -> StatePartitions {
         self.state_partitions.as_deref().cloned().unwrap_or_default()
     }
 
-    /// The partitions that may be assigned.
+    /// Returns the partitions with initialized state, which may be assigned.
     pub(super) fn initialized(&self) -> Partitions {
         let initialized = self.state_partitions.iter().flat_map(|partitions| &partitions.initialized);
         initialized.map(|(id, topic)| (*id, topic.partitions.clone())).collect()
     }
 }
 
-/// There is no such group, or it is of another kind.
+/// Returns the error for a missing share group. `exists` is `true` if a group of another type has the id.
 fn no_group(group_id: &str, exists: bool) -> ApiError {
     if exists {
         not_found(format!("Group {group_id} is not a share group."))

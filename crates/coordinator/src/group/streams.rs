@@ -1,16 +1,20 @@
-//! One streams group of KIP-1071: the coordinator knows the topology of the application, sees to its internal topics,
-//! and assigns tasks; the members reconcile with what they were assigned.
+//! The streams group protocol of KIP-1071: the coordinator stores the application's topology, has its
+//! internal topics created, and assigns tasks. Each member reconciles towards its target assignment.
 //!
 //! ```text
-//!   first member brings the topology ──► are its topics there, do their partitions match? ──► no: the members are told why,
-//!                                             │ yes: the topology is validated                 and missing internal topics
-//!                                             ▼                                                are created
-//!                        tasks are assigned: one for each partition of the widest input of a subtopology
+//!   the first member sends the topology
+//!           │
+//!           ▼                       no
+//!   do its topics exist and match? ────► members get a status; missing internal topics are created
+//!           │ yes
+//!           ▼
+//!   tasks are assigned: one for each partition of the widest input of a subtopology
 //! ```
 //!
-//! Epochs, records and their replay are as with consumer groups. A task is held by a member, and what counts for its
-//! state directory is the member's process: an active task moves when nobody holds it any more, a standby task when
-//! nobody of the same process does. Source: KIP-1071; Kafka `StreamsGroup`, `GroupMetadataManager`.
+//! Epochs, records and replay work as in consumer groups. A member owns a task, but the task's state
+//! directory belongs to the member's process. An active task therefore moves once no member owns it, and a
+//! standby task once no member of the same process does. Source: KIP-1071; Kafka `StreamsGroup`,
+//! `GroupMetadataManager`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -22,13 +26,14 @@ use super::error::unknown_member;
 use super::modern::{self, MemberTimers, TargetAssignment};
 use crate::messages::{StreamsGroupMetadataValue, StreamsGroupTopologyValue};
 use crate::timers::Timer;
+use config::EffectiveConfig;
 use member::Member;
-use settings::GroupSettings;
 use tasks::{ByKind, Tasks};
 use topology::ConfiguredTopology;
 
 mod assignor;
 mod change;
+mod config;
 mod describe;
 mod endpoints;
 mod heartbeat;
@@ -40,41 +45,40 @@ mod reconcile;
 mod record;
 mod replay;
 mod request;
-mod settings;
 mod target;
 mod tasks;
 mod timers;
 mod topology;
 
 pub(super) use change::Change;
+pub use config::StreamsGroupConfig;
 pub(super) use describe::GROUP_TYPE as STREAMS_GROUP_TYPE;
 pub(super) use record::{decode, is_streams_record};
 pub(super) use request::check_request;
-pub use settings::StreamsGroupConfig;
 
 /// Estimated bytes of a group without its id and records, with the first nodes of its maps.
 const GROUP_SIZE: usize = 4_000;
 
-/// The members that hold one task.
+/// The members that own one task, by task kind.
 type Holders = ByKind<BTreeSet<Arc<str>>>;
 
-/// Where a group stands. `Dead` is no state here: a group that is gone is not in the map.
+/// The state of a streams group. There is no `Dead` state, because a deleted group is removed from the map.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StreamsState {
-    /// No members.
+    /// The group has no members.
     Empty,
-    /// The topics are not as the topology needs them.
+    /// Topics are missing or do not match the topology.
     NotReady,
-    /// The target assignment is behind the group epoch.
+    /// The assignment epoch is lower than the group epoch.
     Assigning,
-    /// Some member is behind the target assignment.
+    /// At least one member has not reached its target assignment.
     Reconciling,
-    /// Every member has what the target assignment gives it.
+    /// Every member has reached its target assignment.
     Stable,
 }
 
 impl StreamsState {
-    /// The state's name on the wire.
+    /// Returns the state's name on the wire.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -89,41 +93,43 @@ impl StreamsState {
 /// A decision in progress about a streams group.
 type Decision<'a> = modern::Decision<'a, StreamsGroup>;
 
-/// One streams group.
+/// A group that uses the streams protocol.
 #[derive(Debug)]
 pub(super) struct StreamsGroup {
     pub(super) id: Arc<str>,
-    /// Its epoch, and what of topics and configs held in that epoch.
+    /// The group epoch, with the metadata hash and the assignment configs of that epoch.
     metadata: Arc<StreamsGroupMetadataValue>,
     topology: Option<Arc<StreamsGroupTopologyValue>>,
-    /// In order of member id.
+    /// Members by member id.
     pub(super) members: BTreeMap<Arc<str>, Member>,
     target: TargetAssignment<ByKind<Tasks>>,
 
-    // What follows is derived from the records.
-    /// The members that hold each task, be it to give it up, by subtopology and partition.
+    // The following fields are derived from the records.
+    /// The owners of each task, including tasks pending revocation, by subtopology and partition.
     holders: BTreeMap<String, BTreeMap<i32, Holders>>,
     /// The topics that the topology reads.
     source_topics: BTreeSet<String>,
     pub(super) memory: Reservation,
 
-    // What follows is soft.
-    settings: GroupSettings,
+    // The following fields are not persisted.
+    config: EffectiveConfig,
     pub(super) timers: MemberTimers,
-    /// While it runs nothing is assigned: the first members of an application come together.
+    /// The initial rebalance delay. No tasks are assigned while it runs, so that more members can join first.
     initial_delay: Timer,
-    /// What the topology comes to with the topics as they are; `None` if it has to be found out.
+    /// The topology resolved against the current topics, or `None` if it must be recomputed.
     configured: Option<Arc<ConfiguredTopology>>,
-    /// The topics' version at which the metadata hash was compared last; `None` if it has to be.
+    /// The [`TopicsView`](super::topics::TopicsView) version at which the metadata hash was last checked, or
+    /// `None` to force a check.
     checked_topics: Option<u64>,
-    /// The member that wants the whole application to stop, until the group is empty.
+    /// The member that requested a shutdown of the whole application. Cleared when the group becomes empty.
     shutdown_requested_by: Option<Arc<str>>,
-    /// Grows when what members with an endpoint have changes. Members are told all of it if theirs is another.
+    /// Increases when the assignment of a member with an endpoint changes. A member that reports a different
+    /// epoch receives all endpoint information.
     endpoint_epoch: i32,
 }
 
 impl StreamsGroup {
-    /// Whether it has no members.
+    /// Returns `true` if the group has no members.
     pub(super) fn is_empty(&self) -> bool {
         self.members.is_empty()
     }
@@ -132,12 +138,12 @@ impl StreamsGroup {
         self.metadata.epoch
     }
 
-    /// Whether a member may be reading `topic`.
+    /// Returns `true` if the group has members and its topology reads `topic`.
     pub(super) fn is_subscribed_to(&self, topic: &str) -> bool {
         !self.is_empty() && self.source_topics.contains(topic)
     }
 
-    /// Where it stands. O(members).
+    /// Returns the group's state. O(members).
     pub(super) fn state(&self) -> StreamsState {
         let topology_epoch = self.topology.as_ref().map(|topology| topology.epoch);
         if self.members.is_empty() {
@@ -153,7 +159,7 @@ impl StreamsGroup {
         }
     }
 
-    /// The member of this id, under the name that the map has for it.
+    /// Returns the member with this id and its key in the map, or UNKNOWN_MEMBER_ID.
     fn member(&self, member_id: &str) -> Result<(&Arc<str>, &Member), ApiError> {
         self.members.get_key_value(member_id).ok_or_else(|| unknown_member(&self.id, member_id))
     }

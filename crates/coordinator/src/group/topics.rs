@@ -1,7 +1,8 @@
-//! The cluster's topics, as groups see them.
+//! The group coordinator's view of topic metadata.
 //!
-//! A group need not be told of every change: it asks, with its next heartbeat, whether one of its topics has changed
-//! since it looked last. Source: Kafka `GroupMetadataManager.onMetadataUpdate`, `Utils.computeTopicHash`.
+//! Groups are not notified of changes. Each group checks on its next heartbeat whether one of its topics has
+//! changed since its last check. Source: Kafka `GroupMetadataManager.onMetadataUpdate`,
+//! `Utils.computeTopicHash`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -11,30 +12,31 @@ use ottla_metadata::image::{MetadataImage, TopicImage};
 use ottla_protocol::types::TopicId;
 use twox_hash::XxHash3_64;
 
-/// First byte of what is hashed of a topic: the version of the scheme.
+/// First byte of a topic's hash input: the version of the format.
 const TOPIC_HASH_MAGIC: u8 = 0;
 
-/// Changes of topics that are remembered one by one; beyond this every topic counts as changed.
+/// Maximum number of topic changes that are tracked individually. Beyond it every topic counts as changed.
 const CHANGES_MAX: usize = 5_000;
 
-/// The cluster's topics.
+/// The metadata image, with change tracking and cached hashes for its topics.
 #[derive(Debug, Default)]
 pub(super) struct TopicsView {
     image: Arc<MetadataImage>,
-    /// Counts up with each image.
+    /// Increases with each image.
     version: u64,
-    /// Version in which each topic came, changed or went, by name.
+    /// The version in which each topic was last created, changed or deleted, by name.
     changed_at: BTreeMap<Arc<str>, u64>,
     /// Version before which any topic may have changed.
-    forgotten: u64,
-    /// Offset of the metadata log at which a topic was created last; `None` before the first image.
+    tracked_since: u64,
+    /// Metadata log offset of the last image that created a topic, or `None` before the first image.
     new_topics_at: Option<i64>,
-    /// Hashes of topics as they are in this image.
+    /// Cached topic hashes for the current image.
     hashes: BTreeMap<String, u64>,
 }
 
 impl TopicsView {
-    /// Takes the next image; `changes` is what differs from the last, or `None` if anything may.
+    /// Installs the next image. `changes` is the difference from the previous one, or `None` if anything may
+    /// have changed.
     pub(super) fn update(&mut self, image: Arc<MetadataImage>, changes: Option<&MetadataChanges>) {
         self.version += 1;
         let offset = image.provenance.last_contained_offset.0;
@@ -50,7 +52,7 @@ impl TopicsView {
         }
         self.image = image;
         if changes.is_none() || self.changed_at.len() + changed.len() > CHANGES_MAX {
-            self.forgotten = self.version;
+            self.tracked_since = self.version;
             self.changed_at.clear();
             self.hashes.clear();
         }
@@ -60,41 +62,41 @@ impl TopicsView {
         }
     }
 
-    /// The image.
+    /// Returns the current image.
     pub(super) fn image(&self) -> &Arc<MetadataImage> {
         &self.image
     }
 
-    /// Number of the image.
+    /// Returns the version of the current image, or 0 before the first.
     pub(super) fn version(&self) -> u64 {
         self.version
     }
 
-    /// Offset of the metadata log at which a topic was created last.
+    /// Returns the metadata log offset of the last image that created a topic, or -1.
     pub(super) fn new_topics_at(&self) -> i64 {
         self.new_topics_at.unwrap_or(-1)
     }
 
-    /// Whether one of `topics` has changed since `version`.
+    /// Returns `true` if any of `topics` has changed since `version`.
     pub(super) fn has_changed<'a>(&self, mut topics: impl Iterator<Item = &'a str>, version: u64) -> bool {
         if version == self.version {
             return false;
         }
-        version < self.forgotten
+        version < self.tracked_since
             || topics.any(|topic| self.changed_at.get(topic).is_some_and(|changed| *changed > version))
     }
 
-    /// The topic of this name.
+    /// Looks up a topic by name.
     pub(super) fn topic(&self, name: &str) -> Option<&Arc<TopicImage>> {
         self.image.topics.by_name(name)
     }
 
-    /// The id of the topic of this name, or [`TopicId::ZERO`].
+    /// Returns the id of the topic `name`, or [`TopicId::ZERO`] if it does not exist.
     pub(super) fn topic_id(&self, name: &str) -> TopicId {
         self.topic(name).map_or(TopicId::ZERO, |topic| topic.id)
     }
 
-    /// Hash of what the topics of these names, in order of name, are like: 0 if none of them exists.
+    /// Returns the metadata hash of the topics `names`, which must be sorted, or 0 if none of them exists.
     /// Source: Kafka `Utils.computeGroupHash`.
     pub(super) fn hash<'a>(&mut self, names: impl Iterator<Item = &'a str>) -> i64 {
         let mut bytes = Vec::new();
@@ -114,8 +116,8 @@ impl TopicsView {
     }
 }
 
-/// XXH3 of the topic's id, name, partitions and their racks, as hash4j feeds it: integers in little endian, texts in
-/// UTF-16 with their length behind.
+/// Returns the XXH3 hash of the topic's id, name, partitions and racks. The encoding is that of hash4j:
+/// integers in little endian, strings in UTF-16 followed by their length.
 fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
     let mut bytes = vec![TOPIC_HASH_MAGIC];
     let id = topic.id.0.as_u128();
@@ -128,7 +130,7 @@ fn topic_hash(topic: &TopicImage, image: &MetadataImage) -> u64 {
     for (index, partition) in &topic.partitions {
         bytes.extend_from_slice(&index.to_le_bytes());
         let brokers = partition.replicas.iter().filter_map(|id| image.cluster.brokers.get(id));
-        // Sorted, and as often as there are replicas in them.
+        // Racks are sorted, and repeated for each replica in them.
         let mut racks: Vec<&str> = brokers.filter_map(|broker| broker.rack.as_deref()).collect();
         racks.sort_unstable();
         for rack in racks {

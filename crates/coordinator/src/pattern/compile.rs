@@ -10,7 +10,7 @@ use super::{Assertion, Class, ClassItem, Instruction, Pattern, Ranges, fold};
 const REPEAT_MAX: usize = 1_000;
 /// Maximum number of instructions that compiling may write, copies included. RE2/J has no limit.
 const WORK_MAX: usize = 500_000;
-/// The work that looking up a Unicode class counts for.
+/// The work that is charged for looking up a Unicode class.
 const UNICODE_LOOKUP_WORK: usize = 2_000;
 
 const TOO_LARGE: &str = "expression is too large";
@@ -145,7 +145,7 @@ impl<'a> Compiler<'a> {
         self.push_operand(&[Instruction::Class(index)])
     }
 
-    /// Compiles the token that begins with `first`, which is no repetition operator.
+    /// Compiles the token that begins with `first`, which is not a repetition operator.
     fn token(&mut self, first: char) -> Result<()> {
         let flags = self.group.flags;
         match first {
@@ -174,7 +174,7 @@ impl<'a> Compiler<'a> {
         }
     }
 
-    /// Reads the repetition operator that begins with `first`. A `{` that begins none is a literal.
+    /// Reads the repetition operator that begins with `first`. A `{` that does not begin one is a literal.
     fn repetition_counts(&mut self, first: char) -> Result<Option<(usize, Option<usize>)>> {
         let (min, max) = match first {
             '*' => (0, None),
@@ -427,7 +427,7 @@ fn braced_counts(text: &str) -> Option<((usize, Option<usize>), &str)> {
     Some(((min, max), rest.strip_prefix('}')?))
 }
 
-/// The code points of a general category (`Lu`), of a script (`Greek`), or of `Any`.
+/// Returns the code points of a general category (`Lu`), of a script (`Greek`), or of `Any`.
 fn unicode_ranges(name: &str) -> Option<Ranges> {
     let is_capitalized = name.starts_with(|first: char| first.is_ascii_uppercase());
     if !is_capitalized || !name.chars().all(|it| it.is_ascii_alphabetic() || it == '_') {

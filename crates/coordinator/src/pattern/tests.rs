@@ -10,10 +10,10 @@ fn matches(expression: &str, text: &str) -> bool {
     Pattern::new(expression).unwrap().matcher(JOB_STEPS_MAX).matches(text).unwrap()
 }
 
-/// Each line has the result of RE2/J 1.8, a tab and an expression. The result is `error`, or one bit for each of
-/// [`TEXTS`] in hexadecimal, most significant bit first.
+/// Each line has the result of RE2/J 1.8, a tab and an expression. The result is `error`, or one bit for each
+/// of [`TEXTS`] in hexadecimal, most significant bit first.
 #[test]
-fn results_equal_those_of_re2j() {
+fn results_match_re2j() {
     let mut differences = Vec::new();
     for line in include_str!("re2j.txt").lines() {
         let (expected, expression) = line.split_once('\t').unwrap();
@@ -41,7 +41,7 @@ fn long_repetitions_and_alternations_compile() {
 }
 
 #[test]
-fn compiling_has_a_work_limit() {
+fn compilation_has_work_limit() {
     let nested = format!("{}a{{1000}}{}", "(".repeat(10_000), ")".repeat(10_000));
     for expression in ["((a{100}){100}){100}", &"(a{1000}){0}".repeat(2_000), &nested] {
         assert_eq!(Pattern::new(expression).unwrap_err(), "expression is too large");
@@ -49,7 +49,7 @@ fn compiling_has_a_work_limit() {
 }
 
 #[test]
-fn matching_has_a_work_limit_and_cached_transitions_are_free() {
+fn matching_has_work_limit_and_cached_transitions_are_free() {
     let pattern = Pattern::new("(.*){1000}x").unwrap();
     let mut matcher = pattern.matcher(100_000);
     (0..1_000).for_each(|_| assert_eq!(matcher.matches("aaaa"), Ok(false)));
@@ -57,7 +57,7 @@ fn matching_has_a_work_limit_and_cached_transitions_are_free() {
 }
 
 #[test]
-fn results_stay_correct_when_the_cache_overflows() {
+fn results_stay_correct_when_cache_overflows() {
     let pattern = Pattern::new("[01]*1[01]{15}").unwrap();
     let mut matcher = pattern.matcher(usize::MAX);
     for number in (0..1_u32 << 16).step_by(3) {

@@ -1,4 +1,4 @@
-//! Members say what has become of their records, or fall silent.
+//! Acknowledgement and release of acquired records, and expiry of acquisition locks.
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Monotonic;
@@ -8,23 +8,23 @@ use super::batch::{InFlightBatch, RecordState, Run, Transition};
 use super::{Limits, SharePartition, Write, WriteToken};
 use crate::share_state::StateBatch;
 
-/// What a member says of records side by side. Source: Kafka `AcknowledgeType`.
+/// The acknowledgement type for a range of records. Source: Kafka `AcknowledgeType`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Acknowledgement {
-    /// There is no such record in the log.
+    /// The log has no record at these offsets.
     Gap,
-    /// It is done with.
+    /// The records were processed successfully.
     Accept,
-    /// Somebody shall have it again.
+    /// The records are to be delivered again.
     Release,
-    /// Nobody shall have it again.
+    /// The records cannot be processed, and must not be delivered again.
     Reject,
-    /// More time is needed.
+    /// The acquisition lock is to be renewed.
     Renew,
 }
 
 impl Acknowledgement {
-    /// The acknowledgement of this value on the wire.
+    /// Returns the type with this id on the wire.
     #[must_use]
     pub fn from_id(id: i8) -> Option<Self> {
         match id {
@@ -38,26 +38,27 @@ impl Acknowledgement {
     }
 }
 
-/// What became of a write.
+/// The result of a [`Write`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WriteOutcome {
-    /// It is in the log of the share coordinator.
+    /// The share coordinator has committed the write.
     Written,
-    /// It is not, as far as is known.
+    /// The write failed, or its result is unknown.
     Failed,
 }
 
-/// Why an acknowledgement does not count.
+/// The reason why an acknowledgement is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Refusal {
-    /// The records were never acquired, or not by this member, or no longer, or are being acknowledged.
+pub enum AcknowledgeError {
+    /// The records are not currently acquired by this member, or another acknowledgement of them is in
+    /// flight.
     RecordState(&'static str),
-    /// The offsets lie behind what was acquired.
+    /// The offsets are after the last acquired record.
     Request(&'static str),
 }
 
-impl Refusal {
-    /// The error on the wire.
+impl AcknowledgeError {
+    /// Returns the error code on the wire.
     #[must_use]
     pub fn code(self) -> ErrorCode {
         match self {
@@ -66,7 +67,7 @@ impl Refusal {
         }
     }
 
-    /// The text for the client.
+    /// Returns the error message for the client.
     #[must_use]
     pub fn text(self) -> &'static str {
         match self {
@@ -76,64 +77,65 @@ impl Refusal {
 }
 
 impl SharePartition {
-    /// Takes what a member says of records, all or nothing: first and last offset of each. The acknowledgement counts when
-    /// the write that comes back is done; with `None` there is nothing to write.
+    /// Applies a member's acknowledgements atomically. Each has a first and a last offset. They take effect
+    /// when the returned write completes; `None` means that nothing needs to be written.
     /// Source: Kafka `SharePartition.acknowledge`.
     pub fn acknowledge(
         &mut self,
         member: &str,
         acknowledgements: &[(Offset, Offset, Acknowledgement)],
         now: Monotonic,
-    ) -> Result<Option<Write>, Refusal> {
-        let write = WriteToken(self.writes_made);
+    ) -> Result<Option<Write>, AcknowledgeError> {
+        let write = WriteToken(self.write_count);
         let mut changed = Vec::new();
         for (first, last, acknowledgement) in acknowledgements {
-            let told = Told { member, first: *first, last: *last, acknowledgement: *acknowledgement };
-            if let Err(refusal) = self.take_told(&told, write, now, &mut changed) {
-                self.settle(write, WriteOutcome::Failed, now);
-                return Err(refusal);
+            let range =
+                AcknowledgedRange { member, first: *first, last: *last, acknowledgement: *acknowledgement };
+            if let Err(error) = self.acknowledge_range(&range, write, now, &mut changed) {
+                self.complete_transitions(write, WriteOutcome::Failed, now);
+                return Err(error);
             }
         }
         Ok(self.write(changed))
     }
 
-    fn take_told(
+    fn acknowledge_range(
         &mut self,
-        told: &Told<'_>,
+        range: &AcknowledgedRange<'_>,
         write: WriteToken,
         now: Monotonic,
         changed: &mut Vec<StateBatch>,
-    ) -> Result<(), Refusal> {
-        if told.last < self.start_offset {
+    ) -> Result<(), AcknowledgeError> {
+        if range.last < self.start_offset {
             return Ok(());
         }
-        let first = told.first.max(self.start_offset);
-        let (key, _) = self.floor(first).ok_or(Refusal::RecordState(
+        let first = range.first.max(self.start_offset);
+        let (key, _) = self.floor(first).ok_or(AcknowledgeError::RecordState(
             "Batch record not found. The request batch offsets are not found in the cache.",
         ))?;
-        let keys = self.keys(key, told.last);
+        let keys = self.keys(key, range.last);
         let last_in_flight = keys.last().and_then(|key| self.batches.get(key)).map(InFlightBatch::last);
         if last_in_flight.is_none_or(|last| last < first) {
-            return Err(Refusal::Request(
+            return Err(AcknowledgeError::Request(
                 "Batch record not found. The first offset in request is past acquired records.",
             ));
         }
-        if last_in_flight.is_some_and(|last| last < told.last) {
-            return Err(Refusal::Request(
+        if last_in_flight.is_some_and(|last| last < range.last) {
+            return Err(AcknowledgeError::Request(
                 "Batch record not found. The last offset in request is past acquired records.",
             ));
         }
         let locked_until = now + self.limits.lock_duration;
         for key in keys {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
-            let is_whole = key >= first && batch.last() <= told.last;
-            for run in batch.cut(first, told.last) {
-                told.check(run, &self.limits)?;
-                if told.acknowledgement == Acknowledgement::Renew {
+            let is_whole = key >= first && batch.last() <= range.last;
+            for run in batch.split_range(first, range.last) {
+                range.check(run, &self.limits)?;
+                if range.acknowledgement == Acknowledgement::Renew {
                     run.locked_until = locked_until;
                     continue;
                 }
-                let state = match told.acknowledgement {
+                let state = match range.acknowledgement {
                     Acknowledgement::Accept => RecordState::Acknowledged,
                     Acknowledgement::Release => run.released(self.limits.delivery_count_max),
                     _ => RecordState::Archived,
@@ -145,38 +147,44 @@ impl SharePartition {
                 }
             }
             batch.is_divided |= !is_whole;
-            batch.tidy();
+            batch.coalesce();
         }
-        if told.acknowledgement == Acknowledgement::Renew {
+        if range.acknowledgement == Acknowledgement::Renew {
             self.deadline = self.deadline.min(locked_until);
         }
         Ok(())
     }
 
-    /// A member is gone: its records are available again, or archived if they were delivered too often.
+    /// Releases the records of a member that has left. They become available, or archived if they have
+    /// reached the delivery limit.
     /// Source: Kafka `SharePartition.releaseAcquiredRecords`.
     pub fn release(&mut self, member: &str) -> Option<Write> {
-        let write = WriteToken(self.writes_made);
-        let is_its = |run: &Run| run.holder.as_ref().is_some_and(|holder| **holder == *member);
-        let changed = self.give_back(Some(write), |run| run.transition.is_none() && is_its(run));
+        let write = WriteToken(self.write_count);
+        let is_match = |run: &Run| run.holder.as_ref().is_some_and(|holder| **holder == *member);
+        let changed = self.release_runs(Some(write), |run| run.transition.is_none() && is_match(run));
         self.write(changed)
     }
 
-    /// Time has passed: records whose lock has expired are available again, or archived if they were delivered too often.
-    /// They are so at once, whatever becomes of the write. Source: Kafka `releaseAcquisitionLockOnTimeout`.
+    /// Releases records whose acquisition lock has expired. They become available, or archived if they have
+    /// reached the delivery limit. The change takes effect at once, whatever the result of the write. Source:
+    /// Kafka `releaseAcquisitionLockOnTimeout`.
     pub fn expire(&mut self, now: Monotonic) -> Option<Write> {
         if self.deadline > now {
             return None;
         }
-        let changed = self.give_back(None, |run| run.transition.is_none() && run.locked_until <= now);
+        let changed = self.release_runs(None, |run| run.transition.is_none() && run.locked_until <= now);
         let locks =
             self.batches.values().flat_map(InFlightBatch::runs).filter(|run| run.transition.is_none());
         self.deadline = locks.map(|run| run.locked_until).min().unwrap_or(Monotonic::NEVER);
         self.write(changed)
     }
 
-    /// Takes records back for which `is_wanted` holds: with the write, or at once.
-    fn give_back(&mut self, write: Option<WriteToken>, is_wanted: impl Fn(&Run) -> bool) -> Vec<StateBatch> {
+    /// Releases the acquired runs that satisfy `is_wanted`: when `write` completes, or at once for `None`.
+    fn release_runs(
+        &mut self,
+        write: Option<WriteToken>,
+        is_wanted: impl Fn(&Run) -> bool,
+    ) -> Vec<StateBatch> {
         let (start_offset, delivery_count_max) = (self.start_offset, self.limits.delivery_count_max);
         let mut changed = Vec::new();
         for batch in self.batches.values_mut() {
@@ -185,8 +193,8 @@ impl SharePartition {
                 continue;
             }
             if batch.first() < start_offset {
-                // Only what the log still has can be had again.
-                batch.cut(start_offset, batch.last());
+                // Records below the start offset were deleted from the log and cannot be delivered again.
+                batch.split_range(start_offset, batch.last());
                 batch.is_divided = true;
             }
             for run in batch.runs_mut().iter_mut().filter(|run| is_wanted(run)) {
@@ -194,35 +202,36 @@ impl SharePartition {
                 let state = if is_lost { RecordState::Archived } else { run.released(delivery_count_max) };
                 match write {
                     Some(write) => run.begin(state, write),
-                    None => run.become_now(state),
+                    None => run.set_state(state),
                 }
                 changed.push(run.to_state());
                 if state.is_terminal() && !is_lost {
                     self.complete_count += super::count(run.first, run.last);
                 }
             }
-            batch.tidy();
+            batch.coalesce();
         }
         self.may_have_available |= write.is_none() && !changed.is_empty();
         changed
     }
 
-    /// Tells what became of a write. What was acknowledged counts, or is as it was. Returns whether a member that waits may
-    /// get something now.
+    /// Handles the result of a write by committing or rolling back its state transitions. Returns `true` if a
+    /// delayed fetch may now be able to acquire records.
     pub fn written(&mut self, write: WriteToken, outcome: WriteOutcome, now: Monotonic) -> bool {
-        let has_settled = self.settle(write, outcome, now);
-        self.advance_start() || has_settled
+        let has_completed = self.complete_transitions(write, outcome, now);
+        self.advance_start() || has_completed
     }
 
-    /// Ends the transitions of a write. Source: Kafka `InFlightState.completeStateTransition`.
-    fn settle(&mut self, write: WriteToken, outcome: WriteOutcome, now: Monotonic) -> bool {
-        let mut has_settled = false;
+    /// Commits or rolls back the transitions of a write, and returns `true` if there were any. Source: Kafka
+    /// `InFlightState.completeStateTransition`.
+    fn complete_transitions(&mut self, write: WriteToken, outcome: WriteOutcome, now: Monotonic) -> bool {
+        let mut has_completed = false;
         for batch in self.batches.values_mut() {
-            let is_its = |run: &Run| run.transition.as_ref().is_some_and(|change| change.write == write);
-            if !batch.runs().iter().any(is_its) {
+            let is_match = |run: &Run| run.transition.as_ref().is_some_and(|change| change.write == write);
+            if !batch.runs().iter().any(is_match) {
                 continue;
             }
-            has_settled = true;
+            has_completed = true;
             for run in batch.runs_mut() {
                 let Some(Transition { state, holder, .. }) =
                     run.transition.take_if(|change| change.write == write)
@@ -235,8 +244,8 @@ impl SharePartition {
                 }
                 let was_terminal = run.state.is_terminal();
                 if state == RecordState::Acquired && run.locked_until <= now {
-                    // The lock expired meanwhile.
-                    run.become_now(run.released(self.limits.delivery_count_max));
+                    // The lock expired while the write was in flight.
+                    run.set_state(run.released(self.limits.delivery_count_max));
                 } else {
                     (run.state, run.holder) = (state, holder);
                     self.deadline = self.deadline.min(run.locked_until);
@@ -244,54 +253,56 @@ impl SharePartition {
                 let change = i64::from(run.state.is_terminal()) - i64::from(was_terminal);
                 self.complete_count += change * super::count(run.first.max(self.start_offset), run.last);
             }
-            batch.tidy();
+            batch.coalesce();
         }
-        self.may_have_available |= has_settled;
-        has_settled
+        self.may_have_available |= has_completed;
+        has_completed
     }
 }
 
 impl Run {
-    /// Begins a change that counts when it is written.
+    /// Starts a transition to `state`, which completes with `write`.
     fn begin(&mut self, state: RecordState, write: WriteToken) {
         let (before, holder) = (self.state, self.holder.take());
         self.transition = Some(Transition { write, state: before, holder });
         self.state = state;
     }
 
-    /// Changes at once.
-    fn become_now(&mut self, state: RecordState) {
+    /// Changes the state at once, without waiting for a write.
+    fn set_state(&mut self, state: RecordState) {
         self.state = state;
         self.holder = None;
         self.locked_until = Monotonic::NEVER;
     }
 }
 
-/// What a member says of some records.
-struct Told<'a> {
+/// One acknowledgement of an offset range by a member.
+struct AcknowledgedRange<'a> {
     member: &'a str,
     first: Offset,
     last: Offset,
     acknowledgement: Acknowledgement,
 }
 
-impl Told<'_> {
-    /// Whether the member may say it.
-    fn check(&self, run: &Run, limits: &Limits) -> Result<(), Refusal> {
+impl AcknowledgedRange<'_> {
+    /// Checks that the member may acknowledge `run` with this type.
+    fn check(&self, run: &Run, limits: &Limits) -> Result<(), AcknowledgeError> {
         if run.transition.is_some() {
-            return Err(Refusal::RecordState(
+            return Err(AcknowledgeError::RecordState(
                 "The record state is invalid. The acknowledgement of delivery could not be completed.",
             ));
         }
         let holder = run.holder.as_ref().filter(|_| run.state == RecordState::Acquired);
-        let holder = holder.ok_or(Refusal::RecordState(
+        let holder = holder.ok_or(AcknowledgeError::RecordState(
             "The batch cannot be acknowledged. The batch is not in the acquired state.",
         ))?;
         if **holder != *self.member {
-            return Err(Refusal::RecordState("Member is not the owner of batch record"));
+            return Err(AcknowledgeError::RecordState("Member is not the owner of batch record"));
         }
         if self.acknowledgement == Acknowledgement::Renew && !limits.is_renew_enabled {
-            return Err(Refusal::RecordState("Renewing acquisition locks is not enabled for the group."));
+            return Err(AcknowledgeError::RecordState(
+                "Renewing acquisition locks is not enabled for the group.",
+            ));
         }
         Ok(())
     }

@@ -1,4 +1,5 @@
-//! A member gets records: those that are available in flight, and new ones up to the limit.
+//! Acquisition of records for a member: available in-flight records, and new records up to the in-flight
+//! limit.
 
 use std::sync::Arc;
 
@@ -8,72 +9,72 @@ use ottla_protocol::types::Offset;
 use super::batch::{InFlightBatch, RecordState, Run};
 use super::{SharePartition, count};
 
-/// From so many deliveries on, a record is delivered with fewer others, if the limit is not higher.
+/// Minimum delivery count from which redelivered records are throttled into smaller acquisitions.
 const THROTTLED_FROM_MIN: i16 = 2;
 
-/// A batch of the log that was read for the member.
+/// A record batch that was read from the log for the member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct FetchedBatch {
-    /// Its first offset.
+    /// The base offset of the batch.
     pub first: Offset,
-    /// Its last.
+    /// The last offset of the batch.
     pub last: Offset,
-    /// It belongs to an aborted transaction, and the group reads committed records alone.
+    /// The batch belongs to an aborted transaction, and the group's isolation level is `read_committed`.
     pub is_aborted: bool,
 }
 
-/// What a member asks for.
+/// The parameters of an acquisition.
 #[derive(Clone, Debug)]
 pub struct Acquire<'a> {
-    /// Who asks.
+    /// The member id.
     pub member: Arc<str>,
-    /// Most records to get. Otherwise the last batch is had whole.
+    /// `records_max` is a strict limit. Otherwise the last batch is acquired in full.
     pub is_record_limit_strict: bool,
-    /// About how many records to tell of at once.
+    /// Approximate number of records per acquired range in the response.
     pub batch_size: i64,
-    /// Most records to get.
+    /// Maximum number of records to acquire.
     pub records_max: i64,
-    /// The offset from which on was read.
+    /// The offset at which the log was read.
     pub fetch_offset: Offset,
-    /// What was read: whole batches, in order.
+    /// The batches that were read, in offset order.
     pub fetched: &'a [FetchedBatch],
-    /// The time.
+    /// The current time, at which the acquisition locks start.
     pub now: Monotonic,
 }
 
-/// Records that a member got.
+/// A range of records that a member has acquired.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Acquired {
-    /// The first.
+    /// The first offset.
     pub first: Offset,
-    /// The last.
+    /// The last offset, inclusive.
     pub last: Offset,
-    /// How often they have been delivered, this time included.
+    /// Number of deliveries of the records, including this one.
     pub delivery_count: i16,
 }
 
 impl Acquired {
-    /// How many records there are.
+    /// Returns the number of records.
     #[must_use]
     pub fn count(&self) -> i64 {
         count(self.first, self.last)
     }
 }
 
-/// An acquisition under way.
-struct Take<'a> {
+/// An acquisition in progress.
+struct Acquisition<'a> {
     request: &'a Acquire<'a>,
     until: Monotonic,
-    /// What may be had: from the first batch that was read up to here.
+    /// The range that may be acquired: from the first fetched batch to `last`.
     first: Offset,
     last: Offset,
-    /// How many records may be had in all.
+    /// Maximum total number of records to acquire.
     records_max: i64,
     count: i64,
     acquired: Vec<Acquired>,
 }
 
-impl Take<'_> {
+impl Acquisition<'_> {
     fn left(&self) -> i64 {
         self.records_max - self.count
     }
@@ -84,16 +85,16 @@ impl Take<'_> {
     }
 }
 
-/// What one batch in flight gave.
-enum Taken {
-    /// Go on with the next.
-    Whole,
-    /// Records that were delivered often must not come with others.
-    Enough,
+/// The decision after acquiring from one in-flight batch.
+enum Flow {
+    /// Continue with the next batch.
+    Continue,
+    /// Stop, because throttled records must not be delivered with others.
+    Stop,
 }
 
 impl SharePartition {
-    /// Gives records to a member: locked for it, in the order of their offsets, possibly none.
+    /// Acquires and locks records for a member. Returns the ranges in offset order, possibly none.
     /// Source: Kafka `SharePartition.acquire`.
     pub fn acquire(&mut self, request: &Acquire<'_>) -> Vec<Acquired> {
         let (Some(first_batch), Some(last_batch)) = (request.fetched.first(), request.fetched.last()) else {
@@ -109,7 +110,7 @@ impl SharePartition {
             Some((first, batch)) if batch.last() >= first_batch.first => first,
             Some(_) => first_batch.first,
         };
-        let mut take = Take {
+        let mut acquisition = Acquisition {
             request,
             until: request.now + self.limits.lock_duration,
             first: first_batch.first,
@@ -120,24 +121,25 @@ impl SharePartition {
         };
         let in_flight = self.keys(first_batch.first.min(from), last);
         match in_flight.last() {
-            None => self.take_new(&mut take, from, last),
-            Some(_) => self.take_again(&mut take, from, &in_flight),
+            None => self.acquire_new(&mut acquisition, from, last),
+            Some(_) => self.acquire_in_flight(&mut acquisition, from, &in_flight),
         }
-        self.leave_out_aborted(request.fetched, take.acquired)
+        self.filter_aborted(request.fetched, acquisition.acquired)
     }
 
-    /// The last offset that may be had, and how many records. Where there is no room for more in flight, what is in flight
-    /// may be had again.
+    /// Returns the last offset and the maximum number of records that may be acquired. At the in-flight
+    /// limit, only records that are already in flight may be acquired.
     fn bounds(&self, request: &Acquire<'_>, last: Offset) -> (Offset, i64) {
-        let room = request.records_max.min(self.limits.in_flight_max - self.in_flight());
-        if room <= 0 && request.fetch_offset <= self.end_offset {
+        let capacity = request.records_max.min(self.limits.in_flight_max - self.in_flight());
+        if capacity <= 0 && request.fetch_offset <= self.end_offset {
             let again = count(request.fetch_offset, self.end_offset);
             return (last.min(self.end_offset), request.records_max.min(again));
         }
-        (last, room)
+        (last, capacity)
     }
 
-    /// The log has nothing from `fetch_offset` to `first`: it was compacted away. What was available there is lost.
+    /// Archives available records from `fetch_offset` up to `first`, which compaction has removed from the
+    /// log.
     fn archive_lost(&mut self, fetch_offset: Offset, first: Offset) {
         if fetch_offset >= first {
             return;
@@ -147,68 +149,70 @@ impl SharePartition {
         self.archive(from, fetch_offset, first.plus(-1), RecordState::Available);
     }
 
-    /// Archives records from `first` to `last` that are in this state, in the batches from `key` on.
+    /// Archives the records in `first..=last` that are in `state`, searching the batches from `key`. Returns
+    /// `true` if there were any.
     fn archive(&mut self, key: Offset, first: Offset, last: Offset, state: RecordState) -> bool {
         let mut has_archived = false;
         for key in self.keys(key, last) {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
             let is_whole = key >= first && batch.last() <= last;
-            for run in batch.cut(first, last).iter_mut().filter(|run| run.state == state) {
+            for run in batch.split_range(first, last).iter_mut().filter(|run| run.state == state) {
                 run.archive();
                 self.complete_count += count(run.first.max(self.start_offset), run.last);
                 has_archived = true;
             }
             batch.is_divided = batch.is_divided || (!is_whole && has_archived);
-            batch.tidy();
+            batch.coalesce();
         }
         has_archived
     }
 
-    /// Gives what is available in flight, what was never delivered between it, and new records behind it.
-    fn take_again(&mut self, take: &mut Take<'_>, from: Offset, in_flight: &[Offset]) {
-        let mut behind = from;
+    /// Acquires available in-flight records, undelivered records in gaps between them, and new records after
+    /// them.
+    fn acquire_in_flight(&mut self, acquisition: &mut Acquisition<'_>, from: Offset, in_flight: &[Offset]) {
+        let mut next_offset = from;
         for key in in_flight {
-            if take.left() <= 0 {
+            if acquisition.left() <= 0 {
                 break;
             }
-            if self.open_gap().is_some() && behind < *key {
-                self.take_new(take, behind, key.plus(-1));
-                if take.left() <= 0 {
+            if self.open_gap().is_some() && next_offset < *key {
+                self.acquire_new(acquisition, next_offset, key.plus(-1));
+                if acquisition.left() <= 0 {
                     break;
                 }
             }
             let Some(batch) = self.batches.get_mut(key) else { continue };
-            behind = batch.last().next();
-            if let Taken::Enough = take_from(take, batch, self.limits.delivery_count_max) {
-                take.records_max = take.count;
+            next_offset = batch.last().next();
+            if let Flow::Stop = acquire_batch(acquisition, batch, self.limits.delivery_count_max) {
+                acquisition.records_max = acquisition.count;
             }
-            self.deadline = self.deadline.min(take.until);
+            self.deadline = self.deadline.min(acquisition.until);
         }
         let last_in_flight = in_flight.last().and_then(|key| self.batches.get(key)).map(InFlightBatch::last);
         if let Some(last) = last_in_flight
-            && take.left() > 0
-            && last < take.last
+            && acquisition.left() > 0
+            && last < acquisition.last
         {
-            self.take_new(take, last.next(), take.last);
+            self.acquire_new(acquisition, last.next(), acquisition.last);
         }
-        if let Some(last) = take.acquired.last() {
+        if let Some(last) = acquisition.acquired.last() {
             self.narrow_gap(last.last.next());
-        } else if take.left() > 0 {
-            // There was nothing: compaction has taken it, or others have had it.
-            self.narrow_gap(take.last.next());
+        } else if acquisition.left() > 0 {
+            // Nothing was acquired: the records were compacted away, or delivered to other members.
+            self.narrow_gap(acquisition.last.next());
         }
     }
 
-    /// Gives records that nobody has had: they become a batch, or several, in flight.
+    /// Acquires records that were never delivered, and adds them as one or more in-flight batches.
     /// Source: Kafka `SharePartition.acquireNewBatchRecords`.
-    fn take_new(&mut self, take: &mut Take<'_>, first: Offset, last: Offset) {
-        let request = take.request;
+    fn acquire_new(&mut self, acquisition: &mut Acquisition<'_>, first: Offset, last: Offset) {
+        let request = acquisition.request;
         let is_first = self.batches.is_empty();
         let first = if is_first { first.max(self.end_offset) } else { first };
         if first > last {
             return;
         }
-        let (left, gap) = (take.left(), self.open_gap());
+        let (left, gap) = (acquisition.left(), self.open_gap());
         let mut end = last;
         if left < count(first, last) {
             end = end_of_batch_at(request.fetched, first.plus(left - 1));
@@ -216,34 +220,34 @@ impl SharePartition {
                 end = end.min(last);
             }
         }
-        // Whoever wants an exact number gets the beginning of the batch; its rest is available.
-        let given = if request.is_record_limit_strict { end.min(first.plus(left - 1)) } else { end };
+        // With a strict limit the member gets only the start of the batch, and the rest stays available.
+        let last_acquired = if request.is_record_limit_strict { end.min(first.plus(left - 1)) } else { end };
         let parts = match request.is_record_limit_strict {
             true => vec![(first, end)],
             false => parts(request, first, end),
         };
         for (first, last) in parts {
             let mut batch = InFlightBatch::new(Run::new(first, last, RecordState::Available, 0));
-            let last = last.min(given);
-            for run in batch.cut(first, last) {
-                run.acquire(&request.member, take.until);
+            let last = last.min(last_acquired);
+            for run in batch.split_range(first, last) {
+                run.acquire(&request.member, acquisition.until);
             }
             batch.is_divided = batch.runs().len() > 1;
             self.may_have_available |= batch.is_divided;
             self.batches.insert(first, batch);
-            take.push(Acquired { first, last, delivery_count: 1 });
+            acquisition.push(Acquired { first, last, delivery_count: 1 });
         }
-        self.deadline = self.deadline.min(take.until);
+        self.deadline = self.deadline.min(acquisition.until);
         if is_first {
             self.start_offset = first;
         }
         self.end_offset = self.end_offset.max(end);
-        self.narrow_gap(given.next());
+        self.narrow_gap(last_acquired.next());
     }
 
-    /// Archives what belongs to aborted transactions, and takes it out of what the member is told of.
+    /// Archives the records of aborted transactions, and removes them from `acquired`.
     /// Source: Kafka `SharePartition.filterAbortedTransactionalAcquiredRecords`.
-    fn leave_out_aborted(&mut self, fetched: &[FetchedBatch], acquired: Vec<Acquired>) -> Vec<Acquired> {
+    fn filter_aborted(&mut self, fetched: &[FetchedBatch], acquired: Vec<Acquired>) -> Vec<Acquired> {
         let (Some(first), Some(last)) = (acquired.first(), acquired.last()) else { return acquired };
         let (first, last) = (first.first, last.last);
         let aborted: Vec<(Offset, Offset)> = fetched
@@ -258,13 +262,13 @@ impl SharePartition {
             let key = self.floor(*first).map_or(*first, |(key, _)| key);
             self.archive(key, *first, *last, RecordState::Acquired);
         }
-        // If nothing else was read, nobody will acknowledge anything that would move the start.
+        // If only aborted records were read, no acknowledgement will follow to advance the start offset.
         self.advance_start();
         without(acquired, &aborted)
     }
 }
 
-/// The parts in which new records are told of: of about the size that the member wants, ending where batches end.
+/// Splits new records into ranges of about `batch_size` records, at batch boundaries.
 fn parts(request: &Acquire<'_>, first: Offset, last: Offset) -> Vec<(Offset, Offset)> {
     let (mut parts, mut from) = (Vec::new(), first);
     if count(first, last) > request.batch_size {
@@ -279,61 +283,70 @@ fn parts(request: &Acquire<'_>, first: Offset, last: Offset) -> Vec<(Offset, Off
     parts
 }
 
-/// The last offset of the batch that holds `offset`, or `offset` if none does.
+/// Returns the last offset of the batch that contains `offset`, or `offset` if none does.
 fn end_of_batch_at(fetched: &[FetchedBatch], offset: Offset) -> Offset {
     let at = fetched.partition_point(|batch| batch.first <= offset);
     let batch = at.checked_sub(1).and_then(|at| fetched.get(at));
     batch.map_or(offset, |batch| batch.last.max(offset))
 }
 
-/// Gives what is available of one batch in flight.
-fn take_from(take: &mut Take<'_>, batch: &mut InFlightBatch, delivery_count_max: i16) -> Taken {
-    let (first, last) = (take.first, take.last);
+/// Acquires the available records of one in-flight batch.
+fn acquire_batch(
+    acquisition: &mut Acquisition<'_>,
+    batch: &mut InFlightBatch,
+    delivery_count_max: i16,
+) -> Flow {
+    let (first, last) = (acquisition.first, acquisition.last);
     let throttled_from = throttled_from(delivery_count_max);
     let wanted = batch.runs().iter().filter(|run| run.first <= last && run.last >= first);
     let Some(delivered) = wanted.filter(|run| run.is_available()).map(|run| run.delivery_count).max() else {
-        return Taken::Whole;
+        return Flow::Continue;
     };
     let is_throttled = delivered >= throttled_from;
-    if is_throttled && take.count > 0 {
-        return Taken::Enough;
+    if is_throttled && acquisition.count > 0 {
+        return Flow::Stop;
     }
     let is_inside = batch.first() >= first && batch.last() <= last;
-    let is_too_much = take.request.is_record_limit_strict && batch.len() > take.left();
-    if is_inside && !batch.is_divided && !is_too_much && !is_throttled {
+    let exceeds_limit = acquisition.request.is_record_limit_strict && batch.len() > acquisition.left();
+    if is_inside && !batch.is_divided && !exceeds_limit && !is_throttled {
         for run in batch.runs_mut() {
-            run.acquire(&take.request.member, take.until);
-            take.push(Acquired { first: run.first, last: run.last, delivery_count: run.delivery_count });
+            run.acquire(&acquisition.request.member, acquisition.until);
+            acquisition.push(Acquired {
+                first: run.first,
+                last: run.last,
+                delivery_count: run.delivery_count,
+            });
         }
-        return Taken::Whole;
+        return Flow::Continue;
     }
     batch.is_divided = true;
-    let count = take.count;
-    take_some(take, batch, delivery_count_max);
-    batch.tidy();
-    if is_throttled && take.count > count { Taken::Enough } else { Taken::Whole }
+    let count = acquisition.count;
+    acquire_subset(acquisition, batch, delivery_count_max);
+    batch.coalesce();
+    if is_throttled && acquisition.count > count { Flow::Stop } else { Flow::Continue }
 }
 
-/// Gives single records of a batch. The more often one was delivered the fewer come with it, and the last time it comes
-/// alone: one that its readers die of must not take others along.
+/// Acquires a subset of a batch. The higher a record's delivery count, the fewer records are delivered with
+/// it, and its last delivery is alone. A record that crashes its consumer thus cannot exhaust the deliveries
+/// of others.
 /// Source: KIP-1222; Kafka `SharePartition.acquireSubsetBatchRecords`.
-fn take_some(take: &mut Take<'_>, batch: &mut InFlightBatch, delivery_count_max: i16) {
-    let (size, left) = (batch.len(), take.left());
+fn acquire_subset(acquisition: &mut Acquisition<'_>, batch: &mut InFlightBatch, delivery_count_max: i16) {
+    let (size, left) = (batch.len(), acquisition.left());
     let throttled_from = throttled_from(delivery_count_max);
-    let has_last_time = delivery_count_max > 2;
+    let isolates_last_delivery = delivery_count_max > 2;
     let (mut taken, mut throttled_max) = (0_i64, None);
     let mut acquired = Vec::<Acquired>::new();
-    let mut at = take.first.max(batch.first());
-    while at <= take.last.min(batch.last()) {
+    let mut at = acquisition.first.max(batch.first());
+    while at <= acquisition.last.min(batch.last()) {
         let index = batch.runs().partition_point(|run| run.last < at);
         let Some(run) = batch.runs().get(index) else { break };
-        let (end, delivered) = (run.last.min(take.last), run.delivery_count);
+        let (end, delivered) = (run.last.min(acquisition.last), run.delivery_count);
         if !run.is_available() {
             at = run.last.next();
             continue;
         }
-        let is_last_time = has_last_time && delivered >= delivery_count_max - 1;
-        if is_last_time && taken > 0 {
+        let is_last_delivery = isolates_last_delivery && delivered >= delivery_count_max - 1;
+        if is_last_delivery && taken > 0 {
             break;
         }
         if delivered >= throttled_from && throttled_max.is_none() {
@@ -341,19 +354,20 @@ fn take_some(take: &mut Take<'_>, batch: &mut InFlightBatch, delivery_count_max:
             throttled_max = Some((size >> halvings).max(1));
         }
         let mut most = count(at, end);
-        if is_last_time {
+        if is_last_delivery {
             most = 1;
         }
-        if take.request.is_record_limit_strict {
+        if acquisition.request.is_record_limit_strict {
             most = most.min(left - taken);
         }
-        // Records that were delivered less often may have made it more already: then it limits nothing.
+        // Earlier records with a lower delivery count may already exceed the throttle, which then does not
+        // apply.
         if let Some(max) = throttled_max.filter(|max| *max > taken) {
             most = most.min(max - taken);
         }
         let last = at.plus(most - 1);
-        for run in batch.cut(at, last) {
-            run.acquire(&take.request.member, take.until);
+        for run in batch.split_range(at, last) {
+            run.acquire(&acquisition.request.member, acquisition.until);
         }
         taken += most;
         let delivery_count = delivered.saturating_add(1);
@@ -363,25 +377,25 @@ fn take_some(take: &mut Take<'_>, batch: &mut InFlightBatch, delivery_count_max:
             }
             _ => acquired.push(Acquired { first: at, last, delivery_count }),
         }
-        let is_full = take.request.is_record_limit_strict && taken == left;
-        if is_last_time || is_full || throttled_max == Some(taken) {
+        let is_full = acquisition.request.is_record_limit_strict && taken == left;
+        if is_last_delivery || is_full || throttled_max == Some(taken) {
             break;
         }
         at = last.next();
     }
-    acquired.into_iter().for_each(|acquired| take.push(acquired));
+    acquired.into_iter().for_each(|acquired| acquisition.push(acquired));
 }
 
-/// From so many deliveries on a record comes with fewer others. Source: Kafka `throttleRecordsDeliveryLimit`.
+/// Returns the delivery count from which records are throttled. Source: Kafka `throttleRecordsDeliveryLimit`.
 fn throttled_from(delivery_count_max: i16) -> i16 {
     (delivery_count_max / 2 + delivery_count_max % 2).max(THROTTLED_FROM_MIN)
 }
 
-/// `acquired` without what lies in one of `left_out`, which are in order.
-fn without(acquired: Vec<Acquired>, left_out: &[(Offset, Offset)]) -> Vec<Acquired> {
+/// Returns `acquired` without the ranges in `excluded`, which must be sorted.
+fn without(acquired: Vec<Acquired>, excluded: &[(Offset, Offset)]) -> Vec<Acquired> {
     let mut kept = Vec::with_capacity(acquired.len());
     for mut rest in acquired {
-        for (first, last) in left_out {
+        for (first, last) in excluded {
             if *last < rest.first {
                 continue;
             }

@@ -1,4 +1,4 @@
-//! Records that were first acquired together.
+//! In-flight batches and the delivery state of their records.
 
 use std::sync::Arc;
 
@@ -8,26 +8,26 @@ use ottla_protocol::types::Offset;
 use super::{WriteToken, count};
 use crate::share_state::StateBatch;
 
-/// What has become of a record.
+/// The delivery state of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RecordState {
-    /// Somebody may have it.
+    /// The record can be acquired.
     Available,
-    /// Somebody has it.
+    /// A member holds the acquisition lock.
     Acquired,
-    /// Somebody is done with it.
+    /// A member has accepted the record.
     Acknowledged,
-    /// Nobody will have it any more.
+    /// The record will not be delivered again.
     Archived,
 }
 
 impl RecordState {
-    /// Nobody will have it again.
+    /// Returns `true` if the record will not be delivered again.
     pub(super) fn is_terminal(self) -> bool {
         matches!(self, Self::Acknowledged | Self::Archived)
     }
 
-    /// The value in records and requests. Source: Kafka `RecordState`.
+    /// Returns the value in records and requests. Source: Kafka `RecordState`.
     pub(super) fn id(self) -> i8 {
         match self {
             Self::Available => 0,
@@ -37,7 +37,8 @@ impl RecordState {
         }
     }
 
-    /// The state of a record that was stored with this value: whoever had it then has it no longer.
+    /// Returns the state for a persisted value. Locks are not persisted, so an acquired record becomes
+    /// available.
     pub(super) fn stored(id: i8) -> Option<Self> {
         match id {
             0 | 1 => Some(Self::Available),
@@ -48,7 +49,7 @@ impl RecordState {
     }
 }
 
-/// A change that is not written yet, and what to go back to if it never is.
+/// A state transition whose write is in flight, with the state and holder to restore if the write fails.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Transition {
     pub(super) write: WriteToken,
@@ -56,16 +57,16 @@ pub(super) struct Transition {
     pub(super) holder: Option<Arc<str>>,
 }
 
-/// Records side by side that are alike.
+/// A range of adjacent records with the same state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Run {
     pub(super) first: Offset,
     pub(super) last: Offset,
     pub(super) state: RecordState,
     pub(super) delivery_count: i16,
-    /// Who has them, if they are acquired.
+    /// The member that has acquired the records, if any.
     pub(super) holder: Option<Arc<str>>,
-    /// Until when.
+    /// The expiry of the acquisition lock.
     pub(super) locked_until: Monotonic,
     pub(super) transition: Option<Transition>,
 }
@@ -76,17 +77,17 @@ impl Run {
         Self { first, last, state, delivery_count, holder, locked_until, transition }
     }
 
-    /// Whether a member may have them now.
+    /// Returns `true` if the records can be acquired now.
     pub(super) fn is_available(&self) -> bool {
         self.state == RecordState::Available && self.transition.is_none()
     }
 
-    /// Whether nothing will happen to them any more.
-    pub(super) fn is_settled(&self) -> bool {
+    /// Returns `true` if the state is terminal and no write is in flight.
+    pub(super) fn is_complete(&self) -> bool {
         self.state.is_terminal() && self.transition.is_none()
     }
 
-    /// Gives them to somebody.
+    /// Locks the records for `holder`, and counts the delivery.
     pub(super) fn acquire(&mut self, holder: &Arc<str>, until: Monotonic) {
         self.state = RecordState::Acquired;
         self.delivery_count = self.delivery_count.saturating_add(1);
@@ -94,7 +95,7 @@ impl Run {
         self.locked_until = until;
     }
 
-    /// Nobody will have them, whatever is under way.
+    /// Archives the records, also if an in-flight transition is rolled back.
     pub(super) fn archive(&mut self) {
         self.state = RecordState::Archived;
         self.holder = None;
@@ -105,12 +106,12 @@ impl Run {
         }
     }
 
-    /// What they become that are given back: nobody gets them too often.
+    /// Returns the state after a release: archived at the delivery limit, and available otherwise.
     pub(super) fn released(&self, delivery_count_max: i16) -> RecordState {
         if self.delivery_count >= delivery_count_max { RecordState::Archived } else { RecordState::Available }
     }
 
-    /// What the share coordinator has to know of them.
+    /// Returns the state batch to persist.
     pub(super) fn to_state(&self) -> StateBatch {
         StateBatch {
             first_offset: self.first,
@@ -133,9 +134,9 @@ impl Run {
 /// Records that were first acquired together.
 #[derive(Clone, Debug)]
 pub(super) struct InFlightBatch {
-    /// Side by side, without holes.
+    /// Contiguous runs, in offset order.
     runs: Vec<Run>,
-    /// Its records have parted: each goes its own way from then on, be they alike again.
+    /// The records are tracked individually. This stays set even if their states become equal again.
     pub(super) is_divided: bool,
 }
 
@@ -152,7 +153,7 @@ impl InFlightBatch {
         self.runs.last().map_or(Offset::ZERO, |run| run.last)
     }
 
-    /// How many records there are.
+    /// Returns the number of records.
     pub(super) fn len(&self) -> i64 {
         count(self.first(), self.last())
     }
@@ -161,16 +162,16 @@ impl InFlightBatch {
         &self.runs
     }
 
-    /// The records from `first` to `last`, in runs that are cut there.
-    pub(super) fn cut(&mut self, first: Offset, last: Offset) -> &mut [Run] {
-        self.cut_before(first);
-        self.cut_before(last.next());
+    /// Splits runs at the bounds of `first..=last`, and returns the runs in that range.
+    pub(super) fn split_range(&mut self, first: Offset, last: Offset) -> &mut [Run] {
+        self.split_before(first);
+        self.split_before(last.next());
         let from = self.runs.partition_point(|run| run.last < first);
         let to = self.runs.partition_point(|run| run.first <= last);
         self.runs.get_mut(from..to).unwrap_or_default()
     }
 
-    fn cut_before(&mut self, at: Offset) {
+    fn split_before(&mut self, at: Offset) {
         let index = self.runs.partition_point(|run| run.last < at);
         if let Some(run) = self.runs.get_mut(index)
             && run.first < at
@@ -181,13 +182,13 @@ impl InFlightBatch {
         }
     }
 
-    /// All records, to be changed.
+    /// Returns all runs for modification.
     pub(super) fn runs_mut(&mut self) -> &mut [Run] {
         &mut self.runs
     }
 
-    /// Lets neighbours that are alike share a place again.
-    pub(super) fn tidy(&mut self) {
+    /// Merges adjacent runs with the same state.
+    pub(super) fn coalesce(&mut self) {
         self.runs.dedup_by(|next, run| {
             let is_continued = run.is_continued_by(next);
             if is_continued {

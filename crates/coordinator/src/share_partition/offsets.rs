@@ -1,4 +1,4 @@
-//! Where the group is: what to read next, what is done with, and what the log has lost.
+//! The start offset and next fetch offset of a share partition, and handling of the log start offset.
 
 use ottla_protocol::types::Offset;
 
@@ -6,13 +6,14 @@ use super::batch::RecordState;
 use super::{Gap, SharePartition, count};
 
 impl SharePartition {
-    /// First offset that is not done with.
+    /// Returns the share-partition start offset: the first offset whose delivery is not complete.
     #[must_use]
     pub fn start_offset(&self) -> Offset {
         self.start_offset
     }
 
-    /// Where to read for the next member: the first record that is available, or the first that nobody has had.
+    /// Returns the offset for the next fetch: the first available record, or else the first that was never
+    /// delivered.
     pub fn next_fetch_offset(&mut self) -> Offset {
         let last = self.batches.last_key_value().map(|(_, batch)| batch.last());
         if last.is_none_or(|last| self.start_offset > last) {
@@ -44,23 +45,23 @@ impl SharePartition {
         None
     }
 
-    /// Whether a member that asks may get something: there is something available in flight, or room for more.
+    /// Returns `true` if an in-flight record is available or the in-flight limit is not reached.
     pub fn can_acquire(&mut self) -> bool {
         self.next_fetch_offset() != self.end_offset.next() || self.in_flight() < self.limits.in_flight_max
     }
 
-    /// Records in flight, those among them that are done with.
+    /// Returns the number of records from the start offset to the end offset, including completed ones.
     pub(super) fn in_flight(&self) -> i64 {
         if self.batches.is_empty() { 0 } else { count(self.start_offset, self.end_offset) }
     }
 
-    /// First offset that may be in a gap of the loaded state, while there may be any.
+    /// Returns the first offset that may be in a gap of the loaded state, if gaps may remain.
     pub(super) fn open_gap(&self) -> Option<Offset> {
-        // What lies before the start is done with, or lost.
+        // Records before the start offset are complete or deleted.
         self.gap.filter(|gap| gap.end == self.end_offset).map(|gap| gap.from.max(self.start_offset))
     }
 
-    /// Everything before `offset` has been looked at.
+    /// Records that no gap remains before `offset`.
     pub(super) fn narrow_gap(&mut self, offset: Offset) {
         let end = self.end_offset;
         self.gap = self
@@ -68,7 +69,8 @@ impl SharePartition {
             .and_then(|gap| (gap.end == end && offset <= gap.end).then_some(Gap { from: offset, ..gap }));
     }
 
-    /// The log begins here: what was available before is lost. Source: Kafka `SharePartition.updateCacheAndOffsets`.
+    /// Handles an increase of the log start offset, and archives the available records below it. Source:
+    /// Kafka `SharePartition.updateCacheAndOffsets`.
     pub fn log_start_moved(&mut self, log_start_offset: Offset) {
         if log_start_offset <= self.start_offset {
             return;
@@ -76,7 +78,7 @@ impl SharePartition {
         let last_lost = log_start_offset.plus(-1);
         for key in self.keys(Offset::ZERO, last_lost) {
             let Some(batch) = self.batches.get_mut(&key) else { continue };
-            for run in batch.cut(self.start_offset, last_lost) {
+            for run in batch.split_range(self.start_offset, last_lost) {
                 if run.state.is_terminal() {
                     self.complete_count -= count(run.first, run.last);
                 } else if run.state == RecordState::Available {
@@ -91,25 +93,26 @@ impl SharePartition {
         self.advance_start();
     }
 
-    /// Moves the start over what is done with. Returns whether it moved.
+    /// Advances the start offset past completed records. Returns `true` if it moved.
     ///
-    /// Where Kafka waits for those who still have records that the log has lost, this does not: their answers are of no
-    /// interest. Source: Kafka `SharePartition.maybeUpdateCachedStateAndOffsets`.
+    /// Unlike Kafka, this does not wait for members that hold records below the log start offset, because
+    /// their acknowledgements no longer matter. Source: Kafka
+    /// `SharePartition.maybeUpdateCachedStateAndOffsets`.
     pub(super) fn advance_start(&mut self) -> bool {
         let before = self.start_offset;
         while let Some((first, batch)) = self.batches.first_key_value() {
             let (first, last) = (*first, batch.last());
-            // What lies between two batches and is in no gap does not exist.
+            // Offsets between two batches that are not in a gap have no records.
             let mut done = first.max(self.start_offset);
             if let Some(gap) = self.open_gap()
                 && done > gap
             {
-                // It has yet to be delivered.
+                // The records in the gap are not delivered yet.
                 self.start_offset = self.start_offset.max(gap);
                 break;
             }
             for run in batch.runs().iter().filter(|run| run.last >= self.start_offset) {
-                if !run.is_settled() {
+                if !run.is_complete() {
                     break;
                 }
                 done = run.last.next();
@@ -124,7 +127,7 @@ impl SharePartition {
         if self.batches.is_empty() {
             self.complete_count = 0;
             self.end_offset = self.end_offset.max(self.start_offset);
-            // With nothing in flight the end is what comes next.
+            // With nothing in flight, the end offset is the next offset to deliver.
             self.start_offset = self.end_offset;
         }
         self.start_offset != before

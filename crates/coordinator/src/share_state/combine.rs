@@ -1,4 +1,4 @@
-//! Deliveries that were told one after the other, as one list.
+//! Merging of overlapping state batches.
 
 use std::collections::BTreeMap;
 
@@ -6,13 +6,14 @@ use ottla_protocol::types::Offset;
 
 use super::interface::StateBatch;
 
-/// Puts deliveries together: of several states of a record the one that was delivered more often counts, and of those the
-/// later state. Neighbours that are alike become one. What lies below `start_offset` is left out, unless that is -1.
+/// Merges state batches into a sorted list without overlaps. For each offset the highest delivery count wins,
+/// then the highest delivery state. Adjacent batches with equal values are joined. Offsets below
+/// `start_offset` are dropped, unless it is -1.
 ///
 /// The batches may come in any order and overlap. O(n log n). Source: Kafka `PersisterStateBatchCombiner`.
 #[must_use]
 pub fn combine(batches: impl IntoIterator<Item = StateBatch>, start_offset: Offset) -> Vec<StateBatch> {
-    // Where deliveries begin (+1) and end (-1), and which.
+    // Sweep over the start (+1) and end (-1) of each batch, with its state.
     let mut edges = Vec::new();
     for batch in batches {
         let first = batch.first_offset.max(start_offset);
@@ -75,14 +76,14 @@ mod tests {
     }
 
     #[test]
-    fn neighbours_that_are_alike_are_one() {
+    fn adjacent_equal_batches_are_merged() {
         check(&[(100, 109, 0, 1), (110, 119, 0, 1)], -1, &[(100, 119, 0, 1)]);
         check(&[(100, 109, 0, 1), (111, 119, 0, 1)], -1, &[(100, 109, 0, 1), (111, 119, 0, 1)]);
         check(&[(100, 109, 0, 1), (110, 119, 2, 1)], -1, &[(100, 109, 0, 1), (110, 119, 2, 1)]);
     }
 
     #[test]
-    fn the_later_delivery_counts() {
+    fn later_delivery_wins() {
         check(
             &[(100, 119, 0, 1), (105, 109, 2, 2)],
             -1,
@@ -92,16 +93,16 @@ mod tests {
     }
 
     #[test]
-    fn what_is_done_with_is_left_out() {
+    fn offsets_below_start_are_dropped() {
         check(&[(100, 109, 2, 1), (110, 119, 0, 1)], 115, &[(115, 119, 0, 1)]);
         check(&[(100, 109, 2, 1)], 110, &[]);
         check(&[(9, 5, 2, 1)], -1, &[]);
     }
 
     proptest! {
-        /// Record by record, the best of all states is what comes out, in as few batches as can be.
+        /// Each offset gets its highest state, and the result has as few batches as possible.
         #[test]
-        fn each_record_has_its_best_state(
+        fn each_offset_gets_highest_state(
             batches in prop::collection::vec((0..40_i64, 0..12_i64, 0..3_i8, 1..4_i16), 0..12),
             start in -1..20_i64,
         ) {

@@ -1,22 +1,23 @@
-//! The settings of a share coordinator.
+//! Configuration of the share coordinator.
 
-/// The settings of a share coordinator; each is the broker config of the name given. All times in milliseconds.
+/// Configuration of the share coordinator. Each field names its broker config. Times are in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareStateConfig {
     /// `share.coordinator.snapshot.update.records.per.snapshot`
     pub updates_per_snapshot: i32,
-    /// `share.coordinator.write.timeout.ms`: how long a response waits for its records to be committed.
+    /// `share.coordinator.write.timeout.ms`: maximum time that a response waits for its records to be
+    /// committed.
     pub write_timeout_ms: i32,
     /// `share.coordinator.state.topic.prune.interval.ms`
     pub prune_interval_ms: i32,
     /// `share.coordinator.cold.partition.snapshot.interval.ms`
     pub cold_snapshot_interval_ms: i32,
-    /// Largest size of a batch in bytes: `max.message.bytes` of `__share_group_state`.
+    /// Maximum size of a batch in bytes: `max.message.bytes` of `__share_group_state`.
     pub batch_size_max: usize,
 }
 
 impl Default for ShareStateConfig {
-    /// The defaults of Kafka 4.3.1.
+    /// Returns the defaults of Kafka 4.3.1.
     fn default() -> Self {
         Self {
             updates_per_snapshot: 500,

@@ -1,4 +1,4 @@
-//! The coordinator of one partition of `__share_group_state`.
+//! The state machine that coordinates one partition of `__share_group_state`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -19,37 +19,38 @@ use super::record::{self, LoadError};
 use super::state::{Change, ShareState};
 use crate::group::from_append;
 use crate::host::{AppendToken, RequestToken};
-use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
+use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult};
 use crate::memory::{self, Growth, MemoryBudget, adjust};
 
-/// Upper bounds in bytes: of a key without the group id, of a batch with one snapshot without its key and state batches,
-/// and of one state batch.
+/// Upper bounds in bytes: of a key without the group id, of a batch with one snapshot without its key and
+/// state batches, and of one state batch.
 const KEY_SIZE: usize = 32;
 const SNAPSHOT_SIZE: usize = 160;
 const STATE_BATCH_SIZE: usize = 20;
 
-/// The coordinator of the share partitions of one partition of `__share_group_state`, on the broker that leads it.
+/// The coordinator of the share partitions of one partition of `__share_group_state`, on the broker that
+/// leads it.
 ///
-/// Life: [`new`](Self::new); every record of the log in order through [`load`](Self::load); [`loaded`](Self::loaded);
-/// then facts through [`handle`](Self::handle). The host hands over every fact it has at hand, then performs
-/// [`poll_effect`](Self::poll_effect) until `None`: what was decided in between shares one batch. When the broker stops
-/// to lead the partition, [`unload`](Self::unload) answers everything that waits.
+/// Lifecycle: call [`new`](Self::new); pass every record of the log in order to [`load`](Self::load); call
+/// [`loaded`](Self::loaded); then pass inputs to [`handle`](Self::handle). The host passes all available
+/// inputs and then drains [`poll_effect`](Self::poll_effect), so that their decisions share one batch. When
+/// the broker loses leadership of the partition, [`unload`](Self::unload) fails all pending requests.
 ///
-/// Every request gets exactly one response. It leaves when everything that was decided before is committed, or after the
-/// write timeout with COORDINATOR_NOT_AVAILABLE.
+/// Every request gets exactly one response. It is sent when all earlier decisions are committed, or fails
+/// with COORDINATOR_NOT_AVAILABLE after the write timeout.
 #[derive(Debug)]
 pub struct ShareStateCoordinator {
     config: ShareStateConfig,
     phase: Phase,
     now: Now,
     image: Arc<MetadataImage>,
-    /// The sum of all records, those on their way among them.
+    /// The state of each share partition, including uncommitted records.
     states: BTreeMap<SharePartitionKey, Arc<ShareState>>,
-    /// Offset of the last snapshot of each, as far as they are committed.
+    /// Offset of the last committed snapshot of each share partition.
     snapshots: BTreeMap<SharePartitionKey, Offset>,
-    /// Offset of the last snapshot or tombstone that is committed.
+    /// Offset of the last committed snapshot or tombstone.
     last_snapshot: Offset,
-    /// Everything below is deleted from the log.
+    /// The offset up to which the log is pruned.
     pruned: Offset,
     next_prune: Monotonic,
     next_cold_snapshots: Monotonic,
@@ -67,7 +68,7 @@ enum Phase {
     Unloaded,
 }
 
-/// What a committed record tells of the log.
+/// The type of a record, for tracking snapshot offsets when it is committed.
 #[derive(Debug)]
 enum Replay {
     Snapshot(SharePartitionKey),
@@ -75,20 +76,21 @@ enum Replay {
     Tombstone(SharePartitionKey),
 }
 
-/// What follows when a decision's record is committed, or refused.
+/// The action to take when a decision is committed, rejected or timed out.
 #[derive(Debug)]
 struct Done {
-    /// The request that waits; `None` once it is answered, or if nobody asked.
+    /// The pending response. `None` once it is sent, or if no request caused the decision.
     reply: Option<(RequestToken, ShareStateResponse)>,
-    /// The state that the record replaced, to bring it back if the log refuses the record.
+    /// The previous state, to restore if the log rejects the record.
     undo: Option<(SharePartitionKey, Option<Arc<ShareState>>)>,
 }
 
-/// What is wrong with a request.
-type Refusal = (ErrorCode, Option<&'static str>);
+/// The error code of a rejected request, and a message that overrides the default one.
+type Rejection = (ErrorCode, Option<&'static str>);
 
 impl ShareStateCoordinator {
-    /// A coordinator that knows nothing and answers COORDINATOR_LOAD_IN_PROGRESS until it has [`loaded`](Self::loaded).
+    /// Creates an empty coordinator, which responds with COORDINATOR_LOAD_IN_PROGRESS until
+    /// [`loaded`](Self::loaded) is called.
     #[must_use]
     pub fn new(config: ShareStateConfig, image: Arc<MetadataImage>) -> Self {
         Self::with_memory(config, image, MemoryBudget::default())
@@ -123,7 +125,7 @@ impl ShareStateCoordinator {
         self.budget.limit = memory_size_max;
     }
 
-    /// Estimated bytes that the response to `request` copies from the coordinator's state.
+    /// Returns the estimated bytes that the response to `request` copies from the coordinator's state.
     #[must_use]
     pub fn response_size(&self, request: &ShareStateRequest) -> usize {
         match request.operation {
@@ -134,7 +136,7 @@ impl ShareStateCoordinator {
 
     /// Replays one record of the log. Records of newer types and versions are skipped.
     ///
-    /// Errors: the record cannot be read; the partition must not be served then.
+    /// Errors: the record cannot be decoded. The partition must not be served then.
     pub fn load(&mut self, offset: Offset, key: &[u8], value: Option<&[u8]>) -> Result<(), LoadError> {
         if let Some((mut key, change)) = record::decode(offset, key, value)? {
             // The partitions of a group share one copy of its id.
@@ -148,19 +150,20 @@ impl ShareStateCoordinator {
         Ok(())
     }
 
-    /// The log is replayed up to its end, and all of it is committed.
+    /// Activates the coordinator. The whole log must be replayed and committed.
     pub fn loaded(&mut self, now: Now) {
-        assert_eq!(self.phase, Phase::Loading, "a log is loaded once");
+        assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
         self.now = now;
         self.phase = Phase::Active;
         self.next_prune = now.mono + millis(self.config.prune_interval_ms);
         self.next_cold_snapshots = now.mono + millis(self.config.cold_snapshot_interval_ms);
-        self.forget_lost_topics();
+        self.clean_up_missing_topics();
     }
 
-    /// Forgets topics that were deleted while nobody coordinated.
-    fn forget_lost_topics(&mut self) {
-        // A cluster without topics is one that is not known yet.
+    /// Deletes the state of topics that are missing from the image, such as those deleted while no
+    /// coordinator was active.
+    fn clean_up_missing_topics(&mut self) {
+        // An image without topics may mean that no metadata has arrived yet.
         if self.image.topics.is_empty() {
             return;
         }
@@ -170,13 +173,13 @@ impl ShareStateCoordinator {
         self.topics_deleted(&lost);
     }
 
-    /// The broker leads the partition no longer: answers NOT_COORDINATOR to everything that waits. Poll the effects
-    /// for the last time after this; there are only responses.
+    /// Fails all pending requests with NOT_COORDINATOR after the broker has lost leadership of the partition.
+    /// Drain the effects once more afterwards; they are only responses.
     pub fn unload(&mut self) {
         self.phase = Phase::Unloaded;
         self.effects.retain(|effect| matches!(effect, Effect::Respond { .. }));
         for mut done in self.journal.drain() {
-            self.answer(&mut done, Fate::Refused(ErrorCode::NOT_COORDINATOR));
+            self.finish(&mut done, WriteResult::Rejected(ErrorCode::NOT_COORDINATOR));
         }
         self.states = BTreeMap::new();
         self.memory.resize(0);
@@ -184,7 +187,7 @@ impl ShareStateCoordinator {
         self.next_cold_snapshots = Monotonic::NEVER;
     }
 
-    /// Takes a fact. What follows from it comes out of [`Self::poll_effect`].
+    /// Handles one input. The resulting effects are returned by [`Self::poll_effect`].
     pub fn handle(&mut self, input: Input, now: Now) {
         self.now = now;
         match input {
@@ -192,7 +195,7 @@ impl ShareStateCoordinator {
             Input::Metadata(image) => self.image = image,
             _ if self.phase != Phase::Active => {}
             Input::Appended { batch, result: Ok(base_offset) } => self.journal.appended(batch, base_offset),
-            Input::Appended { batch, result: Err(error) } => self.refused(batch, error),
+            Input::Appended { batch, result: Err(error) } => self.rejected(batch, error),
             Input::Committed { end_offset } => {
                 while let Some(batch) = self.journal.pop_committed(end_offset) {
                     self.committed(batch);
@@ -203,7 +206,7 @@ impl ShareStateCoordinator {
         }
     }
 
-    /// The next thing that the host must do, or `None` for now.
+    /// Returns the next effect that the host must perform, if any.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if let Some(effect) = self.effects.pop_front() {
             return Some(effect);
@@ -215,7 +218,7 @@ impl ShareStateCoordinator {
         Some(Effect::Append { batch, timestamp: self.now.wall, records })
     }
 
-    /// When to hand over [`Input::Timer`] at the latest, or [`Monotonic::NEVER`].
+    /// Returns the deadline for the next [`Input::Timer`], or [`Monotonic::NEVER`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         self.next_prune.min(self.next_cold_snapshots).min(self.journal.deadline())
@@ -231,16 +234,16 @@ impl ShareStateCoordinator {
             Phase::Unloaded => (ErrorCode::NOT_COORDINATOR, None),
         };
         let (error, text) = error;
-        let response = ShareStateResponse::Refused(error, text.unwrap_or(error.message()).to_owned());
+        let response = ShareStateResponse::Rejected(error, text.unwrap_or(error.message()).to_owned());
         self.effects.push_back(Effect::Respond { token, response });
     }
 
-    /// What is written for a request, if anything, and what it is answered then.
+    /// Returns the change to write for a request, if any, and its response.
     fn decide(
         &self,
         key: &SharePartitionKey,
         operation: &Operation,
-    ) -> Result<(Option<Change>, ShareStateResponse), Refusal> {
+    ) -> Result<(Option<Change>, ShareStateResponse), Rejection> {
         if key.partition < 0 {
             return Err((ErrorCode::INVALID_REQUEST, Some("The partition id cannot be a negative number.")));
         }
@@ -249,12 +252,13 @@ impl ShareStateCoordinator {
             Operation::Initialize { state_epoch, start_offset } => {
                 check_state_epoch(state, *state_epoch)?;
                 self.check_exists(key)?;
-                // Another try may arrive long after the one that succeeded, with the group's epoch of its time, and must not undo
-                // what was accepted since. Who resets offsets names one.
-                let is_made = |state: &Arc<ShareState>| {
+                // A retry may arrive long after the successful attempt, with the group epoch of its time, and
+                // must not undo later acknowledgements. An offset reset differs from a retry in having a
+                // start offset.
+                let is_initialized = |state: &Arc<ShareState>| {
                     state.state_epoch == *state_epoch || state.start_offset != Offset::UNKNOWN
                 };
-                if *start_offset == Offset::UNKNOWN && state.is_some_and(is_made) {
+                if *start_offset == Offset::UNKNOWN && state.is_some_and(is_initialized) {
                     return Ok((None, ShareStateResponse::Done));
                 }
                 if state.is_none() && self.budget.is_full(Growth::Existing) {
@@ -278,7 +282,7 @@ impl ShareStateCoordinator {
                 });
                 let is_known =
                     *leader_epoch == LeaderEpoch::UNKNOWN || *leader_epoch == state.leader_epoch_max;
-                let change = (!is_known).then(|| self.note_leader(state, *leader_epoch));
+                let change = (!is_known).then(|| self.leader_epoch_change(state, *leader_epoch));
                 Ok((change, response))
             }
             Operation::Write(write) => {
@@ -292,7 +296,7 @@ impl ShareStateCoordinator {
                 let ends = write.batches.iter().flat_map(|batch| [batch.first_offset, batch.last_offset]);
                 ends.chain([write.start_offset]).try_for_each(check_offset)?;
                 self.check_growth(key, known, write)?;
-                let change = self.note(known, write, LeaderEpoch::UNKNOWN);
+                let change = self.write_change(known, write, LeaderEpoch::UNKNOWN);
                 Ok((Some(change), ShareStateResponse::Done))
             }
             Operation::ReadSummary => {
@@ -306,14 +310,14 @@ impl ShareStateCoordinator {
         }
     }
 
-    /// Checks that the state after `write` fits the memory budget and one snapshot record. Updates alone could grow a
-    /// state until no snapshot of it can be written, and then the log could never be pruned.
+    /// Checks that the state after `write` fits the memory budget and one snapshot record. Updates alone
+    /// could grow a state until no snapshot of it can be written, and then the log could never be pruned.
     fn check_growth(
         &self,
         key: &SharePartitionKey,
         state: &ShareState,
         write: &StateWrite,
-    ) -> Result<(), Refusal> {
+    ) -> Result<(), Rejection> {
         let fits = |count: usize| {
             SNAPSHOT_SIZE + KEY_SIZE + key.group.len() + count * STATE_BATCH_SIZE
                 <= self.config.batch_size_max
@@ -338,7 +342,7 @@ impl ShareStateCoordinator {
         }
     }
 
-    fn check_exists(&self, key: &SharePartitionKey) -> Result<(), Refusal> {
+    fn check_exists(&self, key: &SharePartitionKey) -> Result<(), Rejection> {
         let topic = self.image.topics.by_id(key.topic_id);
         let exists = topic.is_some_and(|topic| topic.partitions.contains_key(&key.partition));
         if exists { Ok(()) } else { Err((ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, None)) }
@@ -366,8 +370,8 @@ impl ShareStateCoordinator {
         }
     }
 
-    /// A new leader has read the state: the one before must not write any more.
-    fn note_leader(&self, state: &ShareState, leader_epoch: LeaderEpoch) -> Change {
+    /// Returns the change that records a new leader epoch, which fences writes of the previous leader.
+    fn leader_epoch_change(&self, state: &ShareState, leader_epoch: LeaderEpoch) -> Change {
         let write = StateWrite {
             state_epoch: state.state_epoch,
             leader_epoch,
@@ -375,14 +379,14 @@ impl ShareStateCoordinator {
             delivery_complete_count: state.delivery_complete_count,
             batches: Vec::new(),
         };
-        self.note(state, &write, leader_epoch)
+        self.write_change(state, &write, leader_epoch)
     }
 
-    fn note(&self, state: &ShareState, write: &StateWrite, leader_epoch: LeaderEpoch) -> Change {
+    fn write_change(&self, state: &ShareState, write: &StateWrite, leader_epoch: LeaderEpoch) -> Change {
         state.write(write, leader_epoch, self.config.updates_per_snapshot, self.now.wall.0)
     }
 
-    /// Writes a change, if there is one, and answers when it and everything before it is committed.
+    /// Writes `change`, if any, and sends `reply` when it and all earlier records are committed.
     fn write(
         &mut self,
         key: &SharePartitionKey,
@@ -391,7 +395,7 @@ impl ShareStateCoordinator {
     ) {
         let Some(change) = change else {
             if let Err(mut done) = self.journal.push_after_all(Done { reply, undo: None }, self.now) {
-                self.answer(&mut done, Fate::Committed);
+                self.finish(&mut done, WriteResult::Committed);
             }
             return;
         };
@@ -408,7 +412,8 @@ impl ShareStateCoordinator {
         }
     }
 
-    /// The only writer of the states. Returns what the change replaced.
+    /// Applies a change and returns the previous state. Apart from rollbacks, this is the only writer of
+    /// `states`.
     fn replay(&mut self, key: &SharePartitionKey, change: Change) -> Option<Arc<ShareState>> {
         let before = self.states.get(key).map(|state| &**state);
         let state = change.replay(before, self.config.updates_per_snapshot);
@@ -442,7 +447,7 @@ impl ShareStateCoordinator {
             offset = offset.next();
         }
         for mut done in batch.done {
-            self.answer(&mut done, Fate::Committed);
+            self.finish(&mut done, WriteResult::Committed);
         }
     }
 
@@ -455,13 +460,13 @@ impl ShareStateCoordinator {
         self.last_snapshot = offset;
     }
 
-    /// A batch was refused, and with it all that was decided on top of it: undone in reverse, so that each undo finds the
-    /// state that its decision left.
-    fn refused(&mut self, batch: AppendToken, error: ErrorCode) {
-        let (mut batches, blame) = self.journal.refused(batch, error);
+    /// Handles a rejected batch, which also fails all later decisions. They are rolled back in reverse order,
+    /// so that each rollback finds the state that its decision left.
+    fn rejected(&mut self, batch: AppendToken, error: ErrorCode) {
+        let (mut batches, errors) = self.journal.rejected(batch, error);
         for (at, batch) in batches.iter_mut().enumerate() {
             for (index, done) in batch.done.iter_mut().enumerate() {
-                self.answer(done, Fate::Refused(blame.of(at, index)));
+                self.finish(done, WriteResult::Rejected(errors.of(at, index)));
             }
         }
         for done in batches.into_iter().rev().flat_map(|batch| batch.done.into_iter().rev()) {
@@ -471,23 +476,23 @@ impl ShareStateCoordinator {
         }
     }
 
-    fn answer(&mut self, done: &mut Done, fate: Fate) {
+    fn finish(&mut self, done: &mut Done, result: WriteResult) {
         let Some((token, response)) = done.reply.take() else { return };
-        let response = match fate.error() {
+        let response = match result.error() {
             None => response,
             Some(error) => {
                 let error = from_append(error);
-                ShareStateResponse::Refused(error, error.message().to_owned())
+                ShareStateResponse::Rejected(error, error.message().to_owned())
             }
         };
         self.effects.push_back(Effect::Respond { token, response });
     }
 
-    /// Forgets everything about topics that are gone. Source: Kafka `ShareCoordinatorShard.maybeCleanupShareState`.
+    /// Deletes the state of deleted topics. Source: Kafka `ShareCoordinatorShard.maybeCleanupShareState`.
     fn topics_deleted(&mut self, topics: &[TopicId]) {
         let topics: BTreeSet<_> = topics.iter().collect();
-        let gone = self.states.keys().filter(|key| topics.contains(&key.topic_id));
-        for key in gone.cloned().collect::<Vec<_>>() {
+        let deleted = self.states.keys().filter(|key| topics.contains(&key.topic_id));
+        for key in deleted.cloned().collect::<Vec<_>>() {
             self.write(&key, Some(Change::Tombstone), None);
         }
     }
@@ -496,14 +501,14 @@ impl ShareStateCoordinator {
         let now = self.now.mono;
         for (batch, mut dones) in self.journal.take_expired(now) {
             for done in &mut dones {
-                self.answer(done, Fate::TimedOut);
+                self.finish(done, WriteResult::TimedOut);
             }
             self.journal.put_back(batch, dones);
         }
         if self.next_prune <= now {
             self.next_prune = now + millis(self.config.prune_interval_ms);
             // The log may have rejected the tombstones of a deleted topic.
-            self.forget_lost_topics();
+            self.clean_up_missing_topics();
             self.prune();
         }
         if self.next_cold_snapshots <= now {
@@ -512,7 +517,7 @@ impl ShareStateCoordinator {
         }
     }
 
-    /// Has the log's beginning deleted, up to the first record that somebody needs.
+    /// Requests the deletion of all records before the oldest snapshot that is still needed.
     /// Source: Kafka `ShareCoordinatorOffsetsManager`.
     fn prune(&mut self) {
         let before = self.snapshots.values().min().copied().unwrap_or(self.last_snapshot);
@@ -522,7 +527,7 @@ impl ShareStateCoordinator {
         }
     }
 
-    /// Writes partitions anew that nothing happens to, so that they do not hold the log's beginning.
+    /// Writes new snapshots of idle share partitions, so that they do not block pruning.
     /// Source: Kafka `ShareCoordinatorShard.snapshotColdPartitions`.
     fn snapshot_cold(&mut self) {
         if self.states.values().all(|state| state.create_timestamp != state.write_timestamp) {
@@ -553,14 +558,14 @@ fn replay_of(key: &SharePartitionKey, change: &Change) -> Replay {
     }
 }
 
-fn check_leader_epoch(state: &ShareState, leader_epoch: LeaderEpoch) -> Result<(), Refusal> {
+fn check_leader_epoch(state: &ShareState, leader_epoch: LeaderEpoch) -> Result<(), Rejection> {
     if leader_epoch != LeaderEpoch::UNKNOWN && state.leader_epoch_max > leader_epoch {
         return Err((ErrorCode::FENCED_LEADER_EPOCH, None));
     }
     Ok(())
 }
 
-fn check_state_epoch(state: Option<&Arc<ShareState>>, state_epoch: i32) -> Result<(), Refusal> {
+fn check_state_epoch(state: Option<&Arc<ShareState>>, state_epoch: i32) -> Result<(), Rejection> {
     if state_epoch != -1 && state.is_some_and(|state| state.state_epoch_max > state_epoch) {
         return Err((ErrorCode::FENCED_STATE_EPOCH, None));
     }
@@ -589,7 +594,7 @@ fn millis(ms: i32) -> Duration {
 }
 
 /// Rejects an offset with which the share partition could not be loaded.
-fn check_offset(offset: Offset) -> Result<(), Refusal> {
+fn check_offset(offset: Offset) -> Result<(), Rejection> {
     let is_valid = offset <= crate::share_partition::OFFSET_MAX;
     is_valid.then_some(()).ok_or((ErrorCode::INVALID_REQUEST, Some("The offset is too large.")))
 }

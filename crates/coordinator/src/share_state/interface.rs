@@ -1,4 +1,4 @@
-//! What passes between a share coordinator and its host.
+//! Inputs and effects of the share coordinator.
 
 use std::fmt;
 use std::sync::Arc;
@@ -10,175 +10,177 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 
 use crate::host::{AppendToken, Record, RequestToken};
 
-/// One partition as one share group sees it.
+/// The key of a share partition: a topic partition in one share group.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct SharePartitionKey {
-    /// The group.
+    /// The group id.
     pub group: Arc<str>,
-    /// The topic.
+    /// The topic id.
     pub topic_id: TopicId,
     /// Index of the partition.
     pub partition: i32,
 }
 
 impl fmt::Display for SharePartitionKey {
-    /// The text by whose hash the partition of `__share_group_state` is found, and that FindCoordinator is asked for.
+    /// Formats the coordinator key, which FindCoordinator uses and whose hash selects the partition of
+    /// `__share_group_state`.
     /// Source: Kafka `SharePartitionKey.asCoordinatorKey`.
     fn fmt(&self, formatter: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(formatter, "{}:{}:{}", self.group, self.topic_id.0, self.partition)
     }
 }
 
-/// Deliveries of records that lie side by side.
+/// The delivery state of a range of records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateBatch {
-    /// The first.
+    /// The first offset.
     pub first_offset: Offset,
-    /// The last.
+    /// The last offset, inclusive.
     pub last_offset: Offset,
-    /// 0 available, 2 acknowledged, 4 archived.
+    /// The record state: 0 is available, 2 acknowledged, 4 archived.
     pub delivery_state: i8,
-    /// How often they have been delivered.
+    /// Number of deliveries of the records.
     pub delivery_count: i16,
 }
 
-/// What has become of deliveries.
+/// An update of the state of a share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StateWrite {
-    /// The state epoch that the writer knows; -1 is not checked.
+    /// The writer's state epoch, or -1 to skip the check.
     pub state_epoch: i32,
-    /// The epoch of the writing leader; -1 is not checked.
+    /// The writer's leader epoch, or -1 to skip the check.
     pub leader_epoch: LeaderEpoch,
-    /// First offset that is not done with; -1 leaves it as it is.
+    /// The new start offset, or -1 to keep the current one.
     pub start_offset: Offset,
-    /// How many records from there on are done with; -1 if not known.
+    /// Number of acknowledged or archived records at or after the start offset, or -1 if unknown.
     pub delivery_complete_count: i32,
-    /// What has changed.
+    /// The changed ranges.
     pub batches: Vec<StateBatch>,
 }
 
-/// A request about one partition of one group.
+/// A request for one share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareStateRequest {
-    /// The partition.
+    /// The share partition.
     pub key: SharePartitionKey,
-    /// What is asked.
+    /// The requested operation.
     pub operation: Operation,
 }
 
-/// What is asked of a share coordinator.
+/// An operation on the state of a share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Operation {
-    /// Begin anew at this offset, -1 to leave it to the group's config.
+    /// Initializes or resets the state.
     Initialize {
-        /// Not below the last one.
+        /// The new state epoch, which must not be lower than the current one.
         state_epoch: i32,
-        /// Where to begin.
+        /// The start offset, or -1 to use the group's config.
         start_offset: Offset,
     },
-    /// Tell all that is known to the leader of this epoch.
+    /// Reads the full state for a partition leader.
     Read {
-        /// -1 is not checked.
+        /// The reader's leader epoch, or -1 to skip the check.
         leader_epoch: LeaderEpoch,
     },
-    /// Note what has become of deliveries.
+    /// Updates the state.
     Write(StateWrite),
-    /// Tell how far the group is.
+    /// Reads the state without its batches.
     ReadSummary,
-    /// Forget everything.
+    /// Deletes the state.
     Delete,
 }
 
-/// The answer to the [`Operation`] of the same name. An error comes with the text for the client.
+/// The response to an [`Operation`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareStateResponse {
-    /// To a Read.
+    /// The result of [`Operation::Read`].
     State(PartitionState),
-    /// To a ReadSummary.
+    /// The result of [`Operation::ReadSummary`].
     Summary(StateSummary),
-    /// It is done.
+    /// Any other operation has succeeded.
     Done,
-    /// It is refused.
-    Refused(ErrorCode, String),
+    /// The operation has failed, with this error code and message for the client.
+    Rejected(ErrorCode, String),
 }
 
-/// All that is known of a partition's deliveries.
+/// The persisted state of a share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionState {
-    /// Goes up each time the state begins anew.
+    /// Increases each time the state is reset.
     pub state_epoch: i32,
-    /// First offset that is not done with, or -1 if the group has not begun.
+    /// The share-partition start offset, or -1 if it is not set yet.
     pub start_offset: Offset,
-    /// Deliveries from there on.
+    /// The delivery state from the start offset on.
     pub batches: Vec<StateBatch>,
 }
 
-/// How far a group is.
+/// A summary of the state of a share partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct StateSummary {
-    /// Goes up each time the state begins anew.
+    /// Increases each time the state is reset.
     pub state_epoch: i32,
-    /// The leader that wrote last.
+    /// The latest recorded leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// First offset that is not done with, or -1 if the group has not begun.
+    /// The share-partition start offset, or -1 if it is not set yet.
     pub start_offset: Offset,
-    /// How many records from there on are done with; -1 if not known.
+    /// Number of acknowledged or archived records at or after the start offset, or -1 if unknown.
     pub delivery_complete_count: i32,
 }
 
-/// A fact.
+/// An input of the share coordinator.
 #[derive(Clone, Debug)]
 pub enum Input {
     /// A request arrived.
     Request {
-        /// The host's name for it.
+        /// The token that identifies the response.
         token: RequestToken,
-        /// What is asked.
+        /// The request body.
         request: ShareStateRequest,
     },
-    /// The log took the batch of an [`Effect::Append`], or refused it as a whole. Must be the next input about the log
-    /// after the effect was polled.
+    /// The result of an [`Effect::Append`]: the log has appended or rejected the whole batch. Must be the
+    /// next input about the log after the effect was polled.
     Appended {
-        /// The batch.
+        /// The token of the batch.
         batch: AppendToken,
-        /// Offset of its first record, or the error.
+        /// The base offset of the batch, or the error.
         result: Result<Offset, ErrorCode>,
     },
     /// Every record below `end_offset` is committed.
     Committed {
-        /// Exclusive.
+        /// The exclusive end of the committed records.
         end_offset: Offset,
     },
-    /// There is another metadata image. Also while the log is loaded.
+    /// A new metadata image. Also accepted during loading.
     Metadata(Arc<MetadataImage>),
     /// Topics were deleted from the cluster.
     TopicsDeleted(Vec<TopicId>),
-    /// Time passed.
+    /// A timer tick.
     Timer,
 }
 
-/// Something that the host must do, in the order given.
+/// An action that the host must perform. Effects are performed in the order in which they are returned.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// Append one batch (acks=all) to the coordinator's partition, and tell with [`Input::Appended`].
+    /// Append one batch (acks=all) to the coordinator's partition, and report the result with
+    /// [`Input::Appended`].
     Append {
-        /// Name of the batch.
+        /// The token of the batch.
         batch: AppendToken,
-        /// CreateTime of all its records.
+        /// CreateTime of all records in the batch.
         timestamp: Timestamp,
-        /// What is in it.
+        /// The records to append.
         records: Vec<Record>,
     },
-    /// Nobody needs the records below this offset: delete them from the coordinator's partition.
+    /// Delete records that are no longer needed from the coordinator's partition.
     DeleteRecords {
-        /// Exclusive.
+        /// The exclusive end of the records to delete.
         before: Offset,
     },
     /// Send the response to a request.
     Respond {
-        /// The request.
+        /// The token of the request.
         token: RequestToken,
-        /// Its response.
+        /// The response body.
         response: ShareStateResponse,
     },
 }

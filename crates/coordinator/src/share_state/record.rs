@@ -1,4 +1,4 @@
-//! The records of `__share_group_state` as bytes, in the versions that Kafka 4.3.1 writes.
+//! Encoding of the records of `__share_group_state`, in the versions that Kafka 4.3.1 writes.
 //! Source: Kafka `ShareCoordinatorRecordHelpers`, `ShareCoordinatorRecordSerde`.
 
 use ottla_protocol::message::{Message, StoredRecord};
@@ -14,23 +14,23 @@ use super::state::{Change, ShareState, Update};
 use crate::host::Record;
 use crate::record::record;
 
-/// A record that cannot be replayed. The partition must not be served without it.
+/// The error for a record that cannot be replayed. The partition must not be served without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// The key cannot be read.
+    /// The key cannot be decoded.
     #[error("unreadable key of the record at offset {offset}: {source}")]
     Key {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// The value cannot be read.
+    /// The value cannot be decoded.
     #[error("unreadable share state at offset {offset}: {source}")]
     Value {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
 }
@@ -63,7 +63,7 @@ macro_rules! batches {
 batches!(to_snapshot, from_snapshot, SnapshotBatch);
 batches!(to_update, from_update, UpdateBatch);
 
-/// The record of a change.
+/// Encodes a change of the share partition `key`.
 pub(super) fn to_record(key: &SharePartitionKey, change: &Change) -> Record {
     let (group_id, topic_id, partition) = (key.group.to_string(), key.topic_id.0, key.partition);
     match change {
@@ -96,7 +96,8 @@ pub(super) fn to_record(key: &SharePartitionKey, change: &Change) -> Record {
     }
 }
 
-/// Reads a record of the log; `None` if it is of a newer broker's, or says nothing.
+/// Decodes a record of the log. Returns `None` for an unknown type or version, and for the tombstone of an
+/// update.
 pub(super) fn decode(
     offset: Offset,
     key: &[u8],
@@ -139,7 +140,7 @@ fn partition_key(group: String, topic_id: ottla_protocol::types::Uuid, partition
     SharePartitionKey { group: group.into(), topic_id: TopicId(topic_id), partition }
 }
 
-/// `None` if the version is of a newer broker's.
+/// Decodes a value. Returns `None` for an unknown version.
 fn decode_value<M: Message>(bytes: &[u8]) -> Result<Option<M>, DecodeError> {
     let mut reader = Reader::new(bytes).trusted();
     let version = reader.i16()?;
@@ -168,11 +169,12 @@ mod tests {
 
     use super::*;
 
-    /// A segment of `__share_group_state` of Apache Kafka 4.3.1, written while `compat/share/run` was at work.
+    /// A segment of `__share_group_state` that Apache Kafka 4.3.1 wrote during the share group compatibility
+    /// tests.
     const LOG: &[u8] = include_bytes!("../../tests/fixtures/share_group_state_4_3_1.log");
 
     #[test]
-    fn kafkas_records_are_read_and_written_byte_for_byte() {
+    fn kafka_records_round_trip_byte_for_byte() {
         let mut kinds = std::collections::BTreeSet::new();
         for batch in batches(LOG).map(Result::unwrap) {
             for record in records(batch.records_bytes(), batch.header().record_count).map(Result::unwrap) {

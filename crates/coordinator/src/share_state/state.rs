@@ -1,31 +1,31 @@
-//! What the records of one partition of one group add up to.
+//! The in-memory state of a share partition, built from its snapshots and updates.
 
 use ottla_protocol::types::{LeaderEpoch, Offset};
 
 use super::combine::combine;
 use super::interface::{StateBatch, StateWrite};
 
-/// All that is known of one partition of one group.
+/// The state of one share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ShareState {
-    /// Counts the snapshots.
+    /// Increases with each snapshot.
     pub(super) snapshot_epoch: i32,
     pub(super) state_epoch: i32,
     pub(super) leader_epoch: LeaderEpoch,
     pub(super) start_offset: Offset,
     pub(super) delivery_complete_count: i32,
     pub(super) batches: Vec<StateBatch>,
-    /// When the state began, and when it was last written in full, in milliseconds since 1970.
+    /// The creation time and the time of the last snapshot, in milliseconds since 1970.
     pub(super) create_timestamp: i64,
     pub(super) write_timestamp: i64,
-    /// The highest leader epoch and state epoch that any record had. Lower ones are refused.
+    /// The highest leader epoch and state epoch of any record. Requests with lower ones are fenced.
     pub(super) leader_epoch_max: LeaderEpoch,
     pub(super) state_epoch_max: i32,
-    /// Updates since the last snapshot that was written for their sake.
+    /// Number of updates since the last snapshot that the update limit triggered.
     pub(super) updates: i32,
 }
 
-/// What an update says; -1 leaves a number as it is.
+/// The contents of a ShareUpdate record. A leader epoch or start offset of -1 keeps the current value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Update {
     pub(super) snapshot_epoch: i32,
@@ -35,19 +35,19 @@ pub(super) struct Update {
     pub(super) batches: Vec<StateBatch>,
 }
 
-/// A change of the state of one partition of one group.
+/// A decoded record of one share partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Change {
-    /// This is all.
+    /// Replaces the state.
     Snapshot(ShareState),
-    /// This is new.
+    /// Merges into the state.
     Update(Update),
-    /// It is forgotten.
+    /// Deletes the state.
     Tombstone,
 }
 
 impl Change {
-    /// The state after this change. Source: Kafka `ShareCoordinatorShard.replay`.
+    /// Returns the state after this change. Source: Kafka `ShareCoordinatorShard.replay`.
     pub(super) fn replay(self, before: Option<&ShareState>, updates_per_snapshot: i32) -> Option<ShareState> {
         match self {
             Self::Tombstone => None,
@@ -64,7 +64,7 @@ impl Change {
             }
             Self::Update(update) => Some(match before {
                 Some(before) => before.updated(update),
-                // The snapshot was deleted with the log's beginning: what is left is all there is.
+                // The snapshot was pruned from the log, so the update is all that remains.
                 None => ShareState {
                     snapshot_epoch: update.snapshot_epoch,
                     state_epoch: 0,
@@ -97,10 +97,12 @@ impl ShareState {
         }
     }
 
-    /// The record that notes a write: an update, or a snapshot after so many. Only a read changes the leader epoch.
+    /// Returns the change that persists `write`: an update, or a snapshot after `updates_per_snapshot`
+    /// updates. Only a read changes the leader epoch.
     ///
-    /// A write whose start lies behind was overtaken: its coordinator was not there, and it came again after a later one. Its
-    /// deliveries count, the start stays. Kafka sets the start back. Source: Kafka `ShareCoordinatorShard.generateShareStateRecord`.
+    /// A write with a lower start offset was reordered: it was retried while the coordinator was unavailable,
+    /// and arrived after a later write. Its batches apply, but the start offset stays. Kafka moves the start
+    /// offset back. Source: Kafka `ShareCoordinatorShard.generateShareStateRecord`.
     pub(super) fn write(
         &self,
         write: &StateWrite,
@@ -109,8 +111,8 @@ impl ShareState {
         now_ms: i64,
     ) -> Change {
         let leader_epoch = or(leader_epoch, LeaderEpoch::UNKNOWN, self.leader_epoch);
-        let is_overtaken = write.start_offset != Offset::UNKNOWN && write.start_offset < self.start_offset;
-        let (written_start, delivery_complete_count) = if is_overtaken {
+        let is_reordered = write.start_offset != Offset::UNKNOWN && write.start_offset < self.start_offset;
+        let (written_start, delivery_complete_count) = if is_reordered {
             (self.start_offset, self.delivery_complete_count)
         } else {
             (write.start_offset, write.delivery_complete_count)
@@ -139,7 +141,7 @@ impl ShareState {
     }
 }
 
-/// `value`, or `otherwise` if it is the one that says nothing.
-fn or<T: PartialEq + Copy>(value: T, nothing: T, otherwise: T) -> T {
-    if value == nothing { otherwise } else { value }
+/// Returns `value`, or `otherwise` if `value` equals the sentinel `unset`.
+fn or<T: PartialEq + Copy>(value: T, unset: T, otherwise: T) -> T {
+    if value == unset { otherwise } else { value }
 }

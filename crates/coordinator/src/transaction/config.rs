@@ -1,33 +1,35 @@
-//! The settings of a transaction coordinator.
+//! Configuration of the transaction coordinator.
 
-/// The settings of a transaction coordinator; each is the broker config of the name given. All times in milliseconds.
+/// Configuration of the transaction coordinator. Fields name their broker config if they have one. Times are
+/// in milliseconds.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TransactionConfig {
-    /// `transaction.max.timeout.ms`: the longest that a client may ask for.
+    /// `transaction.max.timeout.ms`: the maximum transaction timeout that a client may request.
     pub timeout_ms_max: i32,
     /// `transaction.abort.timed.out.transaction.cleanup.interval.ms`
     pub abort_timed_out_interval_ms: i32,
-    /// `transactional.id.expiration.ms`: how long an id is remembered without a transaction.
+    /// `transactional.id.expiration.ms`: the time after which an idle transactional id expires.
     pub id_expiration_ms: i32,
     /// `transaction.remove.expired.transaction.cleanup.interval.ms`
     pub remove_expired_interval_ms: i32,
     /// `transaction.two.phase.commit.enable`
     pub is_two_phase_commit_enabled: bool,
-    /// Level of the feature `transaction.version`: 1 writes flexible records, 2 has an epoch for each transaction.
+    /// Level of the feature `transaction.version`: 1 writes flexible records, 2 bumps the epoch for each
+    /// transaction.
     pub transaction_version: i16,
-    /// How long a response waits for its record to be committed.
+    /// Maximum time that a response waits for its record to be committed.
     pub append_timeout_ms: i32,
-    /// How long to wait before a marker is sent again, or a record that the log refused is written again.
+    /// Backoff before a failed marker or a rejected record is retried.
     pub retry_backoff_ms: i32,
-    /// How long partitions that brokers add wait for the step of their transaction that is on its way, before they are refused
-    /// with CONCURRENT_TRANSACTIONS; 0 refuses them at once, as Kafka does, whose brokers ask again.
+    /// Maximum time that a broker's AddPartitionsToTxn waits for a pending state transition, before it fails
+    /// with CONCURRENT_TRANSACTIONS. With 0 it fails at once, as in Kafka, whose brokers retry.
     pub add_hold_ms: i32,
-    /// Largest size of a batch in bytes: `max.message.bytes` of `__transaction_state`.
+    /// Maximum size of a batch in bytes: `max.message.bytes` of `__transaction_state`.
     pub batch_size_max: usize,
 }
 
 impl Default for TransactionConfig {
-    /// The defaults of Kafka 4.3.1.
+    /// Returns the defaults of Kafka 4.3.1.
     fn default() -> Self {
         Self {
             timeout_ms_max: 900_000,

@@ -1,4 +1,4 @@
-//! The coordinator of one partition of `__transaction_state`.
+//! The state machine that coordinates one partition of `__transaction_state`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -12,39 +12,41 @@ use super::config::TransactionConfig;
 use super::end::EndReply;
 use super::error::{add_response, from_append, init_error};
 use super::interface::{Effect, Input, MarkerToken, ProducerIds, TransactionRequest, TransactionResponse};
-use super::markers::{Ending, Order};
+use super::markers::{Completion, MarkerRequest};
 use super::metadata::Metadata;
-use super::partitions::Adding;
+use super::partitions::QueuedAdd;
 use super::record::{self, LoadError};
 use super::scans::Scans;
 use super::state::TransactionState;
 use crate::host::{AppendToken, RequestToken};
-use crate::journal::{Batch, BatchKind, Decision, Fate, Journal};
+use crate::journal::{Batch, BatchKind, Decision, Journal, WriteResult};
 use crate::memory::MemoryBudget;
 use crate::messages::{ErrorCode, InitProducerIdResponse};
 use crate::timers::{Timer, Timers};
 
-/// The coordinator of the transactional ids of one partition of `__transaction_state`, on the broker that leads it.
+/// The coordinator of the transactional ids of one partition of `__transaction_state`, on the broker that
+/// leads it.
 ///
-/// Life: [`new`](Self::new); every record of the log in order through [`load`](Self::load); [`loaded`](Self::loaded);
-/// then facts through [`handle`](Self::handle). The host hands over every fact it has at hand, then performs
-/// [`poll_effect`](Self::poll_effect) until `None`. When the broker stops to lead the partition,
-/// [`unload`](Self::unload) answers everything that waits.
+/// Lifecycle: call [`new`](Self::new); pass every record of the log in order to [`load`](Self::load); call
+/// [`loaded`](Self::loaded); then pass inputs to [`handle`](Self::handle). The host passes all available
+/// inputs and then drains [`poll_effect`](Self::poll_effect). When the broker loses leadership of the
+/// partition, [`unload`](Self::unload) fails all pending requests.
 ///
-/// Every request gets exactly one response. One that changes a transaction leaves when its record is committed, or after
-/// the append timeout with COORDINATOR_NOT_AVAILABLE. One transactional id makes one step at a time: meanwhile its other
-/// requests get CONCURRENT_TRANSACTIONS.
+/// Every request gets exactly one response. If the request changes a transaction, the response is sent when
+/// its record is committed, or fails with COORDINATOR_NOT_AVAILABLE after the append timeout. A transactional
+/// id has at most one pending transition; meanwhile its other requests get CONCURRENT_TRANSACTIONS.
 #[derive(Debug)]
 pub struct TransactionCoordinator {
     pub(super) config: TransactionConfig,
-    /// Leader epoch of the partition: markers carry it, so that those of a deposed coordinator are refused.
+    /// Leader epoch of the partition. Markers carry it, so that partition leaders can fence an old
+    /// coordinator.
     pub(super) coordinator_epoch: LeaderEpoch,
     pub(super) phase: Phase,
     pub(super) now: Now,
     pub(super) transactions: BTreeMap<Arc<str>, Transaction>,
-    /// Markers that the host is writing.
-    pub(super) orders: BTreeMap<MarkerToken, Order>,
-    pub(super) orders_made: u64,
+    /// In-flight [`Effect::WriteMarkers`] requests.
+    pub(super) marker_requests: BTreeMap<MarkerToken, MarkerRequest>,
+    pub(super) next_marker_token: u64,
     pub(super) scans: Scans,
     pub(super) timers: Timers<TimerKey>,
     journal: Journal<Replay, Done>,
@@ -52,50 +54,51 @@ pub struct TransactionCoordinator {
     pub(super) effects: VecDeque<Effect>,
 }
 
-/// Where a coordinator is in its life.
+/// The lifecycle phase of a coordinator.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Phase {
     /// The log is being replayed.
     Loading,
-    /// It serves its transactional ids.
+    /// The coordinator serves requests.
     Active,
-    /// The partition is led elsewhere.
+    /// The broker no longer leads the partition.
     Unloaded,
 }
 
-/// What a timer is about.
+/// The owner and purpose of a timer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum TimerKey {
-    /// The scan for transactions that take too long.
+    /// The scan for timed-out transactions.
     TimedOut,
-    /// The scan for ids that nobody used for long.
+    /// The scan for expired transactional ids.
     Expired,
-    /// Markers of a transactional id, or the record of its completion, are due again.
+    /// The retry of a transactional id's markers or completion record.
     Retry(Arc<str>),
-    /// Partitions have waited for long enough to be added.
-    Hold(Arc<str>),
+    /// The timeout of a transactional id's queued AddPartitions requests.
+    QueuedAdds(Arc<str>),
 }
 
-/// One transactional id.
+/// The state of one transactional id.
 #[derive(Debug)]
 pub(super) struct Transaction {
-    /// What the log says. Changes in [`TransactionCoordinator::replay`] alone, but for partitions whose marker is
-    /// written.
+    /// The committed metadata. Only [`TransactionCoordinator::replay`] changes it, except that partitions are
+    /// removed as their markers are written.
     pub(super) metadata: Metadata,
-    /// The state that it is going to; no other step may begin.
+    /// The target state of the pending transition. No other transition may start while it is set.
     pub(super) pending: Option<TransactionState>,
-    /// The transaction's partitions are being told how it ended.
-    pub(super) ending: Option<Ending>,
+    /// Set while the transaction's markers and completion record are being written.
+    pub(super) completion: Option<Completion>,
     pub(super) retry: Timer,
-    /// Partitions to add after the step that is on its way.
-    pub(super) held: Vec<Adding>,
-    pub(super) hold: Timer,
-    /// When the open transaction has taken too long. The log has the wall-clock time of its beginning; that clock may jump.
+    /// AddPartitions requests that wait for the pending transition.
+    pub(super) queued: Vec<QueuedAdd>,
+    pub(super) queue_timer: Timer,
+    /// The timeout of the open transaction, on the monotonic clock. The log stores the start in wall-clock
+    /// time, which may jump.
     pub(super) times_out_at: Monotonic,
     pub(super) memory: Reservation,
 }
 
-/// Estimated memory of a transactional id with `metadata`, in bytes.
+/// Returns the estimated memory of a transactional id with `metadata`, in bytes.
 pub(super) fn memory_size(id: &str, metadata: &Metadata) -> usize {
     600 + id.len() + metadata.partitions.iter().map(|partition| 80 + partition.topic.len()).sum::<usize>()
 }
@@ -106,16 +109,17 @@ impl Transaction {
             memory: budget.charge(memory_size(id, &metadata)),
             metadata,
             pending: None,
-            ending: None,
+            completion: None,
             retry: Timer::default(),
-            held: Vec::new(),
-            hold: Timer::default(),
+            queued: Vec::new(),
+            queue_timer: Timer::default(),
             times_out_at: Monotonic::NEVER,
         }
     }
 
-    /// Counts the transaction's time from its beginning, as far as the wall clock can be believed: never more than all of it.
-    fn watch_timeout(&mut self, now: Now) {
+    /// Sets `times_out_at` from the transaction's start time. The elapsed time is clamped to the timeout,
+    /// because the wall clock may have jumped.
+    fn update_timeout(&mut self, now: Now) {
         let metadata = &self.metadata;
         if metadata.state != TransactionState::Ongoing {
             self.times_out_at = Monotonic::NEVER;
@@ -127,31 +131,32 @@ impl Transaction {
     }
 }
 
-/// How a committed record is replayed: the transactional id, and its metadata or that it is gone.
+/// A committed record to replay: the transactional id and its metadata, or `None` for a tombstone.
 type Replay = (Arc<str>, Option<Metadata>);
 
-/// What follows when a step's record is committed, or refused, or takes too long. A request is `None` once answered.
+/// The action to take when a transition is committed, rejected or timed out. A request is removed once its
+/// response is sent.
 #[derive(Debug)]
 pub(super) enum Done {
-    /// A producer has its id and epoch.
+    /// Returns the id and epoch to a producer.
     Initialized {
         request: Option<(RequestToken, i16)>,
         producer_id: ProducerId,
         producer_epoch: ProducerEpoch,
     },
-    /// Partitions are part of the transaction.
+    /// Responds to the AddPartitions requests of the transition.
     Added { requests: Vec<(RequestToken, i16)> },
-    /// The transaction is going to end.
+    /// Starts writing the markers of a prepared transaction, and responds.
     Prepared { id: Arc<str>, reply: Option<EndReply> },
-    /// It has ended.
+    /// Cleans up after a completed transaction.
     Completed { id: Arc<str> },
-    /// The id is forgotten.
+    /// No action, after the tombstone of an expired id.
     Removed,
 }
 
 impl TransactionCoordinator {
-    /// A coordinator that knows no transactional ids and answers COORDINATOR_LOAD_IN_PROGRESS until it has
-    /// [`loaded`](Self::loaded). `coordinator_epoch` is the leader epoch of the partition.
+    /// Creates an empty coordinator, which responds with COORDINATOR_LOAD_IN_PROGRESS until
+    /// [`loaded`](Self::loaded) is called. `coordinator_epoch` is the leader epoch of the partition.
     #[must_use]
     pub fn new(config: TransactionConfig, coordinator_epoch: LeaderEpoch) -> Self {
         Self::with_memory(config, coordinator_epoch, MemoryBudget::default())
@@ -172,9 +177,9 @@ impl TransactionCoordinator {
             phase: Phase::Loading,
             now: Now::default(),
             transactions: BTreeMap::new(),
-            orders: BTreeMap::new(),
-            // Orders of an earlier life of the coordinator may still be answered.
-            orders_made: u64::from(coordinator_epoch.0.cast_unsigned()) << 32,
+            marker_requests: BTreeMap::new(),
+            // Tokens include the epoch, because results for an earlier coordinator may still arrive.
+            next_marker_token: u64::from(coordinator_epoch.0.cast_unsigned()) << 32,
             scans: Scans::default(),
             timers: Timers::default(),
             journal,
@@ -189,14 +194,14 @@ impl TransactionCoordinator {
         self.memory.limit = memory_size_max;
     }
 
-    /// Returns `true` if the last record exceeds a batch. Perform the effects before the next request: if the log rejects
-    /// the record, later ones fail with it.
+    /// Returns `true` if the last record exceeds a batch. Perform the effects before the next request: if the
+    /// log rejects the record, later ones fail with it.
     #[must_use]
     pub fn has_oversized_decision(&self) -> bool {
         self.journal.has_oversized()
     }
 
-    /// Estimated bytes that the response to `request` copies from the coordinator's state.
+    /// Returns the estimated bytes that the response to `request` copies from the coordinator's state.
     #[must_use]
     pub fn response_size(&self, request: &TransactionRequest) -> usize {
         match request {
@@ -214,7 +219,7 @@ impl TransactionCoordinator {
 
     /// Replays one record of the log. Records of newer types and versions are skipped.
     ///
-    /// Errors: the record cannot be read; the partition must not be served then.
+    /// Errors: the record cannot be decoded. The partition must not be served then.
     pub fn load(&mut self, offset: Offset, key: &[u8], value: Option<&[u8]>) -> Result<(), LoadError> {
         if let Some((id, metadata)) = record::decode(offset, key, value)? {
             self.replay((id.into(), metadata));
@@ -222,36 +227,37 @@ impl TransactionCoordinator {
         Ok(())
     }
 
-    /// The log is replayed up to its end, and all of it is committed: the host waits until its high watermark has
-    /// reached where its log ended when it became the leader. Transactions that were about to end go on to.
+    /// Activates the coordinator and resumes prepared transactions. The whole log must be replayed and
+    /// committed: the host waits until the high watermark reaches the log end offset that it had when it
+    /// became the leader.
     pub fn loaded(&mut self, now: Now) {
-        assert_eq!(self.phase, Phase::Loading, "a log is loaded once");
+        assert_eq!(self.phase, Phase::Loading, "the log is loaded only once");
         self.now = now;
         self.phase = Phase::Active;
         let prepared = self.transactions.iter().filter(|(_, t)| t.metadata.state.is_prepared());
         for id in prepared.map(|(id, _)| Arc::clone(id)).collect::<Vec<_>>() {
-            self.begin_ending(&id);
+            self.begin_completion(&id);
         }
-        self.transactions.values_mut().for_each(|transaction| transaction.watch_timeout(now));
+        self.transactions.values_mut().for_each(|transaction| transaction.update_timeout(now));
         self.schedule_scans();
     }
 
-    /// The broker leads the partition no longer: answers NOT_COORDINATOR to everything that waits. Poll the effects
-    /// for the last time after this; there are only responses.
+    /// Fails all pending requests with NOT_COORDINATOR after the broker has lost leadership of the partition.
+    /// Drain the effects once more afterwards; they are only responses.
     pub fn unload(&mut self) {
         self.phase = Phase::Unloaded;
         self.effects.retain(|effect| matches!(effect, Effect::Respond { .. }));
         for mut done in self.journal.drain() {
-            self.answer_error(&mut done, ErrorCode::NOT_COORDINATOR);
+            self.fail_requests(&mut done, ErrorCode::NOT_COORDINATOR);
         }
         for (_, transaction) in std::mem::take(&mut self.transactions) {
-            self.let_go(transaction, ErrorCode::NOT_COORDINATOR);
+            self.release(transaction, ErrorCode::NOT_COORDINATOR);
         }
-        self.orders = BTreeMap::new();
+        self.marker_requests = BTreeMap::new();
         self.timers = Timers::default();
     }
 
-    /// Takes a fact. What follows from it comes out of [`Self::poll_effect`].
+    /// Handles one input. The resulting effects are returned by [`Self::poll_effect`].
     pub fn handle(&mut self, input: Input, now: Now, producer_ids: &mut dyn ProducerIds) {
         self.now = now;
         match input {
@@ -261,7 +267,7 @@ impl TransactionCoordinator {
             Input::TransactionVersion(level) => self.config.transaction_version = level,
             _ if self.phase != Phase::Active => {}
             Input::Appended { batch, result: Ok(base_offset) } => self.journal.appended(batch, base_offset),
-            Input::Appended { batch, result: Err(error) } => self.refused(batch, error),
+            Input::Appended { batch, result: Err(error) } => self.rejected(batch, error),
             Input::Committed { end_offset } => {
                 while let Some(batch) = self.journal.pop_committed(end_offset) {
                     self.committed(batch);
@@ -272,7 +278,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The next thing that the host must do, or `None` for now.
+    /// Returns the next effect that the host must perform, if any.
     pub fn poll_effect(&mut self) -> Option<Effect> {
         if let Some(effect) = self.effects.pop_front() {
             return Some(effect);
@@ -282,7 +288,7 @@ impl TransactionCoordinator {
         Some(Effect::Append { batch, timestamp: self.now.wall, records })
     }
 
-    /// When to hand over [`Input::Timer`] at the latest, or [`Monotonic::NEVER`].
+    /// Returns the deadline for the next [`Input::Timer`], or [`Monotonic::NEVER`].
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         self.timers.next().min(self.journal.deadline())
@@ -315,7 +321,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// What every request is answered until the log is loaded, and after the partition has moved away.
+    /// Returns the error for all requests while the coordinator is loading or unloaded.
     pub(super) fn check_active(&self) -> Result<(), ErrorCode> {
         match self.phase {
             Phase::Active => Ok(()),
@@ -329,7 +335,7 @@ impl TransactionCoordinator {
         self.effects.push_back(Effect::Respond { token, response });
     }
 
-    /// Writes a step: the record of the metadata that a transactional id will have. No other step may begin before.
+    /// Starts a transition by writing the new `metadata`. No other transition may start until it completes.
     pub(super) fn write(&mut self, id: &Arc<str>, metadata: Metadata, done: Done) {
         if let Some(transaction) = self.transactions.get_mut(id) {
             transaction.pending = Some(metadata.state);
@@ -349,22 +355,22 @@ impl TransactionCoordinator {
     }
 
     fn push(&mut self, id: &Arc<str>, record: (crate::host::Record, Replay), done: Done) {
-        debug_assert!(self.transactions.contains_key(id), "a step is made by a known id");
+        debug_assert!(self.transactions.contains_key(id), "only a known transactional id has transitions");
         let decision = Decision { kind: BatchKind::Plain, records: vec![record], done };
         self.journal.push(decision, self.now);
     }
 
-    /// The only writer of what is logged.
+    /// Applies a committed record. This is the only writer of logged state.
     fn replay(&mut self, (id, metadata): Replay) {
         match (metadata, self.transactions.get_mut(&id)) {
             (None, _) => {
                 if let Some(transaction) = self.transactions.remove(&id) {
-                    self.let_go(transaction, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
+                    self.release(transaction, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
                 }
             }
             (Some(metadata), None) => {
                 let mut transaction = Transaction::new(&id, metadata, &self.memory);
-                transaction.watch_timeout(self.now);
+                transaction.update_timeout(self.now);
                 self.transactions.insert(id, transaction);
             }
             (Some(metadata), Some(transaction)) => {
@@ -374,7 +380,7 @@ impl TransactionCoordinator {
                 transaction.metadata = metadata;
                 transaction.pending = None;
                 if !is_same {
-                    transaction.watch_timeout(self.now);
+                    transaction.update_timeout(self.now);
                 }
             }
         }
@@ -404,23 +410,23 @@ impl TransactionCoordinator {
                     }
                 }
                 Done::Prepared { id, reply } => {
-                    self.begin_ending(id);
+                    self.begin_completion(id);
                     if let Some(reply) = reply.take() {
-                        self.answer_prepared(id, reply);
+                        self.respond_prepared(id, reply);
                     }
                 }
-                Done::Completed { id } => self.end_ending(id),
+                Done::Completed { id } => self.finish_completion(id),
                 Done::Removed => {}
             }
         }
         for id in ids {
-            self.add_held(&id);
+            self.add_queued(&id);
         }
     }
 
-    /// The log refused a batch, and with it goes what was decided since: none of its steps was ever made.
-    fn refused(&mut self, batch: AppendToken, error: ErrorCode) {
-        let (batches, blame) = self.journal.refused(batch, error);
+    /// Handles a rejected batch, which cancels its transitions and those of all later batches.
+    fn rejected(&mut self, batch: AppendToken, error: ErrorCode) {
+        let (batches, errors) = self.journal.rejected(batch, error);
         for (at, batch) in batches.into_iter().enumerate() {
             for (id, _) in &batch.replays {
                 self.undo(id);
@@ -429,41 +435,41 @@ impl TransactionCoordinator {
                 if let Done::Completed { id } = &done {
                     self.retry_later(id);
                 }
-                self.answer_error(&mut done, from_append(blame.of(at, index)));
+                self.fail_requests(&mut done, from_append(errors.of(at, index)));
             }
             for (id, _) in &batch.replays {
-                self.add_held(id);
+                self.add_queued(id);
             }
         }
     }
 
-    /// A step of the transactional id was refused.
+    /// Cancels the pending transition of `id` after the log has rejected it.
     fn undo(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.transactions.get_mut(id) else { return };
-        if transaction.ending.is_some() {
-            // The completion of the transaction will be written again.
+        if transaction.completion.is_some() {
+            // The completion record is retried, so the transition stays pending.
             return;
         }
         transaction.pending = None;
         transaction.memory.resize(memory_size(id, &transaction.metadata));
         if transaction.metadata.producer_epoch == ProducerEpoch::NONE {
-            // It was its first, so nothing is known of the id.
+            // The id's first record was rejected, so the id does not exist.
             if let Some(transaction) = self.transactions.remove(id) {
-                self.let_go(transaction, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
+                self.release(transaction, ErrorCode::INVALID_PRODUCER_ID_MAPPING);
             }
         }
     }
 
-    /// The transactional id is forgotten.
-    fn let_go(&mut self, mut transaction: Transaction, error: ErrorCode) {
+    /// Cancels the timers of a removed transactional id, and fails its queued requests with `error`.
+    fn release(&mut self, mut transaction: Transaction, error: ErrorCode) {
         self.timers.cancel(&mut transaction.retry);
-        self.timers.cancel(&mut transaction.hold);
-        for adding in transaction.held {
-            self.respond(adding.token, add_response(error, adding.api_version));
+        self.timers.cancel(&mut transaction.queue_timer);
+        for add in transaction.queued {
+            self.respond(add.token, add_response(error, add.api_version));
         }
     }
 
-    fn answer_error(&mut self, done: &mut Done, error: ErrorCode) {
+    fn fail_requests(&mut self, done: &mut Done, error: ErrorCode) {
         match done {
             Done::Initialized { request, .. } => {
                 if let Some((token, api_version)) = request.take() {
@@ -477,7 +483,7 @@ impl TransactionCoordinator {
             }
             Done::Prepared { reply, .. } => {
                 if let Some(reply) = reply.take() {
-                    self.answer_end_error(reply, error);
+                    self.fail_end_reply(reply, error);
                 }
             }
             Done::Completed { .. } | Done::Removed => {}
@@ -486,10 +492,10 @@ impl TransactionCoordinator {
 
     fn timer(&mut self, producer_ids: &mut dyn ProducerIds) {
         let now = self.now.mono;
-        if let Some(error) = Fate::TimedOut.error() {
+        if let Some(error) = WriteResult::TimedOut.error() {
             for (batch, mut dones) in self.journal.take_expired(now) {
                 for done in &mut dones {
-                    self.answer_error(done, from_append(error));
+                    self.fail_requests(done, from_append(error));
                 }
                 self.journal.put_back(batch, dones);
             }
@@ -499,7 +505,7 @@ impl TransactionCoordinator {
                 TimerKey::TimedOut => self.timed_out_timer(&entry, producer_ids),
                 TimerKey::Expired => self.expired_timer(&entry),
                 TimerKey::Retry(id) => self.retry_timer(&entry, &id),
-                TimerKey::Hold(id) => self.hold_timer(&entry, &id),
+                TimerKey::QueuedAdds(id) => self.expire_queued_adds(&entry, &id),
             }
         }
     }

@@ -1,4 +1,4 @@
-//! EndTxn: a transaction commits or aborts.
+//! EndTxn: commit or abort of a transaction.
 
 use std::sync::Arc;
 
@@ -15,28 +15,28 @@ use super::state::TransactionState;
 use crate::host::RequestToken;
 use crate::messages::{EndTxnRequest, EndTxnResponse, ErrorCode};
 
-/// From this version on, clients take the next epoch from the response. Source: KIP-890.
+/// First version of EndTxn whose response carries the next producer epoch. Source: KIP-890.
 const EPOCH_BUMP_FROM: i16 = 5;
 
-/// Who waits for a transaction to be about to end.
+/// The request that waits for a PrepareCommit or PrepareAbort record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EndReply {
-    /// An EndTxn.
+    /// An EndTxn request.
     EndTxn { token: RequestToken, api_version: i16 },
-    /// An InitProducerId whose predecessor had to be fenced: it has to try again.
+    /// An InitProducerId request that fences the previous producer. The client must retry it.
     Fenced { token: RequestToken, api_version: i16 },
 }
 
-/// What follows from an EndTxn.
-enum Step {
-    /// The transaction ends.
+/// The action for a valid EndTxn.
+enum Action {
+    /// Write this metadata to end the transaction.
     Write(Metadata),
-    /// It has: this is a retry.
-    Already,
+    /// The request is a retry, and the transaction has already ended.
+    AlreadyEnded,
 }
 
 impl TransactionCoordinator {
-    /// Answers an EndTxn, when it is committed that the transaction will end. Source: Kafka
+    /// Handles an EndTxn, and responds when the prepare record is committed. Source: Kafka
     /// `TransactionCoordinator.endTransaction`, `endTransactionWithTV1`.
     pub(super) fn end_txn(
         &mut self,
@@ -47,11 +47,11 @@ impl TransactionCoordinator {
     ) {
         match self.decide_end(api_version, request, producer_ids) {
             Err(error) => self.respond(token, end_error(error, api_version)),
-            Ok((id, Step::Write(metadata))) => {
+            Ok((id, Action::Write(metadata))) => {
                 let reply = Some(EndReply::EndTxn { token, api_version });
                 self.write(&id, metadata, Done::Prepared { id: Arc::clone(&id), reply });
             }
-            Ok((id, Step::Already)) => {
+            Ok((id, Action::AlreadyEnded)) => {
                 let metadata = &self.transactions[&id].metadata;
                 let response = end_response(api_version, metadata.producer_id, metadata.producer_epoch);
                 self.respond(token, response);
@@ -64,29 +64,30 @@ impl TransactionCoordinator {
         api_version: i16,
         request: &EndTxnRequest,
         producer_ids: &mut dyn ProducerIds,
-    ) -> Result<(Arc<str>, Step), ErrorCode> {
+    ) -> Result<(Arc<str>, Action), ErrorCode> {
         if request.transactional_id.is_empty() {
             return Err(ErrorCode::INVALID_REQUEST);
         }
         self.check_active()?;
         let found = self.transactions.get_key_value(request.transactional_id.as_str());
         let (id, transaction) = found.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
-        let step = if api_version >= EPOCH_BUMP_FROM {
+        let action = if api_version >= EPOCH_BUMP_FROM {
             end_with_epoch_bump(transaction, request, self.now.wall, producer_ids)?
         } else {
             end_in_same_epoch(transaction, request, self.now.wall)?
         };
-        Ok((Arc::clone(id), step))
+        Ok((Arc::clone(id), action))
     }
 
-    /// It is committed that the transaction will end: that is what the request waited for.
-    pub(super) fn answer_prepared(&mut self, id: &Arc<str>, reply: EndReply) {
+    /// Responds to the request that waited for the prepare record.
+    pub(super) fn respond_prepared(&mut self, id: &Arc<str>, reply: EndReply) {
         match reply {
             EndReply::EndTxn { token, api_version } => {
-                // The id and epoch are those from the end on.
-                let ending = self.transactions.get(id).and_then(|transaction| transaction.ending.as_ref());
-                let after =
-                    ending.map(|ending| (ending.complete.producer_id, ending.complete.producer_epoch));
+                // The response has the producer id and epoch for the next transaction.
+                let completion =
+                    self.transactions.get(id).and_then(|transaction| transaction.completion.as_ref());
+                let after = completion
+                    .map(|completion| (completion.complete.producer_id, completion.complete.producer_epoch));
                 let (producer_id, epoch) = after.unwrap_or((ProducerId::NONE, ProducerEpoch::NONE));
                 self.respond(token, end_response(api_version, producer_id, epoch));
             }
@@ -96,8 +97,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The transaction will not end.
-    pub(super) fn answer_end_error(&mut self, reply: EndReply, error: ErrorCode) {
+    /// Fails the request that waited for the prepare record.
+    pub(super) fn fail_end_reply(&mut self, reply: EndReply, error: ErrorCode) {
         let (token, response) = match reply {
             EndReply::EndTxn { token, api_version } => (token, end_error(error, api_version)),
             EndReply::Fenced { token, api_version } => (token, init_error(error, api_version)),
@@ -115,12 +116,12 @@ fn end_response(api_version: i16, producer_id: ProducerId, epoch: ProducerEpoch)
     })
 }
 
-/// The state in which a transaction is about to end so.
+/// Returns PrepareCommit or PrepareAbort.
 fn prepared_state(is_commit: bool) -> TransactionState {
     if is_commit { TransactionState::PrepareCommit } else { TransactionState::PrepareAbort }
 }
 
-/// How a transaction ends that is in this state.
+/// Returns the result of a transaction in `state`.
 pub(super) fn result_of(state: TransactionState) -> TransactionResult {
     match state {
         TransactionState::PrepareCommit | TransactionState::CompleteCommit => TransactionResult::Commit,
@@ -128,12 +129,12 @@ pub(super) fn result_of(state: TransactionState) -> TransactionResult {
     }
 }
 
-/// Transaction version 0 or 1: the epoch stays, and tells nothing about a retry.
+/// Ends a transaction under transaction version 0 or 1. The epoch stays, so it does not identify a retry.
 fn end_in_same_epoch(
     transaction: &Transaction,
     request: &EndTxnRequest,
     now: Timestamp,
-) -> Result<Step, ErrorCode> {
+) -> Result<Action, ErrorCode> {
     let metadata = &transaction.metadata;
     if metadata.producer_id != ProducerId(request.producer_id) {
         return Err(ErrorCode::INVALID_PRODUCER_ID_MAPPING);
@@ -148,10 +149,10 @@ fn end_in_same_epoch(
     match metadata.state {
         TransactionState::Ongoing => {
             let state = prepared_state(request.committed);
-            Ok(Step::Write(metadata.prepared(state, 0, ProducerId::NONE, now)))
+            Ok(Action::Write(metadata.prepared(state, 0, ProducerId::NONE, now)))
         }
         TransactionState::CompleteCommit | TransactionState::CompleteAbort if is_same_result => {
-            Ok(Step::Already)
+            Ok(Action::AlreadyEnded)
         }
         TransactionState::PrepareCommit | TransactionState::PrepareAbort if is_same_result => {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS)
@@ -161,17 +162,17 @@ fn end_in_same_epoch(
     }
 }
 
-/// Transaction version 2: ending a transaction begins the next epoch, so the epoch before is that of a retry, and a
-/// producer may abort what it has not begun, to get a clean epoch.
+/// Ends a transaction under transaction version 2, which bumps the epoch. The previous epoch therefore
+/// identifies a retry, and a producer may abort without an open transaction to get a fresh epoch.
 fn end_with_epoch_bump(
     transaction: &Transaction,
     request: &EndTxnRequest,
     now: Timestamp,
     producer_ids: &mut dyn ProducerIds,
-) -> Result<Step, ErrorCode> {
+) -> Result<Action, ErrorCode> {
     let metadata = &transaction.metadata;
     let (producer_id, epoch) = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
-    // The last epoch of the id before, with which the client ended what began the first epoch of this one.
+    // A retry after an epoch overflow has the last epoch of the previous producer id.
     let is_retry_over_overflow = metadata.previous_producer_id == producer_id
         && epoch == ProducerEpoch(i16::MAX - 1)
         && metadata.producer_epoch == ProducerEpoch(0);
@@ -184,7 +185,7 @@ fn end_with_epoch_bump(
         }
         _ => epoch == metadata.producer_epoch || has_bug(Bug::EndAnyEpoch),
     };
-    // First of all: the producer may be using an id and epoch that are still on their way.
+    // Checked first, because the producer may be using an id and epoch that are not committed yet.
     if transaction.pending.is_some() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
     }
@@ -200,7 +201,7 @@ fn end_with_epoch_bump(
         TransactionState::Ongoing => prepare(metadata, is_commit, now, producer_ids),
         TransactionState::Empty if !is_commit => prepare(metadata, false, now, producer_ids),
         TransactionState::CompleteCommit | TransactionState::CompleteAbort => match (is_retry, is_commit) {
-            (true, _) if is_same_result => Ok(Step::Already),
+            (true, _) if is_same_result => Ok(Action::AlreadyEnded),
             (false, false) => prepare(metadata, false, now, producer_ids),
             _ => Err(ErrorCode::INVALID_TXN_STATE),
         },
@@ -217,12 +218,12 @@ fn prepare(
     is_commit: bool,
     now: Timestamp,
     producer_ids: &mut dyn ProducerIds,
-) -> Result<Step, ErrorCode> {
+) -> Result<Action, ErrorCode> {
     let next = next_producer_id(metadata, producer_ids)?;
-    Ok(Step::Write(metadata.prepared(prepared_state(is_commit), 2, next, now)))
+    Ok(Action::Write(metadata.prepared(prepared_state(is_commit), 2, next, now)))
 }
 
-/// The id to go on with, if the epochs of this one end with the transaction.
+/// Allocates a new producer id if this transaction exhausts the epochs of the current one.
 fn next_producer_id(
     metadata: &Metadata,
     producer_ids: &mut dyn ProducerIds,
@@ -230,7 +231,7 @@ fn next_producer_id(
     if metadata.is_epoch_exhausted() { producer_ids.next_producer_id() } else { Ok(ProducerId::NONE) }
 }
 
-/// The coordinator aborts an open transaction, under an epoch that fences its producer.
+/// Returns the metadata that aborts an open transaction with a bumped epoch, which fences its producer.
 pub(super) fn abort_by_fencing(
     metadata: &Metadata,
     transaction_version: i16,

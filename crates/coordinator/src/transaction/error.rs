@@ -1,11 +1,11 @@
-//! Where failures of a transaction request meet the wire.
+//! Error mapping and error responses of the transaction APIs.
 
 use super::interface::{TransactionRequest, TransactionResponse, VerifiedPartition};
 use crate::messages::{
     EndTxnResponse, ErrorCode, InitProducerIdResponse, ListTransactionsResponse, TransactionDescription,
 };
 
-/// What a request is answered when its record could not be written.
+/// Maps the error of a failed append to the error that the client receives.
 /// Source: Kafka `TransactionStateManager.appendTransactionToLog`.
 pub(super) fn from_append(error: ErrorCode) -> ErrorCode {
     match error {
@@ -30,7 +30,7 @@ fn fenced_as_known(error: ErrorCode, is_known: bool) -> ErrorCode {
     }
 }
 
-/// An InitProducerId response with `error` alone.
+/// Builds an InitProducerId error response.
 pub(super) fn init_error(error: ErrorCode, api_version: i16) -> TransactionResponse {
     TransactionResponse::InitProducerId(InitProducerIdResponse {
         error_code: fenced_as_known(error, api_version >= INIT_FENCED_FROM).into(),
@@ -40,12 +40,12 @@ pub(super) fn init_error(error: ErrorCode, api_version: i16) -> TransactionRespo
     })
 }
 
-/// The response to an AddPartitions.
+/// Builds an AddPartitions response.
 pub(super) fn add_response(error: ErrorCode, api_version: i16) -> TransactionResponse {
     TransactionResponse::AddPartitions(fenced_as_known(error, api_version >= FENCED_FROM))
 }
 
-/// An EndTxn response with `error` alone.
+/// Builds an EndTxn error response.
 pub(super) fn end_error(error: ErrorCode, api_version: i16) -> TransactionResponse {
     TransactionResponse::EndTxn(EndTxnResponse {
         error_code: fenced_as_known(error, api_version >= FENCED_FROM).into(),
@@ -55,7 +55,7 @@ pub(super) fn end_error(error: ErrorCode, api_version: i16) -> TransactionRespon
     })
 }
 
-/// A DescribeTransactions result with `error` alone.
+/// Builds the DescribeTransactions error result of one transactional id.
 pub(super) fn describe_error(transactional_id: &str, error: ErrorCode) -> TransactionDescription {
     TransactionDescription {
         transactional_id: transactional_id.to_owned(),
@@ -65,8 +65,9 @@ pub(super) fn describe_error(transactional_id: &str, error: ErrorCode) -> Transa
 }
 
 impl TransactionRequest {
-    /// The response that says `error` and nothing else, as `api_version` says it. For the host: an error of the
-    /// authorizer, or NOT_COORDINATOR and COORDINATOR_NOT_AVAILABLE where no coordinator is at hand to answer.
+    /// Returns a response of version `api_version` that contains only `error`. The host uses it for
+    /// authorization errors, and for NOT_COORDINATOR and COORDINATOR_NOT_AVAILABLE when it has no coordinator
+    /// for the request.
     #[must_use]
     pub fn error_response(&self, error: ErrorCode, api_version: i16) -> TransactionResponse {
         match self {

@@ -1,4 +1,4 @@
-//! InitProducerId: a producer gets its id and epoch, and whoever had them before is fenced.
+//! InitProducerId: assigns a producer id and epoch, and fences the previous producer.
 
 use std::sync::Arc;
 
@@ -15,19 +15,19 @@ use crate::host::RequestToken;
 use crate::memory::{self, Growth};
 use crate::messages::{ErrorCode, InitProducerIdRequest};
 
-/// What a producer believes its id and epoch to be.
+/// The producer id and epoch in the request, if it has them.
 type Known = Option<(ProducerId, ProducerEpoch)>;
 
-/// What follows from an InitProducerId.
-enum Step {
-    /// The metadata is written, and the producer told.
+/// The action for a valid InitProducerId.
+enum Action {
+    /// Write this metadata, then respond.
     Write(Metadata),
-    /// The producer's predecessor has a transaction open: that is aborted first, and the producer tries again.
+    /// Abort the previous producer's open transaction first. The client retries.
     Fence,
 }
 
 impl TransactionCoordinator {
-    /// Answers an InitProducerId, when its record is committed. Source: Kafka
+    /// Handles an InitProducerId, and responds when its record is committed. Source: Kafka
     /// `TransactionCoordinator.handleInitProducerId`.
     pub(super) fn init_producer_id(
         &mut self,
@@ -38,12 +38,12 @@ impl TransactionCoordinator {
     ) {
         match self.decide_init(request, producer_ids) {
             Err(error) => self.respond(token, init_error(error, api_version)),
-            Ok((id, Step::Write(metadata))) => {
+            Ok((id, Action::Write(metadata))) => {
                 let (producer_id, producer_epoch) = (metadata.producer_id, metadata.producer_epoch);
                 let request = Some((token, api_version));
                 self.write(&id, metadata, Done::Initialized { request, producer_id, producer_epoch });
             }
-            Ok((id, Step::Fence)) => {
+            Ok((id, Action::Fence)) => {
                 let reply = EndReply::Fenced { token, api_version };
                 self.fence_and_abort(&id, Some(reply), producer_ids);
             }
@@ -54,7 +54,7 @@ impl TransactionCoordinator {
         &mut self,
         request: &InitProducerIdRequest,
         producer_ids: &mut dyn ProducerIds,
-    ) -> Result<(Arc<str>, Step), ErrorCode> {
+    ) -> Result<(Arc<str>, Action), ErrorCode> {
         let known = match (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch)) {
             (ProducerId::NONE, ProducerEpoch::NONE) => None,
             (ProducerId::NONE, _) | (_, ProducerEpoch::NONE) => return Err(ErrorCode::INVALID_REQUEST),
@@ -84,12 +84,16 @@ impl TransactionCoordinator {
             self.transactions
                 .insert(transactional_id.into(), Transaction::new(transactional_id, metadata, &self.memory));
         }
-        let (id, transaction) = self.transactions.get_key_value(transactional_id).expect("it was just made");
-        let step = decide_step(transaction, timeout_ms, known, self.now.wall, producer_ids)?;
-        Ok((Arc::clone(id), step))
+        let (id, transaction) = self
+            .transactions
+            .get_key_value(transactional_id)
+            .expect("the transaction exists or was just created");
+        let action = decide_action(transaction, timeout_ms, known, self.now.wall, producer_ids)?;
+        Ok((Arc::clone(id), action))
     }
 
-    /// Begins to abort an open transaction that its producer did not end. Nothing happens if it cannot begin.
+    /// Starts to abort an open transaction, fencing its producer. If that is not possible, `reply` fails and
+    /// nothing changes.
     pub(super) fn fence_and_abort(
         &mut self,
         id: &Arc<str>,
@@ -97,7 +101,8 @@ impl TransactionCoordinator {
         producer_ids: &mut dyn ProducerIds,
     ) {
         let Some(transaction) = self.transactions.get(id) else { return };
-        // It is not the client that ends it, so the cluster's level counts.
+        // The coordinator ends the transaction, so the cluster's transaction version applies, not the
+        // client's.
         let version = self.config.transaction_version;
         match super::end::abort_by_fencing(&transaction.metadata, version, self.now.wall, producer_ids) {
             Ok(metadata) => {
@@ -106,21 +111,22 @@ impl TransactionCoordinator {
             }
             Err(error) => {
                 if let Some(reply) = reply {
-                    self.answer_end_error(reply, error);
+                    self.fail_end_reply(reply, error);
                 }
             }
         }
     }
 }
 
-/// Source: Kafka `TransactionCoordinator.prepareInitProducerIdTransit`.
-fn decide_step(
+/// Returns the action for an InitProducerId. Source: Kafka
+/// `TransactionCoordinator.prepareInitProducerIdTransit`.
+fn decide_action(
     transaction: &Transaction,
     timeout_ms: i32,
     known: Known,
     now: ottla_protocol::time::Timestamp,
     producer_ids: &mut dyn ProducerIds,
-) -> Result<Step, ErrorCode> {
+) -> Result<Action, ErrorCode> {
     let metadata = &transaction.metadata;
     if transaction.pending.is_some() {
         return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
@@ -132,12 +138,12 @@ fn decide_step(
         TransactionState::PrepareCommit | TransactionState::PrepareAbort => {
             Err(ErrorCode::CONCURRENT_TRANSACTIONS)
         }
-        TransactionState::Ongoing => Ok(Step::Fence),
+        TransactionState::Ongoing => Ok(Action::Fence),
         TransactionState::Empty | TransactionState::CompleteCommit | TransactionState::CompleteAbort => {
             let knows_epoch = known.is_none_or(|(_, epoch)| epoch == metadata.producer_epoch);
             if metadata.is_epoch_exhausted() && knows_epoch {
                 let next = producer_ids.next_producer_id()?;
-                return Ok(Step::Write(metadata.with_next_producer_id(
+                return Ok(Action::Write(metadata.with_next_producer_id(
                     next,
                     timeout_ms,
                     known.is_some(),
@@ -145,17 +151,17 @@ fn decide_step(
                 )));
             }
             let expected = known.map(|(_, epoch)| epoch);
-            metadata.with_next_epoch(timeout_ms, expected, now).map(Step::Write)
+            metadata.with_next_epoch(timeout_ms, expected, now).map(Action::Write)
         }
         TransactionState::Dead | TransactionState::PrepareEpochFence => {
-            // A log that says so was written by no coordinator.
+            // No coordinator writes these states to the log.
             Err(ErrorCode::UNKNOWN_SERVER_ERROR)
         }
     }
 }
 
-/// Whether the producer's id is the current one, or the one before in a retry of a step that changed it, or the
-/// transactional id was forgotten meanwhile.
+/// Returns `true` if the request's producer id is the current one, or the previous one in a retry after an
+/// epoch overflow, or if the transactional id has expired in the meantime.
 fn is_valid(metadata: &Metadata, (producer_id, epoch): (ProducerId, ProducerEpoch)) -> bool {
     metadata.producer_epoch == ProducerEpoch::NONE
         || producer_id == metadata.producer_id

@@ -1,4 +1,4 @@
-//! What passes between a transaction coordinator and its host.
+//! Inputs and effects of the transaction coordinator.
 
 use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::Timestamp;
@@ -10,16 +10,16 @@ use crate::messages::{
     ListTransactionsRequest, ListTransactionsResponse, TransactionDescription,
 };
 
-/// Where new producer ids come from: the block of ids that this broker has from the controller.
+/// The source of new producer ids: the block that this broker has received from the controller.
 pub trait ProducerIds {
-    /// A producer id that was never given out before.
+    /// Returns a producer id that was never allocated before.
     ///
-    /// Errors: what to tell the client if there is none at hand; Kafka says COORDINATOR_LOAD_IN_PROGRESS while the next
-    /// block is on its way.
+    /// Errors: the error code for the client if no id is available. Kafka returns
+    /// COORDINATOR_LOAD_IN_PROGRESS while it fetches the next block.
     fn next_producer_id(&mut self) -> Result<ProducerId, ErrorCode>;
 }
 
-/// One partition of a topic, by name: so it is in the transaction log.
+/// A topic partition, identified by topic name as in the transaction log.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicPartition {
     /// The topic's name.
@@ -28,168 +28,169 @@ pub struct TopicPartition {
     pub partition: i32,
 }
 
-/// One transaction's partitions, to add or to verify: of AddPartitionsToTxn (one of its transactions), or of
-/// AddOffsetsToTxn (the partition of `__consumer_offsets` that the group belongs to).
+/// The partitions to add to or verify in one transaction. They come from one transaction of an
+/// AddPartitionsToTxn, or from an AddOffsetsToTxn (the group's partition of `__consumer_offsets`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TxnPartitions {
     /// The transactional id.
     pub transactional_id: String,
-    /// Who adds.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// In which epoch.
+    /// The producer epoch.
     pub producer_epoch: ProducerEpoch,
-    /// The partitions; the host has checked that all of them exist and are allowed.
+    /// The partitions. The host has checked that all of them exist and are authorized.
     pub partitions: Vec<TopicPartition>,
 }
 
-/// A request, checked as far as the wire and the authorizer go.
+/// A decoded and authorized request.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactionRequest {
-    /// A producer begins, or goes on after an error. Its transactional id is not null; without one, a producer id is all
-    /// that is asked for, and the host gives it.
+    /// Initializes a producer, or bumps its epoch after an error. The transactional id is not null: the host
+    /// handles requests without one, which only need a producer id.
     InitProducerId(InitProducerIdRequest),
-    /// Partitions become part of the transaction.
+    /// Adds partitions to the transaction.
     AddPartitions {
-        /// Which.
+        /// The transaction and the partitions to add.
         partitions: TxnPartitions,
-        /// 0 if the client adds them itself (AddPartitionsToTxn up to version 3, AddOffsetsToTxn); 2 if a broker adds
-        /// what the client writes to (AddPartitionsToTxn from version 4 on).
+        /// 0 if the client adds the partitions itself (AddPartitionsToTxn up to version 3, AddOffsetsToTxn);
+        /// 2 if a broker adds the partitions that the client writes to (AddPartitionsToTxn from version 4).
         client_transaction_version: i16,
     },
-    /// A broker asks whether partitions are part of the transaction.
+    /// Verifies for a broker that partitions are part of the transaction.
     VerifyPartitions(TxnPartitions),
-    /// The transaction commits or aborts.
+    /// Commits or aborts the transaction.
     EndTxn(EndTxnRequest),
-    /// Transactions in full.
+    /// Describes transactions.
     DescribeTransactions {
         /// Transactional ids; each must belong to this partition.
         transactional_ids: Vec<String>,
     },
-    /// Transactions of this partition, in brief. `transactional_id_pattern` is the host's to apply.
+    /// Lists the transactions of this partition. The host applies `transactional_id_pattern`.
     ListTransactions(ListTransactionsRequest),
 }
 
-/// The answer to the [`TransactionRequest`] of the same name.
+/// The response to the [`TransactionRequest`] variant of the same name.
 #[derive(Clone, Debug, PartialEq)]
 pub enum TransactionResponse {
-    /// To an InitProducerId.
+    /// The InitProducerId response.
     InitProducerId(InitProducerIdResponse),
-    /// To an AddPartitions: the error of every partition.
+    /// The error code, which applies to every partition.
     AddPartitions(ErrorCode),
-    /// To a VerifyPartitions: in the request's order.
+    /// The result for each partition, in request order.
     VerifyPartitions(Vec<VerifiedPartition>),
-    /// To an EndTxn.
+    /// The EndTxn response.
     EndTxn(EndTxnResponse),
-    /// To a DescribeTransactions: in the request's order.
+    /// The described transactions, in request order.
     DescribeTransactions(Vec<TransactionDescription>),
-    /// To a ListTransactions: in order of transactional id.
+    /// The ListTransactions response, sorted by transactional id.
     ListTransactions(ListTransactionsResponse),
 }
 
-/// Whether one partition is part of a transaction.
+/// The verification result of one partition.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct VerifiedPartition {
     /// The partition.
     pub partition: TopicPartition,
-    /// NONE if it is.
+    /// NONE if the partition is part of the transaction.
     pub error: ErrorCode,
 }
 
-/// One order to write markers, until the host has told what became of it.
+/// Identifier of an [`Effect::WriteMarkers`], valid until the host has reported all its partitions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct MarkerToken(pub u64);
 
-/// The end of a transaction, for some of its partitions.
+/// The transaction markers to write to a set of partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
-    /// The producer.
+    /// The producer id.
     pub producer_id: ProducerId,
-    /// Its epoch, as the markers carry it.
+    /// The producer epoch in the markers.
     pub producer_epoch: ProducerEpoch,
     /// Epoch of this coordinator.
     pub coordinator_epoch: LeaderEpoch,
-    /// How it ends.
+    /// Commit or abort.
     pub result: TransactionResult,
     /// `TransactionVersion` of WriteTxnMarkers.
     pub transaction_version: i16,
-    /// Where to write the marker.
+    /// The partitions that need a marker.
     pub partitions: Vec<TopicPartition>,
 }
 
-/// What became of the marker of one partition.
+/// The result of writing a marker to one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MarkerOutcome {
-    /// The partition's leader answered with this error, or NONE.
-    Answered(ErrorCode),
-    /// There is no such partition: its topic is gone.
-    Gone,
-    /// Nobody answered, or the leader is not known.
-    Unanswered,
+    /// The partition leader responded with this error code, which may be NONE.
+    Response(ErrorCode),
+    /// The partition does not exist, because its topic was deleted.
+    UnknownPartition,
+    /// No response arrived, or the leader is unknown.
+    NoResponse,
 }
 
-/// A fact.
+/// An input of the transaction coordinator.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Input {
     /// A request arrived.
     Request {
-        /// The host's name for it.
+        /// The token that identifies the response.
         token: RequestToken,
         /// Version of the request and of its response.
         api_version: i16,
-        /// What is asked.
+        /// The request body.
         request: TransactionRequest,
     },
-    /// The log took the batch of an [`Effect::Append`], or refused it as a whole. Must be the next input about the log
-    /// after the effect was polled: no other batch is given out before.
+    /// The result of an [`Effect::Append`]: the log has appended or rejected the whole batch. Must be the
+    /// next input about the log after the effect was polled. No other batch is returned until then.
     Appended {
-        /// The batch.
+        /// The token of the batch.
         batch: AppendToken,
-        /// Offset of its first record; or the error, which means that nothing of the batch is in the log.
+        /// The base offset of the batch, or an error if none of its records is in the log.
         result: Result<Offset, ErrorCode>,
     },
     /// Every record below `end_offset` is committed.
     Committed {
-        /// Exclusive.
+        /// The exclusive end of the committed records.
         end_offset: Offset,
     },
-    /// What became of markers of an [`Effect::WriteMarkers`]. Every partition of it is told of once, with others or alone.
+    /// Results of an [`Effect::WriteMarkers`]. The host reports each partition exactly once, in one or more
+    /// inputs.
     MarkersWritten {
-        /// The order.
+        /// The token of the effect.
         markers: MarkerToken,
-        /// Some of its partitions, and what became of each.
+        /// The results for some of its partitions.
         outcomes: Vec<(TopicPartition, MarkerOutcome)>,
     },
-    /// The level of the feature `transaction.version` is another.
+    /// A new level of the feature `transaction.version`.
     TransactionVersion(i16),
-    /// Time passed. Needed when the deadline has come; harmless at any other time.
+    /// A timer tick. Required when the deadline is reached, and harmless at any other time.
     Timer,
 }
 
-/// Something that the host must do, in the order given.
+/// An action that the host must perform. Effects are performed in the order in which they are returned.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Effect {
-    /// Append one batch (acks=all, uncompressed, no sequence) to the coordinator's partition, and tell with
-    /// [`Input::Appended`].
+    /// Append one batch (acks=all, uncompressed, no sequence) to the coordinator's partition, and report the
+    /// result with [`Input::Appended`].
     Append {
-        /// Name of the batch.
+        /// The token of the batch.
         batch: AppendToken,
-        /// CreateTime of all its records.
+        /// CreateTime of all records in the batch.
         timestamp: Timestamp,
-        /// Its records.
+        /// The records to append.
         records: Vec<Record>,
     },
     /// Send the response to a request.
     Respond {
-        /// The request.
+        /// The token of the request.
         token: RequestToken,
-        /// Its response.
+        /// The response body.
         response: TransactionResponse,
     },
-    /// Have the leaders of the partitions write markers (WriteTxnMarkers), and tell with [`Input::MarkersWritten`].
+    /// Send WriteTxnMarkers to the partition leaders, and report the results with [`Input::MarkersWritten`].
     WriteMarkers {
-        /// Name of the order.
+        /// The token for reporting the results.
         token: MarkerToken,
-        /// What to write, and where.
+        /// The marker and its partitions.
         markers: Markers,
     },
 }

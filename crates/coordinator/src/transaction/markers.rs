@@ -1,4 +1,5 @@
-//! The partitions of a transaction that is about to end are told how, by a marker in each; then it has ended.
+//! The second phase of a commit or abort: a marker is written to each partition, and then the transaction
+//! completes.
 //!
 //! Source: Kafka `TransactionMarkerChannelManager`, `TransactionMarkerRequestCompletionHandler`.
 
@@ -12,38 +13,38 @@ use super::metadata::Metadata;
 use crate::messages::ErrorCode;
 use crate::timers::Entry;
 
-/// A transaction that is about to end. The partitions without a marker are in its metadata.
+/// The progress of a prepared transaction. Its metadata lists the partitions that still lack a marker.
 #[derive(Debug)]
-pub(super) struct Ending {
-    /// What it will be.
+pub(super) struct Completion {
+    /// The metadata to write when all markers are written.
     pub(super) complete: Metadata,
-    /// Partitions whose marker has to be sent again.
+    /// Partitions whose marker must be retried.
     unsent: BTreeSet<TopicPartition>,
 }
 
-/// Markers that the host is writing.
+/// An in-flight [`Effect::WriteMarkers`].
 #[derive(Debug)]
-pub(super) struct Order {
+pub(super) struct MarkerRequest {
     id: Arc<str>,
-    /// Those of which nothing has been heard.
+    /// Partitions without a result so far.
     partitions: BTreeSet<TopicPartition>,
 }
 
 impl TransactionCoordinator {
-    /// It is committed that a transaction will end: its partitions are told.
-    pub(super) fn begin_ending(&mut self, id: &Arc<str>) {
+    /// Starts writing the markers after the prepare record is committed.
+    pub(super) fn begin_completion(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.transactions.get_mut(id) else { return };
         let complete = transaction.metadata.completed(self.now.wall);
         transaction.pending = Some(complete.state);
-        transaction.ending = Some(Ending { complete, unsent: BTreeSet::new() });
+        transaction.completion = Some(Completion { complete, unsent: BTreeSet::new() });
         let partitions = transaction.metadata.partitions.clone();
         self.send_markers(id, partitions);
     }
 
-    /// It is committed that it has ended.
-    pub(super) fn end_ending(&mut self, id: &Arc<str>) {
+    /// Cleans up after the completion record is committed.
+    pub(super) fn finish_completion(&mut self, id: &Arc<str>) {
         if let Some(transaction) = self.transactions.get_mut(id) {
-            transaction.ending = None;
+            transaction.completion = None;
             self.timers.cancel(&mut transaction.retry);
         }
     }
@@ -62,70 +63,71 @@ impl TransactionCoordinator {
             transaction_version: metadata.client_transaction_version,
             partitions: partitions.iter().cloned().collect(),
         };
-        let token = MarkerToken(self.orders_made);
-        self.orders_made += 1;
-        self.orders.insert(token, Order { id: Arc::clone(id), partitions });
+        let token = MarkerToken(self.next_marker_token);
+        self.next_marker_token += 1;
+        self.marker_requests.insert(token, MarkerRequest { id: Arc::clone(id), partitions });
         self.effects.push_back(Effect::WriteMarkers { token, markers });
     }
 
-    /// What became of some markers of an order. The others may take longer: whoever has to be told again is not kept waiting for them.
+    /// Handles the results for some partitions of a marker request. Failed partitions are retried without
+    /// waiting for the remaining results.
     pub(super) fn markers_written(
         &mut self,
         token: MarkerToken,
         outcomes: Vec<(TopicPartition, MarkerOutcome)>,
     ) {
-        let Some(order) = self.orders.get_mut(&token) else { return };
-        let id = Arc::clone(&order.id);
-        let told = outcomes.into_iter().filter(|(partition, _)| order.partitions.remove(partition));
-        let told: Vec<_> = told.collect();
-        if order.partitions.is_empty() {
-            self.orders.remove(&token);
+        let Some(request) = self.marker_requests.get_mut(&token) else { return };
+        let id = Arc::clone(&request.id);
+        let results = outcomes.into_iter().filter(|(partition, _)| request.partitions.remove(partition));
+        let results: Vec<_> = results.collect();
+        if request.partitions.is_empty() {
+            self.marker_requests.remove(&token);
         }
         let Some(transaction) = self.transactions.get_mut(&id) else { return };
-        let Some(ending) = &mut transaction.ending else { return };
+        let Some(completion) = &mut transaction.completion else { return };
         let mut is_abandoned = false;
-        for (partition, outcome) in told {
+        for (partition, outcome) in results {
             match outcome {
-                MarkerOutcome::Gone
-                | MarkerOutcome::Answered(
+                MarkerOutcome::UnknownPartition
+                | MarkerOutcome::Response(
                     ErrorCode::NONE
-                    // A partition that takes no marker took no record of the transaction either.
+                    // A partition that does not support markers has no records of the transaction either.
                     | ErrorCode::UNSUPPORTED_FOR_MESSAGE_FORMAT
                     | ErrorCode::UNSUPPORTED_VERSION,
                 ) => {
                     transaction.metadata.partitions.remove(&partition);
                 }
-                MarkerOutcome::Answered(
+                MarkerOutcome::Response(
                     ErrorCode::INVALID_PRODUCER_EPOCH | ErrorCode::TRANSACTION_COORDINATOR_FENCED,
                 ) => is_abandoned = true,
-                MarkerOutcome::Answered(_) | MarkerOutcome::Unanswered => {
-                    ending.unsent.insert(partition);
+                MarkerOutcome::Response(_) | MarkerOutcome::NoResponse => {
+                    completion.unsent.insert(partition);
                 }
             }
         }
         if is_abandoned {
-            // A newer producer epoch or coordinator has taken over: what becomes of the transaction is decided there.
-            transaction.ending = None;
+            // A newer producer epoch or coordinator has taken over, and completes the transaction.
+            transaction.completion = None;
             self.timers.cancel(&mut transaction.retry);
-            self.orders.retain(|_, order| order.id != id);
-        } else if ending.unsent.is_empty() {
+            self.marker_requests.retain(|_, request| request.id != id);
+        } else if completion.unsent.is_empty() {
             self.maybe_complete(&id);
         } else {
             self.retry_later(&id);
         }
     }
 
-    /// Writes that the transaction has ended, if every partition is told.
+    /// Writes the completion record if all markers are written.
     fn maybe_complete(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.transactions.get(id) else { return };
-        let Some(ending) = &transaction.ending else { return };
+        let Some(completion) = &transaction.completion else { return };
         if transaction.metadata.partitions.is_empty() {
-            let complete = ending.complete.clone();
+            let complete = completion.complete.clone();
             self.write(id, complete, Done::Completed { id: Arc::clone(id) });
         }
     }
 
-    /// What could not be done will be tried again.
+    /// Schedules a retry of failed markers or of the completion record.
     pub(super) fn retry_later(&mut self, id: &Arc<str>) {
         let (now, backoff_ms) = (self.now.mono, self.config.retry_backoff_ms.into());
         if let Some(transaction) = self.transactions.get_mut(id) {
@@ -134,7 +136,7 @@ impl TransactionCoordinator {
         }
     }
 
-    /// It may be time to try again.
+    /// Handles a popped entry of the retry timer, and retries if it is due.
     pub(super) fn retry_timer(&mut self, entry: &Entry, id: &Arc<str>) {
         let now = self.now.mono;
         let Some(transaction) = self.transactions.get_mut(id) else { return };
@@ -142,8 +144,8 @@ impl TransactionCoordinator {
         if !self.timers.is_due(&mut transaction.retry, entry, key, now) {
             return;
         }
-        if let Some(ending) = &mut transaction.ending {
-            let unsent = std::mem::take(&mut ending.unsent);
+        if let Some(completion) = &mut transaction.completion {
+            let unsent = std::mem::take(&mut completion.unsent);
             self.send_markers(id, unsent);
         }
     }

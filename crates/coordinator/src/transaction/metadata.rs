@@ -1,5 +1,5 @@
-//! What a transactional id is known to be, and what it may become. A step gives new metadata; it counts when its record
-//! is committed.
+//! The metadata of a transactional id and its state transitions. A transition returns new metadata, which
+//! takes effect when its record is committed.
 //!
 //! Source: Kafka `TransactionMetadata`, `TxnTransitMetadata`.
 
@@ -12,25 +12,25 @@ use super::interface::TopicPartition;
 use super::state::TransactionState;
 use crate::messages::ErrorCode;
 
-/// The version of the transaction protocol from which on each transaction has a producer epoch of its own.
+/// First transaction version in which each transaction has its own producer epoch.
 /// Source: KIP-890.
 const EPOCH_BUMP_FROM: i16 = 2;
 
-/// Everything of a transactional id that is logged, and its last epoch.
+/// The logged state of a transactional id, and its last producer epoch.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Metadata {
     pub(super) state: TransactionState,
     pub(super) producer_id: ProducerId,
-    /// The producer id before the last step.
+    /// The producer id before the last transition.
     pub(super) previous_producer_id: ProducerId,
-    /// The producer id from the end of this transaction on, if the epochs of the old one are used up.
+    /// The producer id to use after this transaction, if the epochs of the current one are exhausted.
     pub(super) next_producer_id: ProducerId,
     /// [`ProducerEpoch::NONE`] until the first InitProducerId is committed.
     pub(super) producer_epoch: ProducerEpoch,
-    /// The epoch before, by which a retry is told from a stranger. Not logged.
+    /// The previous epoch, which distinguishes a retry from a fenced producer. Not logged.
     pub(super) last_producer_epoch: ProducerEpoch,
     pub(super) timeout_ms: i32,
-    /// Partitions of the transaction. While it ends, those whose marker is not written yet.
+    /// Partitions of the transaction. In a prepared state, only those whose marker is not written yet.
     pub(super) partitions: BTreeSet<TopicPartition>,
     /// [`Timestamp::NONE`] before the first transaction.
     pub(super) start_timestamp: Timestamp,
@@ -39,7 +39,7 @@ pub(super) struct Metadata {
 }
 
 impl Metadata {
-    /// A transactional id that is seen for the first time.
+    /// Creates the metadata of a new transactional id.
     pub(super) fn new(producer_id: ProducerId, timeout_ms: i32, now: Timestamp) -> Self {
         Self {
             state: TransactionState::Empty,
@@ -56,16 +56,22 @@ impl Metadata {
         }
     }
 
-    /// This in another state. Every step remembers the producer id from before it.
-    fn step(&self, state: TransactionState) -> Self {
-        assert!(state.may_follow(self.state), "{} does not follow {}", state.name(), self.state.name());
+    /// Returns a copy in `state`. Every transition records the previous producer id.
+    fn transition(&self, state: TransactionState) -> Self {
+        assert!(
+            state.may_follow(self.state),
+            "invalid transaction state transition to {} from {}",
+            state.name(),
+            self.state.name()
+        );
         Self { state, previous_producer_id: self.producer_id, ..self.clone() }
     }
 
-    /// A producer that knows its epoch, or none, begins under the next epoch.
+    /// Bumps the epoch for an InitProducerId. `expected` is the epoch in the request, if any.
     ///
-    /// Errors: PRODUCER_FENCED if the epoch is neither the current one nor, as in a retry, the last; UNKNOWN_SERVER_ERROR
-    /// if there is no next epoch, and the producer does not know the current one.
+    /// Errors: PRODUCER_FENCED if `expected` is neither the current epoch nor, as in a retry, the last one;
+    /// UNKNOWN_SERVER_ERROR if the epochs are exhausted, which the caller handles only for a producer with
+    /// the current epoch.
     pub(super) fn with_next_epoch(
         &self,
         timeout_ms: i32,
@@ -89,7 +95,7 @@ impl Metadata {
         Ok(Self { producer_epoch, last_producer_epoch, ..self.emptied(timeout_ms, now) })
     }
 
-    /// The producer begins under another id, as the epochs of the old one are used up.
+    /// Switches to a new producer id, because the epochs of the current one are exhausted.
     pub(super) fn with_next_producer_id(
         &self,
         producer_id: ProducerId,
@@ -112,19 +118,19 @@ impl Metadata {
             partitions: BTreeSet::new(),
             start_timestamp: Timestamp::NONE,
             last_update_timestamp: now,
-            ..self.step(TransactionState::Empty)
+            ..self.transition(TransactionState::Empty)
         }
     }
 
-    /// Partitions are added to the transaction; the first begin it.
+    /// Adds partitions to the transaction, starting one if none is open.
     pub(super) fn with_partitions(
         &self,
         added: impl IntoIterator<Item = TopicPartition>,
         client_transaction_version: i16,
         now: Timestamp,
     ) -> Self {
-        let mut next = self.step(TransactionState::Ongoing);
-        if self.state.is_at_rest() {
+        let mut next = self.transition(TransactionState::Ongoing);
+        if self.state.is_idle() {
             next.start_timestamp = now;
         }
         next.partitions.extend(added);
@@ -133,8 +139,8 @@ impl Metadata {
         next
     }
 
-    /// The transaction is to end. From transaction version 2 on, that begins the next epoch; `next_producer_id` is where
-    /// the producer goes on if there is none.
+    /// Moves to PrepareCommit or PrepareAbort. From transaction version 2 this bumps the epoch;
+    /// `next_producer_id` replaces the producer id afterwards if the epochs are exhausted.
     pub(super) fn prepared(
         &self,
         state: TransactionState,
@@ -142,14 +148,15 @@ impl Metadata {
         next_producer_id: ProducerId,
         now: Timestamp,
     ) -> Self {
-        let mut next = self.step(state);
+        let mut next = self.transition(state);
         if client_transaction_version >= EPOCH_BUMP_FROM {
-            // The last epoch of all cannot be exceeded; to abort out of it is the way back to health.
+            // Saturate, so that a transaction at the maximum epoch can still be aborted and the id can
+            // recover.
             next.producer_epoch = ProducerEpoch(self.producer_epoch.0.saturating_add(1));
             next.last_producer_epoch = self.producer_epoch;
         }
-        if self.state.is_at_rest() {
-            // There was no transaction whose start is known.
+        if self.state.is_idle() {
+            // No transaction was open, so there is no start time.
             next.start_timestamp = now;
         }
         next.next_producer_id = next_producer_id;
@@ -158,13 +165,13 @@ impl Metadata {
         next
     }
 
-    /// All markers are written.
+    /// Moves to CompleteCommit or CompleteAbort, after all markers are written.
     pub(super) fn completed(&self, now: Timestamp) -> Self {
         let state = match self.state {
             TransactionState::PrepareCommit => TransactionState::CompleteCommit,
             _ => TransactionState::CompleteAbort,
         };
-        let mut next = self.step(state);
+        let mut next = self.transition(state);
         if self.client_transaction_version >= EPOCH_BUMP_FROM && self.next_producer_id != ProducerId::NONE {
             next.producer_id = self.next_producer_id;
             next.producer_epoch = ProducerEpoch(0);
@@ -175,23 +182,24 @@ impl Metadata {
         next
     }
 
-    /// Whether the producer id has no epoch left for another producer.
+    /// Returns `true` if the producer id has no epoch left for another producer.
     pub(super) fn is_epoch_exhausted(&self) -> bool {
         is_epoch_exhausted(self.producer_epoch)
     }
 
-    /// The epoch that fences the current producer.
+    /// Returns the epoch that fences the current producer.
     pub(super) fn fencing_epoch(&self) -> ProducerEpoch {
         ProducerEpoch(self.producer_epoch.0.saturating_add(1))
     }
 
-    /// Whether its transactions never time out, because another system decides how they end. Source: KIP-939.
+    /// Returns `true` if transactions never time out, because an external coordinator decides their result.
+    /// Source: KIP-939.
     pub(super) fn is_two_phase_commit(&self) -> bool {
         self.timeout_ms == i32::MAX
     }
 }
 
-/// Whether an epoch is the last that a client may have.
+/// Returns `true` if `epoch` is at or above the last one that a client may use.
 pub(super) fn is_epoch_exhausted(epoch: ProducerEpoch) -> bool {
     epoch.0 >= i16::MAX - 1
 }

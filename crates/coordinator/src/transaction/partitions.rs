@@ -1,4 +1,5 @@
-//! AddPartitionsToTxn and AddOffsetsToTxn: what a transaction writes to; and whether it does, for a broker that asks.
+//! AddPartitionsToTxn and AddOffsetsToTxn: adding partitions to a transaction, and verifying them for a
+//! broker.
 
 use std::sync::Arc;
 
@@ -14,14 +15,14 @@ use crate::memory::{self, Growth};
 use crate::messages::ErrorCode;
 use crate::timers::Entry;
 
-/// Version of the transaction protocol from which on brokers add partitions, many at once for one transaction.
-const HOLD_FROM: i16 = 2;
-/// So many may wait for one transaction.
-const HELD_MAX: usize = 64;
+/// First transaction version in which brokers add partitions, often concurrently for one transaction.
+const QUEUE_FROM: i16 = 2;
+/// Maximum number of queued AddPartitions requests per transaction.
+const QUEUED_MAX: usize = 64;
 
-/// Partitions that wait to be added.
+/// An AddPartitions request that waits for a pending transition.
 #[derive(Debug)]
-pub(super) struct Adding {
+pub(super) struct QueuedAdd {
     pub(super) token: RequestToken,
     pub(super) api_version: i16,
     partitions: TxnPartitions,
@@ -29,7 +30,7 @@ pub(super) struct Adding {
 }
 
 impl TransactionCoordinator {
-    /// Adds partitions to a transaction, and answers when that is committed. Source: Kafka
+    /// Adds partitions to a transaction, and responds when the record is committed. Source: Kafka
     /// `TransactionCoordinator.handleAddPartitionsToTransaction`.
     pub(super) fn add_partitions(
         &mut self,
@@ -38,8 +39,8 @@ impl TransactionCoordinator {
         partitions: TxnPartitions,
         client_transaction_version: i16,
     ) {
-        if client_transaction_version >= HOLD_FROM && self.may_hold(&partitions) {
-            return self.hold(Adding { token, api_version, partitions, client_transaction_version });
+        if client_transaction_version >= QUEUE_FROM && self.may_queue(&partitions) {
+            return self.queue_add(QueuedAdd { token, api_version, partitions, client_transaction_version });
         }
         match self.decide_add(partitions, client_transaction_version) {
             Err(error) => self.respond(token, add_response(error, api_version)),
@@ -49,50 +50,54 @@ impl TransactionCoordinator {
         }
     }
 
-    /// Whether a step of the transaction is on its way, after which the partitions may well be added.
-    fn may_hold(&self, partitions: &TxnPartitions) -> bool {
+    /// Returns `true` if the request can be queued until the transaction's pending transition completes.
+    fn may_queue(&self, partitions: &TxnPartitions) -> bool {
         let transaction = self.transactions.get(partitions.transactional_id.as_str());
         self.config.add_hold_ms > 0
-            && transaction
-                .is_some_and(|transaction| transaction.pending.is_some() && transaction.held.len() < HELD_MAX)
+            && transaction.is_some_and(|transaction| {
+                transaction.pending.is_some() && transaction.queued.len() < QUEUED_MAX
+            })
     }
 
-    /// Lets an adding wait for the step that is on its way. Kafka's brokers ask again and again instead.
-    fn hold(&mut self, adding: Adding) {
-        let found = self.transactions.get_key_value(adding.partitions.transactional_id.as_str());
+    /// Queues a request until the pending transition completes. Kafka's brokers retry repeatedly instead.
+    fn queue_add(&mut self, add: QueuedAdd) {
+        let found = self.transactions.get_key_value(add.partitions.transactional_id.as_str());
         let Some(id) = found.map(|(id, _)| Arc::clone(id)) else { return };
         let (now, hold_ms) = (self.now.mono, self.config.add_hold_ms.into());
         if let Some(transaction) = self.transactions.get_mut(&id) {
-            if transaction.held.is_empty() {
-                self.timers.arm(&mut transaction.hold, now, hold_ms, || TimerKey::Hold(Arc::clone(&id)));
+            if transaction.queued.is_empty() {
+                self.timers.arm(&mut transaction.queue_timer, now, hold_ms, || {
+                    TimerKey::QueuedAdds(Arc::clone(&id))
+                });
             }
-            transaction.held.push(adding);
+            transaction.queued.push(add);
         }
     }
 
-    /// A step of the transaction is made, or undone: what waits for it is added, all that can be with one record.
-    pub(super) fn add_held(&mut self, id: &Arc<str>) {
+    /// Handles the queued requests after a transition is committed or canceled. All valid ones share one
+    /// record.
+    pub(super) fn add_queued(&mut self, id: &Arc<str>) {
         let Some(transaction) = self.transactions.get_mut(id) else { return };
-        if transaction.pending.is_some() || transaction.held.is_empty() {
+        if transaction.pending.is_some() || transaction.queued.is_empty() {
             return;
         }
-        let held = std::mem::take(&mut transaction.held);
-        self.timers.cancel(&mut transaction.hold);
-        let mut together: Option<Adding> = None;
+        let queued = std::mem::take(&mut transaction.queued);
+        self.timers.cancel(&mut transaction.queue_timer);
+        let mut merged: Option<QueuedAdd> = None;
         let mut requests = Vec::new();
-        for adding in held {
-            match self.decide_add(adding.partitions.clone(), adding.client_transaction_version) {
-                Err(error) => self.respond(adding.token, add_response(error, adding.api_version)),
+        for add in queued {
+            match self.decide_add(add.partitions.clone(), add.client_transaction_version) {
+                Err(error) => self.respond(add.token, add_response(error, add.api_version)),
                 Ok(_) => {
-                    requests.push((adding.token, adding.api_version));
-                    match &mut together {
-                        None => together = Some(adding),
-                        Some(whole) => whole.partitions.partitions.extend(adding.partitions.partitions),
+                    requests.push((add.token, add.api_version));
+                    match &mut merged {
+                        None => merged = Some(add),
+                        Some(whole) => whole.partitions.partitions.extend(add.partitions.partitions),
                     }
                 }
             }
         }
-        let Some(Adding { partitions, client_transaction_version, .. }) = together else { return };
+        let Some(QueuedAdd { partitions, client_transaction_version, .. }) = merged else { return };
         match self.decide_add(partitions, client_transaction_version) {
             Ok((id, metadata)) => self.write(&id, metadata, Done::Added { requests }),
             // Another shard may have filled the memory budget since the check of each request.
@@ -104,19 +109,21 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The step takes too long for those who wait.
-    pub(super) fn hold_timer(&mut self, entry: &Entry, id: &Arc<str>) {
+    /// Handles a popped entry of the queue timer, and fails the queued requests if it is due.
+    pub(super) fn expire_queued_adds(&mut self, entry: &Entry, id: &Arc<str>) {
         let now = self.now.mono;
         let Some(transaction) = self.transactions.get_mut(id) else { return };
-        if !self.timers.is_due(&mut transaction.hold, entry, TimerKey::Hold(Arc::clone(id)), now) {
+        if !self.timers.is_due(&mut transaction.queue_timer, entry, TimerKey::QueuedAdds(Arc::clone(id)), now)
+        {
             return;
         }
-        for adding in std::mem::take(&mut transaction.held) {
-            self.respond(adding.token, add_response(ErrorCode::CONCURRENT_TRANSACTIONS, adding.api_version));
+        for add in std::mem::take(&mut transaction.queued) {
+            self.respond(add.token, add_response(ErrorCode::CONCURRENT_TRANSACTIONS, add.api_version));
         }
     }
 
-    /// `Err(NONE)` if there is nothing to do.
+    /// Returns the metadata with the partitions added, or `Err(NONE)` if the transaction already contains
+    /// them.
     fn decide_add(
         &self,
         request: TxnPartitions,
@@ -128,14 +135,14 @@ impl TransactionCoordinator {
         self.check_active()?;
         let found = self.transactions.get_key_value(request.transactional_id.as_str());
         let (id, transaction) = found.ok_or(ErrorCode::INVALID_PRODUCER_ID_MAPPING)?;
-        // First of all: the producer may be using an id and epoch that are still on their way.
+        // Checked first, because the producer may be using an id and epoch that are not committed yet.
         if transaction.pending.is_some() {
             return Err(ErrorCode::CONCURRENT_TRANSACTIONS);
         }
         let metadata = &transaction.metadata;
         check_producer(metadata, &request)?;
         if metadata.producer_epoch == ProducerEpoch::NONE {
-            // The first InitProducerId was not committed, so nobody can know the epoch.
+            // The first InitProducerId is not committed, so no producer can have this epoch.
             return Err(ErrorCode::UNKNOWN_SERVER_ERROR);
         }
         let contains_all = request.partitions.iter().all(|partition| metadata.partitions.contains(partition));
@@ -152,8 +159,9 @@ impl TransactionCoordinator {
         Ok((Arc::clone(id), next))
     }
 
-    /// Tells whether partitions are part of a transaction. What is pending does not matter: the partition's leader
-    /// checks again when it appends. Source: Kafka `TransactionCoordinator.handleVerifyPartitionsInTransaction`.
+    /// Verifies that partitions are part of a transaction. A pending transition is ignored, because the
+    /// partition leader checks again when it appends. Source: Kafka
+    /// `TransactionCoordinator.handleVerifyPartitionsInTransaction`.
     pub(super) fn verify_partitions(&mut self, token: RequestToken, request: &TxnPartitions) {
         let found = self.find_to_verify(request);
         let verified = request.partitions.iter().map(|partition| {

@@ -1,4 +1,4 @@
-//! A transaction's record in `__transaction_state`, as bytes. Source: Kafka `TransactionLog`.
+//! Encoding of the records of `__transaction_state`. Source: Kafka `TransactionLog`.
 
 use std::collections::BTreeMap;
 
@@ -14,43 +14,43 @@ use crate::host::Record;
 use crate::messages::{PartitionsSchema, TransactionLogKey, TransactionLogValue};
 use crate::record::encode;
 
-/// A record that cannot be replayed. The partition must not be served without it.
+/// The error for a record that cannot be replayed. The partition must not be served without it.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum LoadError {
-    /// The key cannot be read.
+    /// The key cannot be decoded.
     #[error("unreadable key of the record at offset {offset}: {source}")]
     Key {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// The value cannot be read.
+    /// The value cannot be decoded.
     #[error("unreadable transaction at offset {offset}: {source}")]
     Value {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
-        /// What is wrong.
+        /// The decoding error.
         source: DecodeError,
     },
-    /// There is no such state.
+    /// The value has an unknown transaction state.
     #[error("unknown transaction state {state} at offset {offset}")]
     State {
-        /// Where the record is.
+        /// Log offset of the record.
         offset: Offset,
-        /// The number.
+        /// The state id in the record.
         state: i8,
     },
 }
 
-/// The record of a transactional id, or its tombstone.
+/// Encodes the metadata of a transactional id, or its tombstone for `None`.
 pub(super) fn transaction(
     transactional_id: &str,
     metadata: Option<&Metadata>,
     transaction_version: i16,
 ) -> Record {
     let key = TransactionLogKey { transactional_id: transactional_id.to_owned() };
-    // Flexible records came with transaction version 1.
+    // Transaction version 1 introduced flexible records.
     let version = if transaction_version >= 1 { 1 } else { 0 };
     Record {
         key: encode(TransactionLogKey::RECORD_TYPE, &key, 0),
@@ -81,8 +81,8 @@ fn value(metadata: &Metadata) -> TransactionLogValue {
     }
 }
 
-/// Reads a record of the log: the transactional id, and what is known of it or that it is gone. `None` if its type or
-/// version is of a newer broker's.
+/// Decodes a record into its transactional id and metadata, which is `None` for a tombstone. Returns `None`
+/// for an unknown type or version.
 pub(super) fn decode(
     offset: Offset,
     key: &[u8],

@@ -1,7 +1,7 @@
-//! What takes too long is aborted, and who was not heard of for long is forgotten.
+//! Periodic scans that abort timed-out transactions and remove expired transactional ids.
 //!
-//! Both scans go over all transactional ids in slices: between two slices the host gets its turn. How long an id was not used is
-//! measured in wall-clock time, as it is stored; how long a transaction is open, by a clock that does not jump. Source: Kafka
+//! Both scans run in slices, so that the host can do other work in between. The idle time of an id uses the
+//! stored wall-clock time; the transaction timeout uses the monotonic clock. Source: Kafka
 //! `TransactionStateManager.timedOutTransactions`, `removeExpiredTransactionalIds`.
 
 use std::ops::Bound;
@@ -16,10 +16,10 @@ use super::interface::ProducerIds;
 use super::state::TransactionState;
 use crate::timers::{Entry, Timer};
 
-/// Transactional ids that one slice looks at.
+/// Number of transactional ids per slice.
 const SLICE: usize = 5_000;
 
-/// Where the scans stand.
+/// The state of both scans.
 #[derive(Debug, Default)]
 pub(super) struct Scans {
     timed_out: Scan,
@@ -30,12 +30,12 @@ pub(super) struct Scans {
 #[derive(Debug, Default)]
 struct Scan {
     timer: Timer,
-    /// The last id that was looked at, while a scan runs.
+    /// The last id scanned, while a scan is in progress.
     last: Option<Arc<str>>,
 }
 
 impl TransactionCoordinator {
-    /// Sets the times of the next scans.
+    /// Schedules the first scans.
     pub(super) fn schedule_scans(&mut self) {
         self.scans.clock = ClockWatch::new(self.now);
         self.arm_timed_out(self.config.abort_timed_out_interval_ms);
@@ -52,7 +52,7 @@ impl TransactionCoordinator {
         self.timers.arm(timer, self.now.mono, timeout_ms.into(), || TimerKey::Expired);
     }
 
-    /// The scan for transactions that take too long, or its next slice, may be due.
+    /// Handles a popped entry of the timeout scan's timer, and scans the next slice if it is due.
     pub(super) fn timed_out_timer(&mut self, entry: &Entry, producer_ids: &mut dyn ProducerIds) {
         let timer = &mut self.scans.timed_out.timer;
         if !self.timers.is_due(timer, entry, TimerKey::TimedOut, self.now.mono) {
@@ -68,7 +68,7 @@ impl TransactionCoordinator {
         self.arm_timed_out(next_ms);
     }
 
-    /// The scan for ids that nobody used for long, or its next slice, may be due.
+    /// Handles a popped entry of the expiry scan's timer, and scans the next slice if it is due.
     pub(super) fn expired_timer(&mut self, entry: &Entry) {
         let timer = &mut self.scans.expired.timer;
         if !self.timers.is_due(timer, entry, TimerKey::Expired, self.now.mono) {
@@ -87,7 +87,8 @@ impl TransactionCoordinator {
         self.arm_expired(next_ms);
     }
 
-    /// The ids of the next slice that are wanted, and the last of the slice if there are more.
+    /// Returns the ids in the next slice that satisfy `is_wanted`, and the slice's last id if the slice was
+    /// full.
     fn slice(
         &self,
         after: Option<Arc<str>>,
@@ -117,8 +118,6 @@ impl TransactionCoordinator {
     fn is_expired(&self, transaction: &Transaction) -> bool {
         let metadata = &transaction.metadata;
         let limit = self.now.wall.0.saturating_sub(self.config.id_expiration_ms.into());
-        transaction.pending.is_none()
-            && metadata.state.is_at_rest()
-            && metadata.last_update_timestamp.0 <= limit
+        transaction.pending.is_none() && metadata.state.is_idle() && metadata.last_update_timestamp.0 <= limit
     }
 }

@@ -1,39 +1,40 @@
 //! The states of a transaction.
 //!
 //! ```text
-//!           InitProducerId         AddPartitions            EndTxn                 all markers written
-//!   (new) ---------------> Empty ---------------> Ongoing ---------> PrepareCommit ------------------> CompleteCommit
-//!                            ^                      ^ |  `---------> PrepareAbort  ------------------> CompleteAbort
-//!                            |                      | | fenced by InitProducerId, or timed out ^            |
-//!                            |                      | `------(PrepareEpochFence)---------------'            |
-//!                            +----------------------+-------------------------------------------------------+
+//!   InitProducerId    AddPartitions          EndTxn              all markers written
+//!   ----------> Empty ------------> Ongoing -------> PrepareCommit ---------------> CompleteCommit
+//!                 ^                   ^ | `--------> PrepareAbort  ---------------> CompleteAbort
+//!                 |                   | | fenced, or timed out ^                        |
+//!                 |                   | `--(PrepareEpochFence)-'                        |
+//!                 +-------------------+-------------------------------------------------+
 //! ```
-//! PrepareEpochFence is never logged: it is the way from Ongoing to a PrepareAbort that the producer did not ask for.
-//! With transaction version 2, Empty and Complete* may be aborted too. Dead is an id that is being forgotten.
+//! PrepareEpochFence is never logged. It leads from Ongoing to a PrepareAbort that the producer did not
+//! request. With transaction version 2, Empty and Complete* may be aborted too. Dead marks an id that is
+//! being removed.
 
-/// Where a transaction stands. The number is that of the log.
+/// The state of a transaction. The discriminant is the state id in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum TransactionState {
-    /// The id is known, and has had no transaction in this epoch.
+    /// The id exists, and has had no transaction in this epoch.
     Empty = 0,
     /// A transaction is open.
     Ongoing = 1,
-    /// It will be committed, and its partitions are being told.
+    /// The transaction will commit, and its markers are being written.
     PrepareCommit = 2,
-    /// It will be aborted, and its partitions are being told.
+    /// The transaction will abort, and its markers are being written.
     PrepareAbort = 3,
-    /// The last one was committed.
+    /// The last transaction committed.
     CompleteCommit = 4,
-    /// The last one was aborted.
+    /// The last transaction aborted.
     CompleteAbort = 5,
-    /// The id is being forgotten.
+    /// The id is being removed.
     Dead = 6,
     /// The producer is being fenced.
     PrepareEpochFence = 7,
 }
 
 impl TransactionState {
-    /// Every state.
+    /// All states.
     pub(super) const ALL: [Self; 8] = [
         Self::Empty,
         Self::Ongoing,
@@ -45,17 +46,17 @@ impl TransactionState {
         Self::PrepareEpochFence,
     ];
 
-    /// The state's number in the log.
+    /// Returns the state id in the log.
     pub(super) fn id(self) -> i8 {
         self as i8
     }
 
-    /// The state of a number in the log.
+    /// Returns the state for an id in the log.
     pub(super) fn from_id(id: i8) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.id() == id)
     }
 
-    /// The state's name on the wire.
+    /// Returns the state's name on the wire.
     pub(super) fn name(self) -> &'static str {
         match self {
             Self::Empty => "Empty",
@@ -69,29 +70,30 @@ impl TransactionState {
         }
     }
 
-    /// The state of a name on the wire.
+    /// Returns the state for a name on the wire.
     pub(super) fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|state| state.name() == name)
     }
 
-    /// Whether no transaction is open or ending.
-    pub(super) fn is_at_rest(self) -> bool {
+    /// Returns `true` if no transaction is open or prepared.
+    pub(super) fn is_idle(self) -> bool {
         matches!(self, Self::Empty | Self::CompleteCommit | Self::CompleteAbort)
     }
 
-    /// Whether a transaction is ending, and its partitions are being told.
+    /// Returns `true` for PrepareCommit and PrepareAbort.
     pub(super) fn is_prepared(self) -> bool {
         matches!(self, Self::PrepareCommit | Self::PrepareAbort)
     }
 
-    /// Whether this may follow `previous`. Source: Kafka `TransactionState.VALID_PREVIOUS_STATES`.
+    /// Returns `true` if the transition from `previous` to this state is valid. Source: Kafka
+    /// `TransactionState.VALID_PREVIOUS_STATES`.
     pub(super) fn may_follow(self, previous: Self) -> bool {
         match self {
-            Self::Empty | Self::Dead => previous.is_at_rest(),
-            Self::Ongoing => previous.is_at_rest() || previous == Self::Ongoing,
+            Self::Empty | Self::Dead => previous.is_idle(),
+            Self::Ongoing => previous.is_idle() || previous == Self::Ongoing,
             Self::PrepareCommit | Self::PrepareEpochFence => previous == Self::Ongoing,
             Self::PrepareAbort => {
-                previous.is_at_rest() || matches!(previous, Self::Ongoing | Self::PrepareEpochFence)
+                previous.is_idle() || matches!(previous, Self::Ongoing | Self::PrepareEpochFence)
             }
             Self::CompleteCommit => previous == Self::PrepareCommit,
             Self::CompleteAbort => previous == Self::PrepareAbort,

@@ -105,7 +105,7 @@ impl Twin {
                     self.coordinator.handle(committed, self.now(), &mut self.ids);
                 }
                 Effect::WriteMarkers { token, markers } => {
-                    let written = |of| (of, MarkerOutcome::Answered(ErrorCode::NONE));
+                    let written = |of| (of, MarkerOutcome::Response(ErrorCode::NONE));
                     let outcomes = markers.partitions.into_iter().map(written).collect();
                     let input = Input::MarkersWritten { markers: token, outcomes };
                     self.coordinator.handle(input, self.now(), &mut self.ids);

@@ -386,9 +386,9 @@ impl World {
     /// the next such line.
     fn marked(&mut self, words: &Words<'_>) {
         let outcome = |word: &str| match word {
-            "gone" => MarkerOutcome::Gone,
-            "unanswered" => MarkerOutcome::Unanswered,
-            error => MarkerOutcome::Answered(error_of(error)),
+            "gone" => MarkerOutcome::UnknownPartition,
+            "unanswered" => MarkerOutcome::NoResponse,
+            error => MarkerOutcome::Response(error_of(error)),
         };
         let all = words.plain.first().copied().unwrap_or("NONE");
         let Some((token, mut markers)) = self.held.pop_front() else { return };

@@ -1,4 +1,4 @@
-//! What a classic group shows when it becomes a consumer group, and how it is made of one.
+//! The classic group's side of the conversion to and from a consumer group.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use crate::memory::MemoryBudget;
 use crate::messages::JoinGroupRequestProtocol;
 use crate::timers::Timer;
 
-/// A member, as far as a consumer group takes it over.
+/// The fields of a classic member that an upgrade to a consumer group carries over.
 pub(in super::super) struct ClassicMemberView<'a> {
     pub(in super::super) id: &'a Arc<str>,
     pub(in super::super) group_instance_id: Option<&'a str>,
@@ -22,12 +22,12 @@ pub(in super::super) struct ClassicMemberView<'a> {
     pub(in super::super) rebalance_timeout_ms: i32,
     pub(in super::super) session_timeout_ms: i32,
     pub(in super::super) protocols: &'a [JoinGroupRequestProtocol],
-    /// Its metadata for the group's protocol.
+    /// The member's metadata for the group's selected protocol.
     pub(in super::super) metadata: Bytes,
     pub(in super::super) assignment: &'a Bytes,
 }
 
-/// A member of a consumer group that speaks the classic protocol.
+/// A classic member of a consumer group, as carried over by a downgrade.
 pub(in super::super) struct ConvertedMember {
     pub(in super::super) id: Arc<str>,
     pub(in super::super) group_instance_id: Option<String>,
@@ -35,25 +35,25 @@ pub(in super::super) struct ConvertedMember {
     pub(in super::super) client_host: String,
     pub(in super::super) rebalance_timeout_ms: i32,
     pub(in super::super) session_timeout_ms: i32,
-    /// Names and metadata, in order of preference.
+    /// Protocol names and metadata, in order of preference.
     pub(in super::super) protocols: Vec<(String, Bytes)>,
     pub(in super::super) assignment: Bytes,
 }
 
 impl ClassicGroup {
-    /// The number of the last generation.
+    /// Returns the current generation id.
     pub(in super::super) fn generation(&self) -> i32 {
         self.generation
     }
 
-    /// Number of members.
+    /// Returns the number of members.
     pub(in super::super) fn member_count(&self) -> usize {
         self.members.len()
     }
 
-    /// The members, in order of id.
+    /// Returns the members, ordered by id.
     pub(in super::super) fn views(&self) -> impl Iterator<Item = ClassicMemberView<'_>> {
-        // Before the first generation is made up there is no protocol yet: the one that would be chosen.
+        // No protocol is selected before the first generation, so use the one that would be.
         let protocol_name = self.protocol_name.clone().unwrap_or_else(|| self.select_protocol());
         self.members.iter().map(move |(id, member)| ClassicMemberView {
             id,
@@ -68,7 +68,7 @@ impl ClassicGroup {
         })
     }
 
-    /// A stable group of these members. Its timers do not run yet.
+    /// Creates a stable group with `members`. Its timers are not started.
     pub(in super::super) fn from_consumer_group(
         id: Arc<str>,
         generation: i32,
@@ -120,12 +120,12 @@ impl ClassicGroup {
         self.members.insert(id, member);
     }
 
-    /// The record of this generation with the assignments that the members have.
+    /// Encodes the current generation with the members' current assignments.
     pub(in super::super) fn to_stored_record(&self) -> Record {
         self.to_record(&self.assignments())
     }
 
-    /// Begins to watch the members of a group that was a consumer group.
+    /// Starts the sessions of a downgraded group, and a rebalance if `has_to_rebalance` is set.
     pub(in super::super) fn begin_after_downgrade(
         &mut self,
         shared: &mut Shared,
@@ -135,13 +135,15 @@ impl ClassicGroup {
         if has_to_rebalance { self.prepare_rebalance(shared) } else { None }
     }
 
-    /// Goes on after its conversion was refused by the log: whoever waited was told to join again.
+    /// Restarts the timers after the group's conversion was rolled back. Its pending requests have already
+    /// failed with REBALANCE_IN_PROGRESS.
     pub(in super::super) fn resume(&mut self, shared: &mut Shared) {
         self.renew_all_sessions(shared);
         match self.state {
             ClassicState::PreparingRebalance => self.start_join_timer(shared, JoinPhase::Rejoin),
             ClassicState::CompletingRebalance if !self.members.is_empty() => {
-                // Nobody waits, so there is no record: the group waits for all.
+                // No member has a pending JoinGroup, so the join phase cannot complete here and no record
+                // results.
                 self.prepare_rebalance(shared);
             }
             ClassicState::CompletingRebalance | ClassicState::Stable | ClassicState::Empty => {}

@@ -1,4 +1,4 @@
-//! What DescribeGroups and ListGroups show of a group.
+//! DescribeGroups and ListGroups.
 
 use super::super::consumer::CONSUMER_GROUP_TYPE;
 use super::super::coordinator::GroupCoordinator;
@@ -8,10 +8,10 @@ use super::super::streams::STREAMS_GROUP_TYPE;
 use super::{ClassicGroup, ClassicState};
 use crate::messages::{DescribedGroup, DescribedGroupMember, ErrorCode, ListGroupsRequest, ListedGroup};
 
-/// The name of this kind of group on the wire.
+/// The group type on the wire.
 const GROUP_TYPE: &str = "classic";
 
-/// From this version on, a group that does not exist is an error.
+/// First version of DescribeGroups that returns an error for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
 /// The states and types that a listed group can have, in lower case.
@@ -21,8 +21,8 @@ const TYPES: [&str; 4] = [GROUP_TYPE, CONSUMER_GROUP_TYPE, STREAMS_GROUP_TYPE, S
 /// Estimated bytes of a listed group without its id and protocol type.
 const LISTED_SIZE: usize = 160;
 
-/// Returns a request that selects the same groups with a few short filters, to be copied for each coordinator and
-/// compared with each group.
+/// Returns a request that selects the same groups with a few short filters, to be copied for each coordinator
+/// and compared with each group.
 #[must_use]
 pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
     let reduce = |filter: &[String], known: &[&str], trim: fn(&str) -> &str| -> Vec<String> {
@@ -38,7 +38,7 @@ pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
 }
 
 impl GroupCoordinator {
-    /// Estimated bytes of a list of all groups.
+    /// Returns the estimated bytes of a ListGroups response with all groups.
     pub(in super::super) fn list_size(&self) -> usize {
         let protocol_types =
             self.groups.values::<ClassicGroup>().filter_map(|group| group.protocol_type.as_ref());
@@ -70,7 +70,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Lists the groups that pass the filters; an empty filter lets all pass. Source: Kafka
+    /// Lists the groups that match the filters; an empty filter matches all. Source: Kafka
     /// `GroupMetadataManager.listGroups`.
     pub(in super::super) fn list_groups(&self, request: &ListGroupsRequest) -> Vec<ListedGroup> {
         let states: Vec<_> = request.states_filter.iter().map(|state| state.to_lowercase()).collect();
@@ -87,7 +87,7 @@ impl GroupCoordinator {
 }
 
 impl ClassicGroup {
-    /// Only a stable group shows its protocol and what its members said.
+    /// Describes the group. The protocol and the members' metadata are included only if the group is stable.
     fn describe(&self) -> DescribedGroup {
         let protocol = self.protocol_name.as_deref().filter(|_| self.state == ClassicState::Stable);
         let members = self.members.iter().map(|(id, member)| DescribedGroupMember {

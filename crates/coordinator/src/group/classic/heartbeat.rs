@@ -1,4 +1,4 @@
-//! Heartbeat, and what follows when it stays out.
+//! Heartbeat, and the expiry of sessions and rebalance timeouts.
 
 use super::super::coordinator::{Done, GroupCoordinator, Shared, TimerKey};
 use super::rebalance::EmptyGroupRecord;
@@ -7,7 +7,7 @@ use crate::messages::{ErrorCode, HeartbeatRequest};
 use crate::timers::Entry;
 
 impl GroupCoordinator {
-    /// What a Heartbeat is answered. Source: Kafka `classicGroupHeartbeat`.
+    /// Handles a Heartbeat and returns its error code. Source: Kafka `classicGroupHeartbeat`.
     pub(in super::super) fn heartbeat(&mut self, request: &HeartbeatRequest) -> ErrorCode {
         let Self { groups, shared, .. } = self;
         match groups.get_mut::<ClassicGroup>(&request.group_id) {
@@ -16,7 +16,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// A timer of a group may have come due.
+    /// Handles a popped timer entry of a classic group.
     pub(in super::super) fn group_timer(&mut self, entry: &Entry, key: TimerKey) {
         let Self { groups, shared, .. } = self;
         let (TimerKey::Session(id, _) | TimerKey::Join(id) | TimerKey::Sync(id)) = &key else { return };
@@ -40,7 +40,7 @@ impl ClassicGroup {
         match self.state {
             ClassicState::PreparingRebalance => ErrorCode::REBALANCE_IN_PROGRESS,
             ClassicState::CompletingRebalance | ClassicState::Stable => ErrorCode::NONE,
-            ClassicState::Empty => unreachable!("an empty group has no member to be valid"),
+            ClassicState::Empty => unreachable!("an empty group has no valid member"),
         }
     }
 
@@ -63,8 +63,12 @@ impl ClassicGroup {
                 }
                 let member = self.members.get_mut(&member_id)?;
                 let is_due = shared.timers.is_due(&mut member.session, entry, key, now);
-                // Whoever is excused gets a new session with the answer.
-                if is_due && !member.is_excused() { self.expire_member(shared, &member_id) } else { None }
+                // A member that waits for a response gets a new session with that response.
+                if is_due && !member.is_awaiting_response() {
+                    self.expire_member(shared, &member_id)
+                } else {
+                    None
+                }
             }
             TimerKey::Member(..)
             | TimerKey::StreamsAssignment(_)
@@ -73,13 +77,13 @@ impl ClassicGroup {
         }
     }
 
-    /// An id that was given out was never used. Source: Kafka `removePendingMemberAndUpdateClassicGroup`.
+    /// Removes a pending member id that timed out. Source: Kafka `removePendingMemberAndUpdateClassicGroup`.
     fn expire_pending(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
-        self.forget_pending(shared, member_id);
+        self.remove_pending(shared, member_id);
         self.maybe_complete_join_after_expiry(shared)
     }
 
-    /// A member went silent. Source: Kafka `removeMemberAndUpdateClassicGroup`.
+    /// Removes a member whose session timed out. Source: Kafka `removeMemberAndUpdateClassicGroup`.
     fn expire_member(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
         self.remove_member(shared, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         match self.state {

@@ -1,4 +1,4 @@
-//! JoinGroup: who may join, as whom, and what it sets off.
+//! JoinGroup for classic groups.
 
 use std::sync::Arc;
 
@@ -17,14 +17,16 @@ use crate::host::RequestToken;
 use crate::messages::{ErrorCode, JoinGroupRequest};
 use crate::timers::Timer;
 
-/// How long a brand-new member may wait in JoinGroup. It cannot send heartbeats, and a connection that broke is not
-/// noticed while a request waits. Source: Kafka `GroupCoordinatorConfig.CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.
+/// Maximum time that a new member may wait in JoinGroup, in milliseconds. It cannot send heartbeats, and a
+/// broken connection is not detected while a request is pending. Source: Kafka
+/// `GroupCoordinatorConfig.CLASSIC_GROUP_NEW_MEMBER_JOIN_TIMEOUT_MS`.
 const NEW_MEMBER_JOIN_TIMEOUT_MS: i32 = 5 * 60 * 1000;
 
-/// From this version on, a dynamic member joins with an id that it got by MEMBER_ID_REQUIRED. Source: KIP-394.
+/// First version in which a dynamic member must join with an id from a MEMBER_ID_REQUIRED response. Source:
+/// KIP-394.
 const KNOWN_MEMBER_ID_FROM: i16 = 4;
 
-/// A JoinGroup that passed the first checks.
+/// A validated JoinGroup request.
 pub(super) struct Join<'a> {
     pub(super) token: RequestToken,
     pub(super) context: &'a RequestContext,
@@ -32,7 +34,7 @@ pub(super) struct Join<'a> {
 }
 
 impl Join<'_> {
-    fn refuse(&self, shared: &mut Shared, as_member_id: &str, error: ErrorCode) {
+    fn reject(&self, shared: &mut Shared, as_member_id: &str, error: ErrorCode) {
         shared.respond_join(self.token, join_error(as_member_id, error, self.context.api_version));
     }
 
@@ -40,7 +42,7 @@ impl Join<'_> {
         WaitingJoin { token: self.token, api_version: self.context.api_version }
     }
 
-    /// The time that the member may take to rejoin; version 0 has only the session timeout.
+    /// Returns the rebalance timeout in milliseconds. Version 0 has none and uses the session timeout.
     pub(super) fn rebalance_timeout_ms(&self) -> i32 {
         if self.context.api_version == 0 {
             self.request.session_timeout_ms
@@ -51,7 +53,8 @@ impl Join<'_> {
 }
 
 impl GroupCoordinator {
-    /// Answers a JoinGroup, or lets it wait. Source: Kafka `GroupMetadataManager.classicGroupJoinToClassicGroup`.
+    /// Handles a JoinGroup, responding at once or when the join phase completes. Source: Kafka
+    /// `GroupMetadataManager.classicGroupJoinToClassicGroup`.
     pub(in super::super) fn join_group(
         &mut self,
         token: RequestToken,
@@ -74,14 +77,14 @@ impl GroupCoordinator {
                 .shared
                 .respond_join(token, join_error(&request.member_id, error, context.api_version));
         }
-        // A new member makes a classic group of it.
+        // A new member replaces an empty consumer group with a classic group.
         if is_empty_consumer == Some(true) && is_new_member {
             self.delete_empty_consumer_group(&request.group_id);
         }
         match self.groups.get::<StreamsGroup>(&request.group_id).map(StreamsGroup::is_empty) {
             Some(false) => {
                 let join = Join { token, context, request };
-                return join.refuse(&mut self.shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+                return join.reject(&mut self.shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             }
             Some(true) if is_new_member => self.delete_group(&request.group_id),
             Some(true) | None => {}
@@ -91,18 +94,18 @@ impl GroupCoordinator {
         let is_new_group = !groups.contains::<ClassicGroup>(&join.request.group_id);
         if is_new_group {
             if !is_new_member {
-                return join.refuse(shared, &join.request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
+                return join.reject(shared, &join.request.member_id, ErrorCode::UNKNOWN_MEMBER_ID);
             }
             let id = join.request.group_id.as_str().into();
             groups.insert(ClassicGroup::new(id, shared.now.wall, &shared.memory));
         }
         let group = groups
             .get_mut::<ClassicGroup>(&join.request.group_id)
-            .expect("it was there, or was just put there");
+            .expect("the group exists or was just created");
         let id = Arc::clone(&group.id);
         let record = if !group.accepts(&join.request.member_id, shared.config.size_max) {
-            join.refuse(shared, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
-            group.turn_away(shared, &join.request.member_id)
+            join.reject(shared, "", ErrorCode::GROUP_MAX_SIZE_REACHED);
+            group.remove_rejected(shared, &join.request.member_id)
         } else if is_new_member {
             group.join_new(shared, join)
         } else {
@@ -111,7 +114,7 @@ impl GroupCoordinator {
         if let Some(record) = record {
             self.write_group(record, Done::Nothing);
         } else if is_new_group {
-            // A group exists from its first record on, be it an empty one.
+            // A new group needs a record to exist, even if that record is empty.
             let record = group.to_empty_record();
             self.write_group(record, Done::GroupCreated { group: id, reply: None });
         }
@@ -119,8 +122,9 @@ impl GroupCoordinator {
 }
 
 impl ClassicGroup {
-    /// Whether the group has room. While it prepares a rebalance, those count who wait already: if the limit was
-    /// lowered, the last to rejoin are out. Source: Kafka `GroupMetadataManager.acceptJoiningMember`.
+    /// Returns `true` if the group has capacity for the member. During a rebalance only members that have
+    /// rejoined count, so after the limit is lowered the last ones to rejoin are removed. Source: Kafka
+    /// `GroupMetadataManager.acceptJoiningMember`.
     fn accepts(&self, member_id: &str, size_max: usize) -> bool {
         let member = self.members.get(member_id);
         match self.state {
@@ -134,17 +138,17 @@ impl ClassicGroup {
         }
     }
 
-    /// The group is full for this member, or this id.
-    fn turn_away(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
-        self.forget_pending(shared, member_id);
+    /// Removes a member or pending member id that was rejected because the group is full.
+    fn remove_rejected(&mut self, shared: &mut Shared, member_id: &str) -> EmptyGroupRecord {
+        self.remove_pending(shared, member_id);
         self.remove_member(shared, member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         self.maybe_complete_join(shared)
     }
 
-    /// A member without an id. Source: Kafka `classicGroupJoinNewMember`.
+    /// Handles a JoinGroup without a member id. Source: Kafka `classicGroupJoinNewMember`.
     fn join_new(&mut self, shared: &mut Shared, join: Join<'_>) -> EmptyGroupRecord {
         if !self.supports_protocols(&join.request.protocol_type, &join.request.protocols) {
-            join.refuse(shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            join.reject(shared, "", ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             return None;
         }
         let prefix = join.request.group_instance_id.as_deref().unwrap_or(&join.context.client_id);
@@ -159,60 +163,62 @@ impl ClassicGroup {
             return self.join_as(shared, join, &member_id);
         }
         self.add_pending(shared, &member_id, join.request.session_timeout_ms);
-        join.refuse(shared, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
+        join.reject(shared, &member_id, ErrorCode::MEMBER_ID_REQUIRED);
         None
     }
 
     fn unused_member_id(&self, shared: &mut Shared, prefix: &str) -> Arc<str> {
         loop {
             let id: Arc<str> = shared.member_ids.next(prefix).into();
-            // A seed that was used before, in the life of another coordinator, would make the same ids.
+            // An earlier coordinator with the same seed may have generated the same id.
             if !self.members.contains_key(&id) && !self.pending_joins.contains_key(&id) {
                 return id;
             }
         }
     }
 
-    /// A member that brings an id. Source: Kafka `classicGroupJoinExistingMember`.
+    /// Handles a JoinGroup with a member id. Source: Kafka `classicGroupJoinExistingMember`.
     fn join_existing(&mut self, shared: &mut Shared, join: Join<'_>) -> EmptyGroupRecord {
         let request = &join.request;
         let member_id: Arc<str> = request.member_id.as_str().into();
         if !self.supports_protocols(&request.protocol_type, &request.protocols) {
-            join.refuse(shared, &member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
+            join.reject(shared, &member_id, ErrorCode::INCONSISTENT_GROUP_PROTOCOL);
             return None;
         }
         if self.pending_joins.contains_key(&member_id) {
             if request.group_instance_id.is_some() {
-                // Ids are given out to dynamic members only.
-                join.refuse(shared, "", ErrorCode::UNKNOWN_SERVER_ERROR);
+                // Only dynamic members get pending member ids.
+                join.reject(shared, "", ErrorCode::UNKNOWN_SERVER_ERROR);
                 return None;
             }
             return self.join_as(shared, join, &member_id);
         }
         if let Err(error) = self.validate_member(&member_id, request.group_instance_id.as_deref()) {
-            join.refuse(shared, &member_id, error);
+            join.reject(shared, &member_id, error);
             return None;
         }
         let is_unchanged = self.members[&member_id].protocols == request.protocols;
         match self.state {
             ClassicState::PreparingRebalance => self.rejoin(shared, join, &member_id),
-            // It may have missed the answer to its first JoinGroup.
+            // The member may have missed the response to its previous JoinGroup.
             ClassicState::CompletingRebalance if is_unchanged => {
                 shared.respond_join(join.token, self.join_response(&member_id, join.context.api_version));
                 None
             }
-            // The leader may want a new assignment for reasons that its metadata does not show.
+            // The leader always triggers a rebalance: it may need one for reasons that its metadata does not
+            // show.
             ClassicState::Stable if is_unchanged && !self.is_leader(&member_id) => {
                 self.renew_session(shared, &member_id);
                 shared.respond_join(join.token, self.join_response(&member_id, join.context.api_version));
                 None
             }
             ClassicState::CompletingRebalance | ClassicState::Stable => self.rejoin(shared, join, &member_id),
-            ClassicState::Empty => unreachable!("an empty group has no member to be valid"),
+            ClassicState::Empty => unreachable!("an empty group has no valid member"),
         }
     }
 
-    /// A member joins for the first time. Source: Kafka `addMemberThenRebalanceOrCompleteJoin`.
+    /// Adds a new member and starts or advances the rebalance. Source: Kafka
+    /// `addMemberThenRebalanceOrCompleteJoin`.
     fn join_as(&mut self, shared: &mut Shared, join: Join<'_>, member_id: &Arc<str>) -> EmptyGroupRecord {
         let member = Member {
             group_instance_id: join.request.group_instance_id.clone(),
@@ -237,7 +243,8 @@ impl ClassicGroup {
         self.rebalance(shared)
     }
 
-    /// A member joins again. Source: Kafka `updateMemberThenRebalanceOrCompleteJoin`.
+    /// Updates a known member and starts or advances the rebalance. Source: Kafka
+    /// `updateMemberThenRebalanceOrCompleteJoin`.
     fn rejoin(&mut self, shared: &mut Shared, join: Join<'_>, member_id: &Arc<str>) -> EmptyGroupRecord {
         let (waiting, rebalance_timeout_ms) = (join.waiting(), join.rebalance_timeout_ms());
         let JoinGroupRequest { protocols, session_timeout_ms, .. } = join.request;

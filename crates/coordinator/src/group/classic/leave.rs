@@ -1,4 +1,4 @@
-//! LeaveGroup: members go of their own accord, or are sent away by an administrator.
+//! LeaveGroup for classic groups: members leave, or an administrator removes them.
 
 use std::sync::Arc;
 
@@ -9,11 +9,12 @@ use super::{ClassicGroup, ClassicState};
 use crate::host::RequestToken;
 use crate::messages::{ErrorCode, LeaveGroupRequest, LeaveGroupResponse, MemberIdentity, MemberResponse};
 
-/// From this version on, a request names any number of members, and each has its own error.
+/// First version of LeaveGroup with a list of members, each with its own error code.
 const MANY_MEMBERS_FROM: i16 = 3;
 
 impl GroupCoordinator {
-    /// Answers a LeaveGroup; after the write, if the group is empty then. Source: Kafka `classicGroupLeave`.
+    /// Handles a LeaveGroup. If the group becomes empty, the response waits for that record. Source: Kafka
+    /// `classicGroupLeave`.
     pub(in super::super) fn leave_group(
         &mut self,
         token: RequestToken,
@@ -60,7 +61,7 @@ impl GroupCoordinator {
     }
 }
 
-/// The response; before version 3 the one member's error is the response's.
+/// Builds the response. Before version 3 the single member's error is the top-level error.
 pub(in super::super) fn response(members: Vec<MemberResponse>, api_version: i16) -> LeaveGroupResponse {
     if api_version >= MANY_MEMBERS_FROM {
         return LeaveGroupResponse { members, ..LeaveGroupResponse::default() };
@@ -70,7 +71,7 @@ pub(in super::super) fn response(members: Vec<MemberResponse>, api_version: i16)
 }
 
 impl ClassicGroup {
-    /// Takes one member out. An administrator knows a static member by its instance id alone.
+    /// Removes one member. An administrator may identify a static member by its instance id alone.
     fn leave(
         &mut self,
         shared: &mut Shared,
@@ -80,7 +81,7 @@ impl ClassicGroup {
         let by_instance = || group_instance_id.and_then(|id| self.static_members.get(id));
         let member_id: Arc<str> = if member_id.is_empty() {
             by_instance().cloned().ok_or(ErrorCode::UNKNOWN_MEMBER_ID)?
-        } else if self.forget_pending(shared, member_id) {
+        } else if self.remove_pending(shared, member_id) {
             return Ok(());
         } else {
             self.validate_member(member_id, group_instance_id)?;

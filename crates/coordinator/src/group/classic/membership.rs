@@ -1,4 +1,4 @@
-//! Members come, change and go; counts, leadership and timers follow.
+//! Adding, updating and removing members of a classic group, with the derived counts, leader and timers.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::memory::adjust;
 use crate::messages::{ErrorCode, JoinGroupRequestProtocol, JoinGroupResponse};
 
 impl ClassicGroup {
-    /// Adds a member. The first decides the group's protocol type and is its leader.
+    /// Adds a member. The first member sets the group's protocol type and becomes the leader.
     pub(super) fn add_member(
         &mut self,
         shared: &mut Shared,
@@ -32,15 +32,16 @@ impl ClassicGroup {
         self.leader.get_or_insert_with(|| Arc::clone(member_id));
         count_protocols(&mut self.protocol_counts, &member);
         self.waiting_joins += usize::from(member.waiting_join.is_some());
-        self.forget_pending(shared, member_id);
+        self.remove_pending(shared, member_id);
         let replaced = self.members.insert(Arc::clone(member_id), member);
         assert!(replaced.is_none(), "a member is added once");
     }
 
-    /// Takes a member out; a request of it that waits is answered with `error`. Some other member becomes the leader.
+    /// Removes a member and fails its pending requests with `error`. If it was the leader, another member
+    /// takes over.
     pub(super) fn remove_member(&mut self, shared: &mut Shared, member_id: &str, error: ErrorCode) {
-        self.answer_join_error(shared, member_id, "", error);
-        self.answer_sync_error(shared, member_id, error);
+        self.fail_pending_join(shared, member_id, "", error);
+        self.fail_pending_sync(shared, member_id, error);
         let Some(mut member) = self.members.remove(member_id) else { return };
         shared.timers.cancel(&mut member.session);
         uncount_protocols(&mut self.protocol_counts, &member);
@@ -53,7 +54,7 @@ impl ClassicGroup {
         self.pending_syncs.remove(member_id);
     }
 
-    /// Gives a member what its new JoinGroup says.
+    /// Updates a member's protocols and timeouts from its latest JoinGroup.
     pub(super) fn update_member(
         &mut self,
         member_id: &str,
@@ -70,25 +71,25 @@ impl ClassicGroup {
         count_protocols(&mut self.protocol_counts, member);
     }
 
-    /// A member waits in JoinGroup from here on. If an earlier one waits too, the client gave it up: it has to be
-    /// answered, and learns to join again.
+    /// Stores a member's pending JoinGroup. An earlier pending one was abandoned by the client, but still
+    /// needs a response, so it fails with REBALANCE_IN_PROGRESS.
     pub(super) fn wait_in_join(&mut self, shared: &mut Shared, member_id: &str, join: WaitingJoin) {
-        self.answer_join_error(shared, member_id, member_id, ErrorCode::REBALANCE_IN_PROGRESS);
+        self.fail_pending_join(shared, member_id, member_id, ErrorCode::REBALANCE_IN_PROGRESS);
         if let Some(member) = self.members.get_mut(member_id) {
             member.waiting_join = Some(join);
             self.waiting_joins += 1;
         }
     }
 
-    /// Takes the JoinGroup in which a member waits, to answer it.
+    /// Removes and returns a member's pending JoinGroup. The caller must respond to it.
     pub(super) fn take_join(&mut self, member_id: &str) -> Option<WaitingJoin> {
         let join = self.members.get_mut(member_id)?.waiting_join.take()?;
         self.waiting_joins -= 1;
         Some(join)
     }
 
-    /// Answers the JoinGroup in which a member waits, if it does. `as_member_id` is the id in the answer.
-    pub(super) fn answer_join_error(
+    /// Fails a member's pending JoinGroup, if there is one. `as_member_id` is the member id in the response.
+    pub(super) fn fail_pending_join(
         &mut self,
         shared: &mut Shared,
         member_id: &str,
@@ -100,22 +101,22 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers every JoinGroup and SyncGroup that waits.
-    pub(in super::super) fn answer_all(&mut self, shared: &mut Shared, error: ErrorCode) {
+    /// Fails all pending JoinGroup and SyncGroup requests.
+    pub(in super::super) fn fail_pending_requests(&mut self, shared: &mut Shared, error: ErrorCode) {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.answer_join_error(shared, &member_id, &member_id, error);
-            self.answer_sync_error(shared, &member_id, error);
+            self.fail_pending_join(shared, &member_id, &member_id, error);
+            self.fail_pending_sync(shared, &member_id, error);
         }
     }
 
-    /// Answers every JoinGroup that waits, with the id left empty: the member has to begin anew.
-    pub(in super::super) fn answer_joins(&mut self, shared: &mut Shared, error: ErrorCode) {
+    /// Fails all pending JoinGroup requests with an empty member id, so that the clients join as new members.
+    pub(in super::super) fn fail_pending_joins(&mut self, shared: &mut Shared, error: ErrorCode) {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
-            self.answer_join_error(shared, &member_id, "", error);
+            self.fail_pending_join(shared, &member_id, "", error);
         }
     }
 
-    /// The member, or the id that was given out, was heard of: its session starts anew.
+    /// Restarts the session timer of a member.
     pub(in super::super) fn renew_session(&mut self, shared: &mut Shared, member_id: &str) {
         if let Some(member) = self.members.get_mut(member_id) {
             let timeout_ms = member.session_timeout_ms;
@@ -134,12 +135,12 @@ impl ClassicGroup {
         shared.timers.arm(&mut member.session, shared.now.mono, timeout_ms.into(), key);
     }
 
-    /// Remembers an id that is given out.
+    /// Registers a pending member id, which expires after `session_timeout_ms`.
     pub(super) fn add_pending(&mut self, shared: &mut Shared, member_id: &Arc<str>, session_timeout_ms: i32) {
         while self.pending_joins.len() >= PENDING_MEMBERS_MAX {
             let Some(oldest) = self.pending_order.pop_front() else { break };
             adjust(&mut self.pending_memory, 0, pending_size(&oldest));
-            self.forget_pending(shared, &oldest);
+            self.remove_pending(shared, &oldest);
         }
         let mut timer = super::Timer::default();
         let key = || TimerKey::Session(Arc::clone(&self.id), Arc::clone(member_id));
@@ -149,8 +150,8 @@ impl ClassicGroup {
         adjust(&mut self.pending_memory, pending_size(member_id), 0);
     }
 
-    /// Forgets an id that was given out; `false` if there is none.
-    pub(super) fn forget_pending(&mut self, shared: &mut Shared, member_id: &str) -> bool {
+    /// Removes a pending member id. Returns `false` if it is not pending.
+    pub(super) fn remove_pending(&mut self, shared: &mut Shared, member_id: &str) -> bool {
         let Some(mut timer) = self.pending_joins.remove(member_id) else { return false };
         shared.timers.cancel(&mut timer);
         if self.pending_order.len() > 2 * self.pending_joins.len() {
@@ -160,7 +161,7 @@ impl ClassicGroup {
         true
     }
 
-    /// The group is taken out of the map: nothing of it may come due any more.
+    /// Cancels all timers and drops the pending member ids, because the group is being removed from the map.
     pub(in super::super) fn cancel_timers(&mut self, shared: &mut Shared) {
         shared.timers.cancel(&mut self.join_timer);
         shared.timers.cancel(&mut self.sync_timer);
@@ -193,7 +194,7 @@ fn uncount_protocols(counts: &mut BTreeMap<String, usize>, member: &Member) {
 }
 
 impl Shared {
-    /// Sends the answer to a JoinGroup.
+    /// Sends a JoinGroup response.
     pub(in super::super) fn respond_join(&mut self, token: RequestToken, response: JoinGroupResponse) {
         self.respond(token, GroupResponse::JoinGroup(response));
     }

@@ -1,4 +1,5 @@
-//! Estimated memory of a classic group. Its members are not logged before SyncGroup, so no batch limit bounds them.
+//! Estimated memory of a classic group. Its members are not logged before SyncGroup, so no batch limit bounds
+//! them.
 
 use super::super::interface::RequestContext;
 use super::{ClassicGroup, Member};
@@ -12,10 +13,11 @@ const MEMBER_SIZE: usize = 2_500;
 const PROTOCOL_SIZE: usize = 160;
 const PENDING_SIZE: usize = 300;
 
-/// Maximum estimated size of one group, in bytes. The leader's JoinGroup response copies the metadata of all members,
-/// and the record of a larger group could not be written.
+/// Maximum estimated size of one group, in bytes. The leader's JoinGroup response copies the metadata of all
+/// members, and the record of a larger group could not be written.
 const GROUP_SIZE_MAX: usize = 4 * DECISION_SIZE_MAX;
-/// Growth in bytes below which a JoinGroup is not checked against [`GROUP_SIZE_MAX`]: the check takes O(members).
+/// Growth in bytes below which a JoinGroup is not checked against [`GROUP_SIZE_MAX`]: the check takes
+/// O(members).
 const UNCHECKED_GROWTH: usize = 16 << 10;
 
 impl Member {

@@ -1,4 +1,4 @@
-//! A rebalance: from the first sign that the members have to meet again, to the new generation.
+//! The join phase of a classic rebalance, from PreparingRebalance to the new generation.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,15 +12,15 @@ use crate::messages::{ErrorCode, JoinGroupRequestProtocol, JoinGroupResponse, Jo
 /// The record to write, if a step of a rebalance left the group empty.
 pub(in super::super) type EmptyGroupRecord = Option<Record>;
 
-/// How long a group waits at least for static members that are away, whatever rebalance timeout they have asked for: a
-/// wait of no time at all would begin anew at once, for ever.
+/// Minimum time to wait for absent static members, in milliseconds, whatever their rebalance timeout is. A
+/// timeout of 0 would restart the wait in an endless loop.
 const ABSENT_WAIT_MS_MIN: i32 = 1_000;
-/// Maximum number of topic names that are read from the distinct subscriptions of a group. A larger group counts as
-/// subscribed to every topic, like one whose subscriptions cannot be read.
+/// Maximum number of topic names that are read from the distinct subscriptions of a group. A larger group
+/// counts as subscribed to every topic, like one whose subscriptions cannot be read.
 const SUBSCRIBED_NAMES_MAX: usize = 500_000;
 
 impl ClassicGroup {
-    /// Something changed that the members have to agree on: starts a rebalance, or moves on the one that runs.
+    /// Starts a rebalance, or tries to complete the join phase of the current one.
     pub(in super::super) fn rebalance(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         if self.state == ClassicState::PreparingRebalance {
             self.maybe_complete_join(shared)
@@ -29,7 +29,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Starts a rebalance. From Empty the group waits for more members; else for all its members.
+    /// Starts a rebalance. An empty group waits for the initial delay; any other group waits for all its
+    /// members.
     /// Source: Kafka `GroupMetadataManager.prepareRebalance`.
     pub(super) fn prepare_rebalance(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         if self.state == ClassicState::CompletingRebalance {
@@ -47,35 +48,36 @@ impl ClassicGroup {
             self.start_join_timer(shared, JoinPhase::Initial { delay_ms, remaining_ms });
             return None;
         }
-        if self.has_everyone_joined() {
+        if self.have_all_members_joined() {
             return self.complete_join(shared);
         }
         self.start_join_timer(shared, JoinPhase::Rejoin);
         None
     }
 
-    /// Completes the join phase if all members wait and no id is outstanding; never during the initial delay.
+    /// Completes the join phase if all members have joined and no member id is pending, except during the
+    /// initial delay.
     pub(super) fn maybe_complete_join(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         let is_initial = self.previous_state == Some(ClassicState::Empty);
-        if self.state == ClassicState::PreparingRebalance && !is_initial && self.has_everyone_joined() {
+        if self.state == ClassicState::PreparingRebalance && !is_initial && self.have_all_members_joined() {
             self.complete_join(shared)
         } else {
             None
         }
     }
 
-    /// As [`Self::maybe_complete_join`], after a member or an id went: during the initial delay too, so that a group
-    /// that nobody waits for any more becomes empty at once.
+    /// Like [`Self::maybe_complete_join`], after a member or pending member id has expired. It also applies
+    /// during the initial delay, so that a group without remaining members becomes empty at once.
     /// Source: Kafka `removeMemberAndUpdateClassicGroup`, `removePendingMemberAndUpdateClassicGroup`.
     pub(super) fn maybe_complete_join_after_expiry(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
-        if self.state == ClassicState::PreparingRebalance && self.has_everyone_joined() {
+        if self.state == ClassicState::PreparingRebalance && self.have_all_members_joined() {
             self.complete_join(shared)
         } else {
             None
         }
     }
 
-    fn has_everyone_joined(&self) -> bool {
+    fn have_all_members_joined(&self) -> bool {
         self.waiting_joins == self.members.len() && self.pending_joins.is_empty()
     }
 
@@ -89,7 +91,7 @@ impl ClassicGroup {
         shared.timers.arm(&mut self.join_timer, shared.now.mono, timeout_ms.into(), key);
     }
 
-    /// The join timer came due.
+    /// Handles the expiry of the join timer.
     pub(super) fn end_join_phase(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         if self.state != ClassicState::PreparingRebalance {
             return None;
@@ -108,7 +110,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the join phase: who waits is in the next generation. Source: Kafka `completeClassicGroupJoin`.
+    /// Completes the join phase: removes dynamic members that have not rejoined, and starts the next
+    /// generation. Source: Kafka `completeClassicGroupJoin`.
     fn complete_join(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         shared.timers.cancel(&mut self.join_timer);
         let is_absent =
@@ -118,7 +121,8 @@ impl ClassicGroup {
             self.remove_member(shared, &member_id, ErrorCode::UNKNOWN_MEMBER_ID);
         }
         if !self.elect_joined_leader() && !self.members.is_empty() {
-            // Only static members are left and none of them is here: wait until they come or their sessions end.
+            // Only static members remain, and none has rejoined. Wait until one does or their sessions
+            // expire.
             self.join_phase = JoinPhase::Rejoin;
             let timeout_ms = self.rebalance_timeout_ms().max(ABSENT_WAIT_MS_MIN);
             let key = || TimerKey::Join(Arc::clone(&self.id));
@@ -136,11 +140,12 @@ impl ClassicGroup {
         self.protocol_name = Some(self.select_protocol());
         self.update_subscribed_topics();
         self.transition_to(ClassicState::CompletingRebalance, shared.now.wall);
-        self.answer_joins_of_generation(shared);
+        self.complete_pending_joins(shared);
         None
     }
 
-    /// Keeps the leader if it waits, else makes a member that waits the leader. `false` if nobody waits.
+    /// Keeps the leader if it has rejoined, or else elects a member that has. Returns `false` if no member
+    /// has.
     fn elect_joined_leader(&mut self) -> bool {
         let waits = |id: &Arc<str>| self.members.get(id).is_some_and(|member| member.waiting_join.is_some());
         if self.leader.as_ref().is_some_and(waits) {
@@ -154,7 +159,7 @@ impl ClassicGroup {
         false
     }
 
-    fn answer_joins_of_generation(&mut self, shared: &mut Shared) {
+    fn complete_pending_joins(&mut self, shared: &mut Shared) {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(join) = self.take_join(&member_id) {
                 let response = self.join_response(&member_id, join.api_version);
@@ -172,7 +177,7 @@ impl ClassicGroup {
         shared.timers.arm(&mut self.sync_timer, shared.now.mono, timeout_ms.into(), key);
     }
 
-    /// The current generation, as a member of it learns it from JoinGroup. The leader learns all members.
+    /// Builds a member's JoinGroup response for the current generation. Only the leader's lists the members.
     pub(super) fn join_response(&self, member_id: &str, api_version: i16) -> JoinGroupResponse {
         JoinGroupResponse {
             error_code: ErrorCode::NONE.into(),
@@ -196,7 +201,7 @@ impl ClassicGroup {
         members.collect()
     }
 
-    /// Whether a member with these protocols can be in the group.
+    /// Returns `true` if a member with this protocol type and these protocols is compatible with the group.
     pub(super) fn supports_protocols(
         &self,
         protocol_type: &str,
@@ -213,8 +218,9 @@ impl ClassicGroup {
         self.protocol_counts.get(protocol_name).copied().unwrap_or(0) == self.members.len()
     }
 
-    /// The protocol with most votes; each member votes for the first of its own that all offer. A tie goes to the one
-    /// that the leader likes better. Source: Kafka `ClassicGroup.selectProtocol`, where ties are arbitrary.
+    /// Returns the protocol with the most votes. Each member votes for its first protocol that all members
+    /// support, and the leader's preference breaks ties. Source: Kafka `ClassicGroup.selectProtocol`, where
+    /// ties are arbitrary.
     pub(super) fn select_protocol(&self) -> String {
         let mut votes: BTreeMap<&str, usize> = BTreeMap::new();
         for member in self.members.values() {
@@ -231,13 +237,14 @@ impl ClassicGroup {
         winner.unwrap_or_default().to_owned()
     }
 
-    /// Reads the subscriptions after a change of the members or of the protocol.
+    /// Recomputes the subscribed topics after a change of the members or of the protocol.
     pub(super) fn update_subscribed_topics(&mut self) {
         self.subscribed_topics = self.read_subscribed_topics();
         self.update_memory();
     }
 
-    /// The topics that the members subscribe to, if the group is a consumer group whose metadata can be read.
+    /// Returns the union of the subscriptions, or `None` if the protocol type is not `consumer` or the
+    /// metadata cannot be decoded.
     fn read_subscribed_topics(&self) -> Option<BTreeSet<String>> {
         if !self.is_consumer() {
             return None;
@@ -249,7 +256,7 @@ impl ClassicGroup {
         let subscriptions: BTreeSet<_> = self.members.values().map(|it| it.metadata(protocol_name)).collect();
         let (mut topics, mut count) = (BTreeSet::new(), 0);
         for subscription in subscriptions {
-            let names = super::log::subscribed_topics(&subscription)?;
+            let names = super::record::subscribed_topics(&subscription)?;
             count += names.len();
             if count > SUBSCRIBED_NAMES_MAX {
                 return None;

@@ -1,4 +1,5 @@
-//! A static member that comes back under its instance id takes over from its former self. Source: KIP-345, KIP-814.
+//! Replacement of a static member that rejoins with its instance id and no member id. Source: KIP-345,
+//! KIP-814.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -8,14 +9,16 @@ use super::super::error::{from_append, join_error, join_protocol_name};
 use super::join::Join;
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState, Member, WaitingJoin};
-use crate::journal::Fate;
+use crate::journal::WriteResult;
 use crate::messages::{ErrorCode, JoinGroupRequestProtocol, JoinGroupResponse};
 use crate::timers::Timer;
 
-/// From this version on, a leader that comes back learns that it is the leader, and need not assign. Source: KIP-814.
+/// First version of JoinGroup that can notify a returning leader that it must skip the assignment. Source:
+/// KIP-814.
 const SKIP_ASSIGNMENT_FROM: i16 = 9;
 
-/// A replacement in a stable group that is being written: what to answer, and how to undo it.
+/// A replacement in a stable group whose record is in flight: the pending JoinGroup and the state for a
+/// rollback.
 #[derive(Debug)]
 pub(in super::super) struct StaticReplacement {
     group: Arc<str>,
@@ -29,7 +32,8 @@ pub(in super::super) struct StaticReplacement {
 }
 
 impl ClassicGroup {
-    /// Lets `new_member_id` take over. Source: Kafka `updateStaticMemberThenRebalanceOrCompleteJoin`.
+    /// Replaces `old_member_id` with `new_member_id`. Source: Kafka
+    /// `updateStaticMemberThenRebalanceOrCompleteJoin`.
     pub(super) fn replace_static_member(
         &mut self,
         shared: &mut Shared,
@@ -63,17 +67,18 @@ impl ClassicGroup {
                 shared.write_group(record, Done::StaticReplaced(Some(Box::new(replacement))));
                 None
             }
-            // The leader may have been told of the old id, so the new one would get no assignment.
+            // The leader may have received the old id, so the new id would get no assignment.
             ClassicState::Stable | ClassicState::CompletingRebalance => self.prepare_rebalance(shared),
             ClassicState::PreparingRebalance => self.maybe_complete_join(shared),
             ClassicState::Empty => unreachable!("an empty group has no static members"),
         }
     }
 
-    /// Gives the member `old_id` the id `new_id`. Requests that wait under the old one are fenced off.
+    /// Changes a member's id from `old_id` to `new_id`. Pending requests with the old id fail with
+    /// FENCED_INSTANCE_ID.
     fn swap_static_member(&mut self, shared: &mut Shared, old_id: &Arc<str>, new_id: &Arc<str>) {
-        self.answer_join_error(shared, old_id, old_id, ErrorCode::FENCED_INSTANCE_ID);
-        self.answer_sync_error(shared, old_id, ErrorCode::FENCED_INSTANCE_ID);
+        self.fail_pending_join(shared, old_id, old_id, ErrorCode::FENCED_INSTANCE_ID);
+        self.fail_pending_sync(shared, old_id, ErrorCode::FENCED_INSTANCE_ID);
         let Some(mut member) = self.members.remove(old_id) else { return };
         shared.timers.cancel(&mut member.session);
         if let Some(instance_id) = &member.group_instance_id {
@@ -89,7 +94,7 @@ impl ClassicGroup {
         self.members.insert(Arc::clone(new_id), member);
     }
 
-    /// Every member's assignment, as stored.
+    /// Returns the current assignment of every member.
     pub(super) fn assignments(&self) -> BTreeMap<Arc<str>, bytes::Bytes> {
         self.members.iter().map(|(id, member)| (Arc::clone(id), member.assignment.clone())).collect()
     }
@@ -97,7 +102,7 @@ impl ClassicGroup {
     fn static_replaced(&mut self, shared: &mut Shared, replacement: &StaticReplacement) {
         let StaticReplacement { new_member_id, join, leader_before, .. } = replacement;
         if self.members.get(new_member_id).and_then(|member| member.waiting_join) != Some(*join) {
-            // A rebalance came in between and answered it.
+            // A rebalance has responded to the request in the meantime.
             return;
         }
         self.take_join(new_member_id);
@@ -107,7 +112,7 @@ impl ClassicGroup {
                 ..self.join_response(new_member_id, join.api_version)
             }
         } else {
-            // With the former leader's id and no members, the client acts as a follower.
+            // With the previous leader id and no members in the response, the client acts as a follower.
             JoinGroupResponse {
                 leader: leader_before.clone(),
                 members: Vec::new(),
@@ -152,11 +157,15 @@ impl ClassicGroup {
 }
 
 impl GroupCoordinator {
-    /// The record of a replacement is committed, or is not.
-    pub(in super::super) fn finish_static_replacement(&mut self, replacement: StaticReplacement, fate: Fate) {
+    /// Completes a replacement if its record is committed, and rolls it back otherwise.
+    pub(in super::super) fn finish_static_replacement(
+        &mut self,
+        replacement: StaticReplacement,
+        result: WriteResult,
+    ) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<ClassicGroup>(&replacement.group) else { return };
-        match fate.error() {
+        match result.error() {
             None => group.static_replaced(shared, &replacement),
             Some(error) => group.undo_static_replacement(shared, replacement, from_append(error)),
         }

@@ -1,4 +1,5 @@
-//! SyncGroup: the leader brings the assignments, they are written, and every member gets its own.
+//! SyncGroup for classic groups: the leader sends the assignments, which are persisted and then returned to
+//! the members.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -12,11 +13,11 @@ use super::super::interface::{GroupResponse, RequestContext};
 use super::rebalance::EmptyGroupRecord;
 use super::{ClassicGroup, ClassicState};
 use crate::host::RequestToken;
-use crate::journal::Fate;
+use crate::journal::WriteResult;
 use crate::memory::{self, Growth};
 use crate::messages::{ErrorCode, SyncGroupRequest, SyncGroupResponse};
 
-/// Assignments that are being written.
+/// The assignments of a generation whose record is in flight.
 #[derive(Debug)]
 pub(in super::super) struct Assignments {
     group: Arc<str>,
@@ -25,7 +26,8 @@ pub(in super::super) struct Assignments {
 }
 
 impl GroupCoordinator {
-    /// Answers a SyncGroup, or lets it wait. Source: Kafka `classicGroupSync`.
+    /// Handles a SyncGroup, responding at once or when the assignments are committed. Source: Kafka
+    /// `classicGroupSync`.
     pub(in super::super) fn sync_group(
         &mut self,
         token: RequestToken,
@@ -51,14 +53,15 @@ impl GroupCoordinator {
         }
     }
 
-    /// The record with a generation's assignments is committed, or is not. Nothing happens if the group moved on.
-    pub(in super::super) fn finish_sync(&mut self, assignments: &Assignments, fate: Fate) {
+    /// Handles the result of writing a generation's assignments. Does nothing if the group has since changed
+    /// state or generation.
+    pub(in super::super) fn finish_sync(&mut self, assignments: &Assignments, result: WriteResult) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<ClassicGroup>(&assignments.group) else { return };
         if group.state != ClassicState::CompletingRebalance || group.generation != assignments.generation {
             return;
         }
-        let record = match fate.error() {
+        let record = match result.error() {
             None => {
                 group.assign(shared, &assignments.by_member);
                 None
@@ -80,7 +83,8 @@ impl ClassicGroup {
         if request.generation_id != self.generation {
             return Err(ErrorCode::ILLEGAL_GENERATION);
         }
-        let differs = |asked: &Option<String>, ours: &Option<String>| asked.is_some() && asked != ours;
+        let differs =
+            |requested: &Option<String>, ours: &Option<String>| requested.is_some() && requested != ours;
         if differs(&request.protocol_type, &self.protocol_type)
             || differs(&request.protocol_name, &self.protocol_name)
         {
@@ -101,8 +105,8 @@ impl ClassicGroup {
                 shared.respond_sync(token, self.sync_response(member_id));
             }
             ClassicState::CompletingRebalance => {
-                // If an earlier one waits, the client gave it up.
-                self.answer_sync_error(shared, member_id, ErrorCode::REBALANCE_IN_PROGRESS);
+                // The client has abandoned any earlier pending SyncGroup.
+                self.fail_pending_sync(shared, member_id, ErrorCode::REBALANCE_IN_PROGRESS);
                 if let Some(member) = self.members.get_mut(member_id) {
                     member.waiting_sync = Some(token);
                 }
@@ -115,7 +119,7 @@ impl ClassicGroup {
                     shared.write_group(record, Done::Synced(assignments));
                 }
             }
-            ClassicState::Empty => unreachable!("an empty group has no member to be valid"),
+            ClassicState::Empty => unreachable!("an empty group has no valid member"),
         }
     }
 
@@ -126,7 +130,8 @@ impl ClassicGroup {
         }
     }
 
-    /// What the leader gives to each member; nothing to those that it left out. Unknown members are dropped.
+    /// Returns the leader's assignment for each member. Omitted members get an empty one, and unknown members
+    /// are dropped.
     fn assignments_from(&self, request: &SyncGroupRequest) -> BTreeMap<Arc<str>, Bytes> {
         let mut by_member: BTreeMap<_, _> =
             self.members.keys().map(|id| (Arc::clone(id), Bytes::new())).collect();
@@ -138,7 +143,8 @@ impl ClassicGroup {
         by_member
     }
 
-    /// The assignments hold: the group is stable, and whoever waits learns its own.
+    /// Applies the committed assignments, responds to pending SyncGroup requests and moves the group to
+    /// Stable.
     fn assign(&mut self, shared: &mut Shared, by_member: &BTreeMap<Arc<str>, Bytes>) {
         for (member_id, member) in &mut self.members {
             member.assignment = by_member.get(member_id).cloned().unwrap_or_default();
@@ -146,19 +152,19 @@ impl ClassicGroup {
         }
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             let response = self.sync_response(&member_id);
-            self.answer_sync(shared, &member_id, response);
+            self.complete_sync(shared, &member_id, response);
         }
         self.transition_to(ClassicState::Stable, shared.now.wall);
     }
 
-    /// The generation gets no assignments: whoever waits for one learns `error`.
+    /// Clears all assignments, and fails pending SyncGroup requests with `error`.
     pub(super) fn reset_assignment(&mut self, shared: &mut Shared, error: ErrorCode) {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             if let Some(member) = self.members.get_mut(&member_id) {
                 member.assignment = Bytes::new();
                 member.update_memory();
             }
-            self.answer_sync_error(shared, &member_id, error);
+            self.fail_pending_sync(shared, &member_id, error);
         }
     }
 
@@ -175,21 +181,21 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers the SyncGroup in which a member waits, if it does.
-    pub(super) fn answer_sync_error(&mut self, shared: &mut Shared, member_id: &str, error: ErrorCode) {
-        self.answer_sync(shared, member_id, sync_error(error));
+    /// Fails a member's pending SyncGroup, if there is one.
+    pub(super) fn fail_pending_sync(&mut self, shared: &mut Shared, member_id: &str, error: ErrorCode) {
+        self.complete_sync(shared, member_id, sync_error(error));
     }
 
-    fn answer_sync(&mut self, shared: &mut Shared, member_id: &str, response: SyncGroupResponse) {
+    fn complete_sync(&mut self, shared: &mut Shared, member_id: &str, response: SyncGroupResponse) {
         let waiting = self.members.get_mut(member_id).and_then(|member| member.waiting_sync.take());
         if let Some(token) = waiting {
             shared.respond_sync(token, response);
-            // Its session ran out unnoticed, perhaps, while it waited.
+            // The session timer may have expired, without effect, while the member waited.
             self.renew_session(shared, member_id);
         }
     }
 
-    /// The sync timer came due: members that never asked for their assignment are out.
+    /// Handles the expiry of the sync timer: removes members that have not sent SyncGroup.
     /// Source: Kafka `expirePendingSync`.
     pub(super) fn end_sync_phase(&mut self, shared: &mut Shared) -> EmptyGroupRecord {
         let is_waiting = matches!(self.state, ClassicState::CompletingRebalance | ClassicState::Stable);

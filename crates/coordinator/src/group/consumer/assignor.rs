@@ -1,4 +1,5 @@
-//! Who gets which partition. All assignors take near-linear time in members, subscriptions and partitions.
+//! Server-side assignors of consumer groups. All take near-linear time in members, subscriptions and
+//! partitions.
 
 use std::sync::Arc;
 
@@ -6,35 +7,36 @@ use ottla_protocol::types::TopicId;
 
 mod range;
 mod uniform;
-mod uniform_mixed;
+mod uniform_heterogeneous;
 
-/// Name of the assignor that balances and keeps what it can.
+/// Name of the assignor that balances partitions evenly and minimizes movement.
 pub(super) const UNIFORM: &str = "uniform";
 /// Name of the assignor that gives each member the same partitions of every topic.
 pub(super) const RANGE: &str = "range";
 
-/// Partitions by topic. No topic is without partitions.
+/// Partitions by topic. Every topic has at least one partition.
 pub(super) type Assignment = super::change::Partitions;
 
-/// A topic that somebody is subscribed to.
+/// A subscribed topic, as input to an assignor.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct AssignedTopic {
     pub(super) id: TopicId,
     pub(super) partition_count: i32,
 }
 
-/// A member to assign to.
+/// A member, as input to an assignor.
 #[derive(Debug)]
 pub(super) struct AssignedMember<'a> {
     pub(super) id: &'a str,
     pub(super) instance_id: Option<&'a str>,
-    /// Indexes of the topics that it is subscribed to. In a homogeneous group only the first member has them.
+    /// Indexes of the subscribed topics. In a homogeneous group they are set only for the first member.
     pub(super) topics: Arc<[usize]>,
-    /// What it was assigned last.
+    /// The member's previous target assignment.
     pub(super) assigned: &'a Assignment,
 }
 
-/// The assignment of each member, in order. In a homogeneous group all are subscribed to what the first is subscribed to.
+/// Returns the assignment of each member, in order. In a homogeneous group all members have the subscription
+/// of the first.
 pub(super) fn assign(
     assignor: &str,
     topics: &[AssignedTopic],
@@ -43,9 +45,9 @@ pub(super) fn assign(
 ) -> Vec<Assignment> {
     match (assignor, is_homogeneous) {
         (RANGE, true) => range::assign_homogeneous(topics, members),
-        (RANGE, false) => range::assign_mixed(topics, members),
+        (RANGE, false) => range::assign_heterogeneous(topics, members),
         (_, true) => uniform::assign(topics, members),
-        (_, false) => uniform_mixed::assign(topics, members),
+        (_, false) => uniform_heterogeneous::assign(topics, members),
     }
 }
 
@@ -54,7 +56,7 @@ fn add(assignment: &mut Assignment, topic: TopicId, partition: i32) {
     assignment.entry(topic).or_default().insert(partition);
 }
 
-/// Takes a partition out, and its topic if nothing is left of it.
+/// Removes a partition, and its topic if no partition is left.
 fn remove(assignment: &mut Assignment, topic: TopicId, partition: i32) {
     if let Some(partitions) = assignment.get_mut(&topic) {
         partitions.remove(&partition);

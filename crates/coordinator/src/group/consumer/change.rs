@@ -1,4 +1,4 @@
-//! What one record of a consumer group says.
+//! Decoded records of a consumer group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,17 +12,17 @@ use crate::memory::strings_size;
 
 pub(super) use crate::messages::ConsumerGroupMemberMetadataValue as MemberMetadata;
 
-/// Partitions by topic. No topic is without partitions.
+/// Partitions by topic. Every topic has at least one partition.
 pub(in super::super) type Partitions = BTreeMap<TopicId, BTreeSet<i32>>;
 
 /// The topics that a regular expression matches.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct ResolvedRegex {
-    /// Their names.
+    /// Names of the matching topics.
     pub(super) topics: BTreeSet<String>,
-    /// Offset of the metadata log up to which topics were known then.
+    /// Metadata log offset of the image against which the expression was resolved.
     pub(super) version: i64,
-    /// When it was resolved, in milliseconds since 1970.
+    /// Time of the resolution, in milliseconds since 1970.
     pub(super) timestamp_ms: i64,
 }
 
@@ -31,17 +31,17 @@ pub(in super::super) struct ResolvedRegex {
 pub(in super::super) enum Change {
     /// The group's epoch and metadata hash.
     Group(Option<(i32, i64)>),
-    /// Whether there is a record of topics' metadata, as brokers before 4.1 wrote it.
+    /// Whether the partition metadata record exists, which Kafka wrote before 4.1.
     SubscriptionMetadata(bool),
-    /// What a member said of itself.
+    /// A member's metadata and subscription.
     Member(Arc<str>, Option<Arc<MemberMetadata>>),
     /// The target assignment's epoch, and its time in milliseconds since 1970.
     TargetEpoch(Option<(i32, i64)>),
-    /// What a member is to have.
+    /// A member's target assignment.
     Target(Arc<str>, Option<Arc<Partitions>>),
-    /// What a member has.
+    /// A member's current assignment.
     Current(Arc<str>, Option<Arc<CurrentAssignment>>),
-    /// What a regular expression matches.
+    /// The resolution of a regular expression.
     Regex(Arc<str>, Option<Arc<ResolvedRegex>>),
 }
 
@@ -54,10 +54,10 @@ impl GroupChange for Change {
         matches!(self, Self::Group(None))
     }
 
-    /// Estimated bytes that the value takes in a group; 0 for a tombstone.
+    /// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone.
     ///
-    /// A target includes the cost of owning its partitions, so the memory budget can reject an assignment, and never has
-    /// to reject a member's progress towards it.
+    /// A target includes the cost of owning its partitions, so the memory budget can reject an assignment,
+    /// and never has to reject a member's progress towards it.
     fn memory_size(&self) -> usize {
         match self {
             Self::Member(id, Some(metadata)) => {

@@ -1,11 +1,11 @@
-//! Members of the classic protocol in a consumer group: their requests, as the group's own protocol has it.
+//! Classic members of a consumer group: their requests, translated to the consumer protocol.
 //!
 //! ```text
-//!   JoinGroup   what a heartbeat with a new subscription and the owned partitions is; the generation is the member epoch
-//!   SyncGroup   what the assignment in a heartbeat's answer is
-//!   Heartbeat   REBALANCE_IN_PROGRESS where the member has to give up or can get partitions: it joins again then
+//!   JoinGroup   a heartbeat with subscription and owned partitions; the generation is the member epoch
+//!   SyncGroup   returns the assignment, like a heartbeat response
+//!   Heartbeat   REBALANCE_IN_PROGRESS makes the member rejoin when it must revoke or can get partitions
 //! ```
-//! Source: Kafka `classicGroupJoinToConsumerGroup` and its neighbours.
+//! Source: Kafka `classicGroupJoinToConsumerGroup` and related methods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupMember, GroupUpdate, MemberTimer};
 use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
+use super::config::MigrationPolicy;
 use super::heartbeat::sorted;
 use super::member::{HeldPartitions, Member, MemberState, without_epochs};
-use super::settings::MigrationPolicy;
 use super::{ConsumerGroup, Decision};
 use crate::host::RequestToken;
-use crate::journal::Fate;
+use crate::journal::WriteResult;
 use crate::messages::{
     AssignedTopicPartition, ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment,
     ConsumerProtocolSubscription, ErrorCode, HeartbeatRequest, HeartbeatResponse, HeartbeatTopicPartitions,
@@ -35,13 +35,14 @@ use crate::messages::{
     SyncGroupResponse,
 };
 
-/// From this version of JoinGroup on, a dynamic member joins with an id that it got by MEMBER_ID_REQUIRED.
+/// First version of JoinGroup in which a dynamic member must join with an id from a MEMBER_ID_REQUIRED
+/// response.
 const KNOWN_MEMBER_ID_FROM: i16 = 4;
-/// From this version of LeaveGroup on, a request names any number of members.
+/// First version of LeaveGroup with a list of members.
 const MANY_MEMBERS_FROM: i16 = 3;
 
 impl GroupCoordinator {
-    /// Answers a JoinGroup to a consumer group with members.
+    /// Handles a JoinGroup for a non-empty consumer group.
     pub(in super::super) fn join_consumer_group(
         &mut self,
         token: RequestToken,
@@ -62,9 +63,9 @@ impl GroupCoordinator {
         let api_version = context.api_version;
         let Self { groups, shared, topics, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return Ok(()) };
-        let refuse = |error: ApiError| (request.member_id.clone(), error);
+        let reject = |error: ApiError| (request.member_id.clone(), error);
         let is_new = request.member_id.is_empty();
-        let subscription = check_join(group, shared, request).map_err(refuse)?;
+        let subscription = check_join(group, shared, request).map_err(reject)?;
         let member_id: Arc<str> =
             if is_new { shared.member_ids.next_uuid().into() } else { request.member_id.as_str().into() };
         if is_new && request.group_instance_id.is_none() && api_version >= KNOWN_MEMBER_ID_FROM {
@@ -81,7 +82,7 @@ impl GroupCoordinator {
         match result {
             Err(error) => {
                 self.roll_back(update, error.code);
-                Err(refuse(error))
+                Err(reject(error))
             }
             Ok((member_id, response)) => {
                 let response = GroupResponse::JoinGroup(response);
@@ -101,7 +102,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Answers a SyncGroup of a member of a consumer group.
+    /// Handles a SyncGroup for a consumer group.
     pub(in super::super) fn sync_consumer_group(
         &mut self,
         token: RequestToken,
@@ -121,7 +122,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Answers a Heartbeat of a member of a consumer group.
+    /// Handles a Heartbeat for a consumer group.
     pub(in super::super) fn heartbeat_consumer_group(
         &mut self,
         token: RequestToken,
@@ -130,21 +131,22 @@ impl GroupCoordinator {
     ) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
-        let answer = |error: ErrorCode| {
+        let response_with = |error: ErrorCode| {
             let error_code = error.into();
             GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
         };
         match group.classic_heartbeat(shared, request) {
             Ok(error) => {
-                let reply = Some(Reply { token, api_version, response: answer(error) });
+                let reply = Some(Reply { token, api_version, response: response_with(error) });
                 let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
                 self.write_update(update);
             }
-            Err(error) => shared.respond(token, answer(error.code)),
+            Err(error) => shared.respond(token, response_with(error.code)),
         }
     }
 
-    /// Answers a LeaveGroup to a consumer group: also an administrator may send members away by it, of either protocol.
+    /// Handles a LeaveGroup for a consumer group. An administrator may use it to remove members of either
+    /// protocol.
     pub(in super::super) fn leave_consumer_group_classic(
         &mut self,
         token: RequestToken,
@@ -175,10 +177,15 @@ impl GroupCoordinator {
         self.fence_members(&group_id, &leaving, reply);
     }
 
-    /// Completes an update of a consumer group. A classic member whose join is committed must now send SyncGroup.
-    pub(in super::super) fn finish_consumer(&mut self, update: &mut GroupUpdate<ConsumerGroup>, fate: Fate) {
-        self.shared.finish_reply(&mut update.reply, fate);
-        if fate == Fate::Committed
+    /// Completes an update of a consumer group. A classic member whose join is committed must now send
+    /// SyncGroup.
+    pub(in super::super) fn finish_consumer(
+        &mut self,
+        update: &mut GroupUpdate<ConsumerGroup>,
+        result: WriteResult,
+    ) {
+        self.shared.finish_reply(&mut update.reply, result);
+        if result == WriteResult::Committed
             && let Some(join) = update.follow_up.take()
             && let Some(group) = self.groups.get_mut::<ConsumerGroup>(&update.group)
         {
@@ -187,7 +194,8 @@ impl GroupCoordinator {
     }
 }
 
-/// A classic member that has joined a consumer group, with the timeouts that start when the join is committed.
+/// A classic member that has joined a consumer group, with the timeouts that start when the join is
+/// committed.
 #[derive(Debug)]
 pub(in super::super) struct ClassicJoin {
     pub(super) member_id: Arc<str>,
@@ -195,7 +203,7 @@ pub(in super::super) struct ClassicJoin {
     pub(super) rebalance_timeout_ms: i32,
 }
 
-/// What is checked of a JoinGroup before there is a member. Gives its subscription.
+/// Validates a JoinGroup against the group, and returns its decoded subscription.
 fn check_join(
     group: &ConsumerGroup,
     shared: &Shared,
@@ -212,11 +220,11 @@ fn check_join(
     let is_supported = request.protocol_type == CONSUMER_PROTOCOL_TYPE
         && request.protocols.iter().any(|protocol| is_offered_by_all(&protocol.name));
     let Some(first) = request.protocols.first().filter(|_| is_supported) else { return Err(inconsistent) };
-    // Kafka fails on metadata that it cannot read, with UNKNOWN_SERVER_ERROR.
+    // Kafka also returns UNKNOWN_SERVER_ERROR for metadata that it cannot decode.
     read_subscription(&first.metadata).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
 }
 
-/// A consumer's subscription, as far as its version goes.
+/// Decodes a consumer's subscription. Returns `None` if it is malformed.
 pub(super) fn read_subscription(metadata: &[u8]) -> Option<ConsumerProtocolSubscription> {
     let mut reader = Reader::new(metadata);
     let version = reader.i16().ok()?;
@@ -252,7 +260,7 @@ impl Join<'_> {
             decision.update_target(shared, topics);
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
         } else if decision.group.target.epoch >= decision.group.group_epoch {
-            // Else the classic group will rebalance anyway.
+            // If the target is stale, the downgraded classic group rebalances anyway.
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
         }
         let response = JoinGroupResponse {
@@ -314,7 +322,7 @@ impl Join<'_> {
         }
     }
 
-    /// What the member owns, by id.
+    /// Returns the member's owned partitions by topic id.
     fn owned(&self, topics: &TopicsView) -> Vec<HeartbeatTopicPartitions> {
         let owned = self.subscription.owned_partitions.iter().filter_map(|owned| {
             let topic_id = topics.topic(&owned.topic)?.id.0;
@@ -325,7 +333,7 @@ impl Join<'_> {
 }
 
 impl ConsumerGroup {
-    /// The member of a request of the classic protocol, in the generation that the request says.
+    /// Returns the member of a classic request, after checking its protocol and generation.
     fn classic_member(
         &self,
         member_id: &str,
@@ -356,21 +364,22 @@ impl ConsumerGroup {
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
         let classic = member.classic();
         let first = classic.and_then(|classic| classic.supported_protocols.first());
-        let differs =
-            |asked: &Option<String>, ours: &str| asked.as_deref().is_some_and(|asked| asked != ours);
+        let differs = |requested: &Option<String>, ours: &str| {
+            requested.as_deref().is_some_and(|requested| requested != ours)
+        };
         if differs(&request.protocol_type, CONSUMER_PROTOCOL_TYPE)
             || differs(&request.protocol_name, first.map_or("", |protocol| &protocol.name))
         {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
         }
-        // Who gives up partitions has joined already, and joins again when that is done.
+        // A member that is revoking partitions has already rejoined, and rejoins once more when it is done.
         let current = member.current();
         if self.target.epoch > current.member_epoch && current.state != MemberState::UnrevokedPartitions {
-            self.watch_join(shared, &id, member.metadata().rebalance_timeout_ms);
+            self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS.into());
         }
         self.timers.cancel(shared, MemberTimer::Sync, &id);
-        self.watch_session(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
+        self.arm_session_timer(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
         let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type.clone(),
@@ -387,7 +396,7 @@ impl ConsumerGroup {
     ) -> Result<ErrorCode, ApiError> {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
-        self.watch_session(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
+        self.arm_session_timer(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
         let must_join = member.epoch() < self.target.epoch
             // If all members are classic, only a JoinGroup computes the target that is due.
             || self.is_target_due(shared.now.wall)
@@ -399,11 +408,11 @@ impl ConsumerGroup {
         if !must_join {
             return Ok(ErrorCode::NONE);
         }
-        self.watch_join(shared, &id, member.metadata().rebalance_timeout_ms);
+        self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
         Ok(ErrorCode::REBALANCE_IN_PROGRESS)
     }
 
-    /// Whether a partition that the member is to have is still another's.
+    /// Returns `true` if another member still owns a partition of this member's target.
     fn waits_for_others(&self, member_id: &str, member: &Member) -> bool {
         let assigned = &member.current().assigned;
         self.target.get(member_id).iter().any(|(topic, partitions)| {
@@ -415,7 +424,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// The member that a LeaveGroup names. An administrator knows a static member by its instance id alone.
+    /// Returns the id of the member that a LeaveGroup names. An administrator may identify a static member by
+    /// its instance id alone.
     fn find_leaving(&self, identity: &MemberIdentity) -> Result<Arc<str>, ApiError> {
         let (id, _) = match &identity.group_instance_id {
             None => self.member(&identity.member_id)?,
@@ -428,12 +438,12 @@ impl ConsumerGroup {
     }
 }
 
-/// An assignment as a consumer of the classic protocol reads it, in the version of its subscription.
+/// Encodes an assignment for a classic consumer, in the version of its subscription `metadata`.
 pub(super) fn classic_assignment(assigned: &HeldPartitions, metadata: &[u8], topics: &TopicsView) -> Bytes {
     encode_assignment(&without_epochs(assigned), metadata, topics)
 }
 
-/// As [`classic_assignment`], of a target.
+/// Like [`classic_assignment`], for a target assignment.
 pub(super) fn encode_assignment(
     partitions: &super::change::Partitions,
     metadata: &[u8],

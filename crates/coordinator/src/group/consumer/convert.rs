@@ -1,6 +1,7 @@
-//! A group changes its kind while its members go on: classic to consumer when the first member comes that speaks the
-//! newer protocol, and back when the last such member goes. Source: KIP-848; Kafka `convertToConsumerGroup`,
-//! `convertToClassicGroup`, `ConsumerGroup.fromClassicGroup`, `ClassicGroup.fromConsumerGroup`.
+//! Online migration between classic and consumer groups. A classic group is upgraded when the first member
+//! with the consumer protocol joins, and downgraded when the last such member leaves. Source: KIP-848; Kafka
+//! `convertToConsumerGroup`, `convertToClassicGroup`, `ConsumerGroup.fromClassicGroup`,
+//! `ClassicGroup.fromConsumerGroup`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -23,7 +24,7 @@ use super::{Change, ConsumerGroup, Decision};
 use crate::journal::{DECISION_SIZE_MAX, RECORD_OVERHEAD};
 use crate::messages::{ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment, ErrorCode};
 
-/// A member of a classic group, as it will be in the consumer group.
+/// The consumer group records of an upgraded classic member.
 struct UpgradedMember {
     id: Arc<str>,
     metadata: Arc<MemberMetadata>,
@@ -32,7 +33,7 @@ struct UpgradedMember {
 }
 
 impl GroupCoordinator {
-    /// Puts a consumer group in the place of a classic one, for a member that joins.
+    /// Replaces a classic group with a consumer group, for a joining member.
     pub(super) fn upgrade_group(&mut self, group_id: &str) -> Result<GroupUpdate<ConsumerGroup>, ApiError> {
         let Self { groups, shared, topics, .. } = self;
         let Some(classic) = groups.get_mut::<ClassicGroup>(group_id) else {
@@ -51,7 +52,7 @@ impl GroupCoordinator {
                 )));
             }
             members = upgraded_members(classic, topics)?;
-            classic.answer_all(shared, ErrorCode::REBALANCE_IN_PROGRESS);
+            classic.fail_pending_requests(shared, ErrorCode::REBALANCE_IN_PROGRESS);
         }
         let mut update = self.replace_classic_group(&group);
         if members.is_empty() {
@@ -67,12 +68,12 @@ impl GroupCoordinator {
         for member in &members {
             let timeout_ms = member.metadata.classic_member_metadata.as_ref();
             let timeout_ms = timeout_ms.map_or(0, |classic| classic.session_timeout_ms);
-            consumer.watch_session(shared, &member.id, timeout_ms);
+            consumer.arm_session_timer(shared, &member.id, timeout_ms);
         }
         Ok(update)
     }
 
-    /// Members leave, and only those of the classic protocol stay.
+    /// Downgrades the group, because only classic members remain after `leaving` are removed.
     pub(super) fn downgrade_without(
         &mut self,
         group_id: &Arc<str>,
@@ -82,8 +83,8 @@ impl GroupCoordinator {
         self.downgrade(GroupUpdate::new(group_id, reply), leaving, true);
     }
 
-    /// A static member of the classic protocol took the place of the last member of the newer protocol: `records` and
-    /// `undo` are what that took.
+    /// Downgrades the group after `update`, in which a static classic member has replaced the last member
+    /// with the consumer protocol.
     pub(super) fn downgrade_replacing(&mut self, update: GroupUpdate<ConsumerGroup>) {
         let Some(group) = self.groups.get::<ConsumerGroup>(&update.group) else { return };
         let is_stale = group.target.epoch < group.group_epoch;
@@ -137,26 +138,27 @@ impl Decision<'_> {
 }
 
 impl ClassicGroup {
-    /// Whether the group may become a consumer group with its members. Source: Kafka `validateOnlineUpgrade`.
+    /// Checks that the non-empty group may be upgraded. Source: Kafka `validateOnlineUpgrade`.
     fn check_upgrade(&self, config: &GroupConfig) -> Result<(), ApiError> {
-        let refuse = |why: &str| {
+        let reject = |why: &str| {
             let id = &self.id;
             Err(not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}.")))
         };
         if !config.consumer.migration_policy.is_upgrade_enabled() {
-            refuse("online upgrade is disabled")
+            reject("online upgrade is disabled")
         } else if !self.is_consumer() {
-            refuse("the group does not use the consumer embedded protocol")
+            reject("the group does not use the consumer embedded protocol")
         } else if self.member_count() > config.consumer.size_max {
-            refuse("the group size exceeds the consumer group maximum size")
+            reject("the group size exceeds the consumer group maximum size")
         } else {
             Ok(())
         }
     }
 }
 
-/// The members of a classic group with their assignments of its last generation.
-/// Errors: an assignment or a subscription cannot be read, or has what would be lost.
+/// Converts the members of a classic group, with the assignments of its last generation.
+/// Errors: an assignment or subscription cannot be decoded, or an assignment has user data that would be
+/// lost.
 fn upgraded_members(group: &ClassicGroup, topics: &TopicsView) -> Result<Vec<UpgradedMember>, ApiError> {
     group.views().map(|member| upgraded_member(group, &member, topics)).collect()
 }
@@ -166,20 +168,20 @@ fn upgraded_member(
     member: &ClassicMemberView<'_>,
     topics: &TopicsView,
 ) -> Result<UpgradedMember, ApiError> {
-    let refuse = |why: &str| {
+    let reject = |why: &str| {
         let id = &group.id;
         not_found(format!("Cannot upgrade classic group {id} to consumer group because {why}."))
     };
     const MALFORMED: &str = "the embedded consumer protocol is malformed";
     let generation = group.generation();
-    let subscription = read_subscription(&member.metadata).ok_or_else(|| refuse(MALFORMED))?;
+    let subscription = read_subscription(&member.metadata).ok_or_else(|| reject(MALFORMED))?;
     let target = match member.assignment.is_empty() {
-        // It has never come for one.
+        // The member has never received an assignment.
         true => Partitions::new(),
         false => {
-            let assignment = read_assignment(member.assignment).ok_or_else(|| refuse(MALFORMED))?;
+            let assignment = read_assignment(member.assignment).ok_or_else(|| reject(MALFORMED))?;
             if assignment.user_data.is_some_and(|data| !data.is_empty()) {
-                return Err(refuse(
+                return Err(reject(
                     "an unsupported custom assignor is in use. Please refer to the documentation or switch to a \
                      default assignor before re-attempting the upgrade",
                 ));
@@ -235,7 +237,7 @@ fn read_assignment(bytes: &[u8]) -> Option<ConsumerProtocolAssignment> {
 }
 
 impl ConsumerGroup {
-    /// Whether the group becomes a classic one when these members are gone.
+    /// Returns `true` if the group is to be downgraded when the members in `leaving` are removed.
     /// Source: Kafka `validateOnlineDowngradeWithFencedMembers`.
     pub(super) fn may_downgrade_without(&self, leaving: &[Arc<str>], config: &GroupConfig) -> bool {
         let is_classic =
@@ -249,8 +251,9 @@ impl ConsumerGroup {
             && self.downgrade_fits_batch(config)
     }
 
-    /// Returns `true` if the records of a downgrade certainly fit one batch. They are atomic, so a larger group stays a
-    /// consumer group: the log would reject the downgrade, and with it the removal of the member, forever.
+    /// Returns `true` if the records of a downgrade certainly fit one batch. They are atomic, so a larger
+    /// group stays a consumer group: the log would reject the downgrade, and with it the removal of the
+    /// member, forever.
     fn downgrade_fits_batch(&self, config: &GroupConfig) -> bool {
         // Lengths, versions and numbers of a record or of a member's entry take less than this many bytes.
         const FIELDS_SIZE: usize = 24;
@@ -272,7 +275,7 @@ impl ConsumerGroup {
         size <= config.batch_size_max.min(DECISION_SIZE_MAX / 2)
     }
 
-    /// Whether the group becomes a classic one when a member of the classic protocol takes over this instance id.
+    /// Returns `true` if the group is to be downgraded when a classic member takes over `instance_id`.
     /// Source: Kafka `validateOnlineDowngradeWithReplacedMember`.
     pub(super) fn may_downgrade_replacing(&self, instance_id: &str, config: &GroupConfig) -> bool {
         let replaced = self.static_member(instance_id);
@@ -283,7 +286,7 @@ impl ConsumerGroup {
             && self.downgrade_fits_batch(config)
     }
 
-    /// The members that stay, with what they are to have.
+    /// Converts the remaining members, with their target assignments.
     fn downgraded_members(&self, leaving: &[Arc<str>], topics: &TopicsView) -> Vec<ConvertedMember> {
         let leaving: BTreeSet<_> = leaving.iter().collect();
         let staying = self.members.iter().filter(|(id, _)| !leaving.contains(id));

@@ -1,4 +1,4 @@
-//! What ConsumerGroupDescribe and ListGroups show of a group.
+//! ConsumerGroupDescribe, and the ListGroups entry of a consumer group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -9,17 +9,17 @@ use super::super::coordinator::GroupCoordinator;
 use super::super::topics::TopicsView;
 use super::ConsumerGroup;
 use super::change::Partitions;
+use super::config::ConsumerGroupConfig;
 use super::member::{self, Member};
-use super::settings::ConsumerGroupConfig;
 use crate::messages::{
     ConsumerDescribedGroup, ConsumerDescribedMember, DescribeAssignment, DescribeTopicPartitions, ErrorCode,
     ListedGroup,
 };
 
-/// The name of this kind of group on the wire.
+/// The group type on the wire.
 pub(in super::super) const GROUP_TYPE: &str = "consumer";
 
-/// How a member's protocol is shown.
+/// Values of the `MemberType` field.
 const MEMBER_TYPE_CLASSIC: i8 = 0;
 const MEMBER_TYPE_CONSUMER: i8 = 1;
 
@@ -61,7 +61,7 @@ impl ConsumerGroup {
     ) -> ConsumerDescribedMember {
         let metadata = member.metadata();
         let current = member.current();
-        // What it must give up is its own until it has.
+        // A member owns partitions until their revocation completes.
         let mut held = member::without_epochs(&current.assigned);
         for (topic, partitions) in member::without_epochs(&current.pending_revocation) {
             held.entry(topic).or_default().extend(partitions);
@@ -81,7 +81,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// The group in brief.
+    /// Returns the group's entry in a ListGroups response.
     pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),
@@ -92,7 +92,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Partitions with the names of their topics; topics that are gone are left out.
+/// Converts partitions for the response, with topic names. Deleted topics are omitted.
 fn assignment(partitions: &Partitions, topics: &TopicsView) -> DescribeAssignment {
     let by_name: BTreeMap<&str, (&TopicId, _)> = partitions
         .iter()

@@ -1,4 +1,4 @@
-//! ConsumerGroupHeartbeat: a member joins, changes, goes on, or rejoins.
+//! ConsumerGroupHeartbeat for members that join, rejoin or stay in the group.
 
 use std::sync::Arc;
 
@@ -22,13 +22,14 @@ use crate::messages::{
     HeartbeatResponseTopicPartitions, HeartbeatTopicPartitions,
 };
 
-/// From this version on, the client makes the member id.
+/// First version in which the client generates the member id.
 const MEMBER_ID_REQUIRED_FROM: i16 = 1;
-/// Maximum number of topic names in a subscription. More do not fit a record of the default `max.message.bytes`.
+/// Maximum number of topic names in a subscription. More do not fit a record of the default
+/// `max.message.bytes`.
 const SUBSCRIBED_TOPICS_MAX: usize = 250_000;
 
 impl GroupCoordinator {
-    /// Answers a ConsumerGroupHeartbeat when what it tells is committed.
+    /// Handles a ConsumerGroupHeartbeat. The response is sent when the state that it reflects is committed.
     /// Source: Kafka `GroupMetadataManager.consumerGroupHeartbeat`.
     pub(in super::super) fn consumer_group_heartbeat(
         &mut self,
@@ -41,7 +42,7 @@ impl GroupCoordinator {
             _ => self.heartbeat_of_member(token, context, request),
         };
         if let Err(error) = result {
-            self.shared.respond(token, GroupResponse::ConsumerGroupHeartbeat(refused(&error)));
+            self.shared.respond(token, GroupResponse::ConsumerGroupHeartbeat(error_response(&error)));
         }
     }
 
@@ -55,7 +56,7 @@ impl GroupCoordinator {
         let mut update = self.open_consumer_group(&request.group_id, is_joining)?;
         let Self { groups, shared, topics, .. } = self;
         let group =
-            groups.get_mut::<ConsumerGroup>(&update.group).expect("it was there, or was just put there");
+            groups.get_mut::<ConsumerGroup>(&update.group).expect("the group exists or was just created");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
         update.append(decision);
@@ -73,7 +74,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The group of a request. A member that joins makes it if there is none, also in place of a classic one.
+    /// Starts an update of the request's group. A joining member creates the group if needed, or upgrades a
+    /// classic group.
     /// Source: Kafka `getOrMaybeCreateConsumerGroup`.
     fn open_consumer_group(
         &mut self,
@@ -90,8 +92,8 @@ impl GroupCoordinator {
     }
 }
 
-/// A response that says why.
-fn refused(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
+/// Builds an error response with the message of `error`.
+fn error_response(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code: error.code.into(),
         error_message: Some(error.text().to_owned()),
@@ -99,14 +101,14 @@ fn refused(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     }
 }
 
-/// What is wrong with a request, whatever the groups are.
+/// Validates a request, independently of any group.
 /// Source: Kafka `GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid`.
 pub(in super::super) fn check_request(
     request: &ConsumerGroupHeartbeatRequest,
     api_version: i16,
     assignors: &[String],
 ) -> Result<(), ConsumerGroupHeartbeatResponse> {
-    check(request, api_version, assignors).map_err(|error| refused(&error))
+    check(request, api_version, assignors).map_err(|error| error_response(&error))
 }
 
 fn check(
@@ -160,7 +162,7 @@ fn check(
     Ok(())
 }
 
-/// A heartbeat of a member, or of one to be.
+/// The handler of one heartbeat that does not leave the group.
 struct Heartbeat<'a> {
     shared: &'a mut Shared,
     topics: &'a mut TopicsView,
@@ -191,25 +193,26 @@ impl Heartbeat<'_> {
             request.topic_partitions.as_deref(),
         )?;
         let group = &mut *decision.group;
-        group.watch_session(self.shared, &member_id, group.times.session_timeout_ms);
+        group.arm_session_timer(self.shared, &member_id, group.times.session_timeout_ms);
         let current = group.members.get(&member_id).map(Member::current);
         let Some(CurrentAssignment { member_epoch, assigned, .. }) = current else {
-            unreachable!("a member that was just written is there")
+            unreachable!("the member was just written")
         };
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
-        let tells = request.member_epoch == JOIN_EPOCH || is_full || *assigned != before.current().assigned;
+        let sends_assignment =
+            request.member_epoch == JOIN_EPOCH || is_full || *assigned != before.current().assigned;
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: *member_epoch,
             heartbeat_interval_ms: group.times.heartbeat_interval_ms,
-            assignment: tells.then(|| assignment(assigned)),
+            assignment: sends_assignment.then(|| assignment(assigned)),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }
 
-    /// The member of the request, as it was; a new one is nothing yet.
+    /// Returns the request's member as it was before the heartbeat. A new member has no records yet.
     fn find_member(
         &self,
         decision: &mut Decision<'_>,
@@ -239,7 +242,7 @@ impl Heartbeat<'_> {
 }
 
 impl RequestContext {
-    /// What a heartbeat changes of what a member said of itself; `None` if nothing.
+    /// Returns the member metadata after applying `request`, or `None` if it is unchanged.
     fn changes(
         &self,
         request: &ConsumerGroupHeartbeatRequest,
@@ -280,7 +283,7 @@ impl RequestContext {
     }
 }
 
-/// Names in order, each once.
+/// Returns `names` sorted and deduplicated.
 pub(super) fn sorted(names: &[String]) -> Vec<&str> {
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     names.sort_unstable();
@@ -288,13 +291,13 @@ pub(super) fn sorted(names: &[String]) -> Vec<&str> {
     names
 }
 
-/// Whether what a member is subscribed to is another than before.
+/// The effect of a heartbeat on the member's subscription.
 pub(super) struct SubscriptionChange {
     pub(super) has_changed: bool,
 }
 
 impl Decision<'_> {
-    /// Writes what a member says of itself if that changed, and what follows for the group's epoch.
+    /// Writes the member's metadata if it has changed, and bumps the group epoch if needed.
     pub(super) fn update_member(
         &mut self,
         shared: &mut Shared,
@@ -317,7 +320,7 @@ impl Decision<'_> {
         }
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
         let regex = self.update_regex(shared, topics, refreshed, before.regex(), after.as_deref())?;
-        // While a new expression is not resolved, a new epoch would be for nothing: there will be one when it is.
+        // An unresolved expression does not bump the epoch yet: its resolution will.
         let is_changed = have_names_changed || regex == RegexUpdate::Resolved;
         if is_changed || self.group.may_topics_have_changed(topics) {
             self.update_group_epoch(is_changed, topics);
@@ -327,16 +330,17 @@ impl Decision<'_> {
 }
 
 impl ConsumerGroup {
-    /// Checks that the group has room for a member, or that it is one already. A static member that comes back under another id takes its
-    /// own place. Source: KAFKA-20601.
+    /// Checks that the group has capacity for the member, or already contains it. A static member that
+    /// rejoins with a new id replaces itself and needs no capacity. Source: KAFKA-20601.
     pub(super) fn check_size(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
         size_max: usize,
     ) -> Result<(), ApiError> {
-        let is_back = instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id));
-        if self.members.len() < size_max || self.members.contains_key(member_id) || is_back {
+        let is_rejoining =
+            instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id));
+        if self.members.len() < size_max || self.members.contains_key(member_id) || is_rejoining {
             return Ok(());
         }
         Err(ApiError::new(
@@ -346,8 +350,8 @@ impl ConsumerGroup {
     }
 }
 
-/// Whether a member may speak for the epoch that it says. The epoch before is good if the answer that told of the
-/// present one may be lost. Source: Kafka `throwIfConsumerGroupMemberEpochIsInvalid`.
+/// Checks the member epoch of a request. The previous epoch is accepted if the member may have missed the
+/// response with the current one. Source: Kafka `throwIfConsumerGroupMemberEpochIsInvalid`.
 fn check_epoch(
     current: &CurrentAssignment,
     epoch: i32,

@@ -1,4 +1,4 @@
-//! Members go: by their own wish, or because they went silent or did not do their part.
+//! Removal of members from a consumer group, because they leave or time out.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::host::RequestToken;
 use crate::messages::{ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse};
 
 impl GroupCoordinator {
-    /// A member leaves by its heartbeat. Source: Kafka `GroupMetadataManager.consumerGroupLeave`.
+    /// Handles a heartbeat that leaves the group. Source: Kafka `GroupMetadataManager.consumerGroupLeave`.
     pub(super) fn leave_consumer_group(
         &mut self,
         token: RequestToken,
@@ -23,7 +23,7 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let group_id = &request.group_id;
-        let Some(group) = self.groups.get_mut::<ConsumerGroup>(&group_id) else {
+        let Some(group) = self.groups.get_mut::<ConsumerGroup>(group_id) else {
             return Err(self.groups.not_found(group_id, GROUP_TYPE));
         };
         let (member_id, member) = match &request.instance_id {
@@ -43,7 +43,7 @@ impl GroupCoordinator {
             self.fence_members(&group, &[member_id], reply);
             return Ok(());
         }
-        let current = away(member);
+        let current = static_leave_assignment(member);
         let mut decision = Decision::new(group);
         decision.apply(Change::Current(member_id, Some(Arc::new(current))));
         let update = decision.into_update(reply);
@@ -51,7 +51,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Takes members out. If only members of the classic protocol are left, the group becomes a classic one.
+    /// Removes `members`. The group is downgraded if only classic members remain.
     /// Source: Kafka `GroupMetadataManager.consumerGroupFenceMembers`.
     pub(in super::super) fn fence_members(
         &mut self,
@@ -97,9 +97,10 @@ impl GroupCoordinator {
     }
 }
 
-/// What a static member has that is away: its partitions wait for it, and count as given to whoever comes back.
+/// Returns the current assignment of a static member that leaves temporarily. It keeps its partitions, with
+/// assignment epoch 0 so that its replacement can commit them.
 /// Source: Kafka `consumerGroupStaticMemberGroupLeave`.
-fn away(member: &Member) -> CurrentAssignment {
+fn static_leave_assignment(member: &Member) -> CurrentAssignment {
     let assigned: HeldPartitions = member
         .current()
         .assigned

@@ -1,4 +1,4 @@
-//! One member: what it said of itself, and what it has.
+//! Members of a consumer group and their current assignments.
 
 use std::collections::BTreeMap;
 
@@ -8,25 +8,26 @@ use super::super::modern::{self, GroupMember, JOIN_EPOCH};
 use super::change::{MemberMetadata, Partitions};
 use crate::messages::{ClassicMemberMetadata, HeartbeatTopicPartitions};
 
-/// Partitions of a member, each with the epoch in which the member got it. No topic is without partitions.
+/// A member's partitions, each with the epoch in which it was assigned. Every topic has at least one
+/// partition.
 pub(super) type HeldPartitions = BTreeMap<TopicId, BTreeMap<i32, i32>>;
 
-/// How far a member is on its way to the target assignment.
+/// The reconciliation state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// It has what it is to have.
+    /// The member has its target assignment.
     #[default]
     Stable,
-    /// It has to give up partitions first.
+    /// The member must revoke partitions first.
     UnrevokedPartitions,
-    /// It waits for partitions that others have to give up.
+    /// The member waits for other members to revoke partitions.
     UnreleasedPartitions,
-    /// A newer broker wrote a state that is not known here.
+    /// A state written by a newer broker.
     Unknown,
 }
 
 impl MemberState {
-    /// The value in records.
+    /// Returns the value in records.
     pub(super) fn value(self) -> i8 {
         match self {
             Self::Stable => 0,
@@ -36,7 +37,7 @@ impl MemberState {
         }
     }
 
-    /// The state with this value.
+    /// Returns the state for a value in a record.
     pub(super) fn from_value(value: i8) -> Self {
         match value {
             0 => Self::Stable,
@@ -47,19 +48,19 @@ impl MemberState {
     }
 }
 
-/// What a member has, and in which epoch.
+/// The current assignment and epoch of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct CurrentAssignment {
     pub(super) member_epoch: i32,
-    /// The epoch before: the answer that told the member of the present one may be lost.
+    /// The previous member epoch, kept because the member may have missed the response with the current one.
     pub(super) previous_member_epoch: i32,
     pub(super) state: MemberState,
     pub(super) assigned: HeldPartitions,
-    /// What it must give up.
+    /// Partitions that the member must revoke.
     pub(super) pending_revocation: HeldPartitions,
 }
 
-/// What a member has that just came.
+/// The current assignment of a new member.
 static NO_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
     member_epoch: JOIN_EPOCH,
     previous_member_epoch: -1,
@@ -99,39 +100,39 @@ impl GroupMember for Member {
 }
 
 impl Member {
-    /// What it said of itself.
+    /// Returns the member's metadata, or defaults if it has no such record.
     pub(super) fn metadata(&self) -> &MemberMetadata {
         self.metadata.as_deref().unwrap_or(&NO_METADATA)
     }
 
-    /// What it has.
+    /// Returns the member's current assignment.
     pub(super) fn current(&self) -> &CurrentAssignment {
         self.current.as_deref().unwrap_or(&NO_ASSIGNMENT)
     }
 
-    /// Whether it has what the target assignment of this epoch gives it.
+    /// Returns `true` if the member is stable in `assignment_epoch`.
     pub(super) fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
         let current = self.current();
         current.state == MemberState::Stable && current.member_epoch == assignment_epoch
     }
 
-    /// What it said of itself as a member of the classic protocol, if it uses that.
+    /// Returns the classic metadata if the member uses the classic protocol.
     pub(super) fn classic(&self) -> Option<&ClassicMemberMetadata> {
         self.metadata().classic_member_metadata.as_ref()
     }
 
-    /// The regular expression that it is subscribed to.
+    /// Returns the subscribed regular expression.
     pub(super) fn regex(&self) -> Option<&str> {
         regex_of(self.metadata())
     }
 }
 
-/// The regular expression that a member is subscribed to; none is written as an empty one.
+/// Returns the subscribed regular expression. Records store its absence as an empty string.
 pub(super) fn regex_of(metadata: &MemberMetadata) -> Option<&str> {
     metadata.subscribed_topic_regex.as_deref().filter(|regex| !regex.is_empty())
 }
 
-/// Whether all of `owned` is in `held`. A member that does not say what it owns may own anything.
+/// Returns `true` if all of `owned` is in `held`. A member that reports nothing (`None`) may own anything.
 pub(super) fn is_subset(owned: Option<&[HeartbeatTopicPartitions]>, held: &HeldPartitions) -> bool {
     let has = |topic_id, partition| {
         held.get(&TopicId(topic_id)).is_some_and(|partitions| partitions.contains_key(partition))
@@ -141,7 +142,7 @@ pub(super) fn is_subset(owned: Option<&[HeartbeatTopicPartitions]>, held: &HeldP
     })
 }
 
-/// Whether some of `owned` is in `held`. A member that does not say what it owns may own anything.
+/// Returns `true` if any of `owned` is in `held`. A member that reports nothing (`None`) may own anything.
 pub(super) fn owns_any(owned: Option<&[HeartbeatTopicPartitions]>, held: &HeldPartitions) -> bool {
     let has = |topic_id, partition| {
         held.get(&TopicId(topic_id)).is_some_and(|partitions| partitions.contains_key(partition))
@@ -151,7 +152,7 @@ pub(super) fn owns_any(owned: Option<&[HeartbeatTopicPartitions]>, held: &HeldPa
     })
 }
 
-/// The same partitions without their epochs.
+/// Returns the partitions without their assignment epochs.
 pub(super) fn without_epochs(held: &HeldPartitions) -> Partitions {
     held.iter().map(|(topic, partitions)| (*topic, partitions.keys().copied().collect())).collect()
 }

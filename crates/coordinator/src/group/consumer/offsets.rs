@@ -1,4 +1,4 @@
-//! Who may commit and fetch offsets of a consumer group, and the group's end.
+//! Offset commit validation and tombstones of a consumer group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +14,8 @@ use crate::host::Record;
 use crate::messages::ErrorCode;
 
 impl ConsumerGroup {
-    /// Which partitions `committer` may commit. Source: Kafka `ConsumerGroup.validateOffsetCommit`.
+    /// Returns the partitions that `committer` may commit. Source: Kafka
+    /// `ConsumerGroup.validateOffsetCommit`.
     pub(in super::super) fn admit_commit(
         &self,
         committer: &Committer<'_>,
@@ -23,7 +24,7 @@ impl ConsumerGroup {
         modern::admit_commit(&self.members, committer, api_version, held)
     }
 
-    /// The tombstones of everything that the log has of the group, in Kafka's order.
+    /// Returns the tombstones of all records of the group, in Kafka's order.
     /// Source: Kafka `ConsumerGroup.createGroupTombstoneRecords`.
     pub(in super::super) fn tombstones(&self) -> Vec<Record> {
         let members = || self.members.keys().map(Arc::clone);
@@ -38,7 +39,7 @@ impl ConsumerGroup {
     }
 }
 
-/// Epoch of assignment by partition, of all that the member has, be it to give it up.
+/// Returns the assignment epoch of each partition that the member owns, including those pending revocation.
 fn held(member: &Member) -> BTreeMap<(TopicId, i32), i32> {
     let flat = |held: &HeldPartitions| -> Vec<((TopicId, i32), i32)> {
         let flat = held.iter().flat_map(|(topic, partitions)| {

@@ -1,7 +1,7 @@
-//! A member's way from what it has to what it is to have.
+//! Reconciliation of a member's current assignment with its target assignment.
 //!
-//! A partition moves in two steps: its owner is told to give it up, and stays the owner until its heartbeat says that it
-//! has; then the next member gets it. So a partition has one owner at most.
+//! A partition moves in two steps. Its owner must revoke it, and stays the owner until its heartbeat confirms
+//! that. Only then is it assigned to the next member, so a partition has at most one owner.
 //! Source: Kafka `CurrentAssignmentBuilder`, `GroupMetadataManager.maybeReconcile`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,8 +19,8 @@ use super::{Change, ConsumerGroup, Decision};
 use crate::messages::{ErrorCode, HeartbeatTopicPartitions};
 
 impl Decision<'_> {
-    /// Moves a member on towards the target assignment, as far as it can go. `owned` is what the member says that it
-    /// owns.
+    /// Advances a member towards its target assignment as far as possible. `owned` are the partitions that
+    /// the member reports.
     pub(super) fn reconcile(
         &mut self,
         shared: &mut Shared,
@@ -47,7 +47,7 @@ impl Decision<'_> {
         }
         let uses_classic = member.classic().is_some();
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
-        // A member of the classic protocol has its own timers.
+        // Classic members use the join and sync timers instead.
         if !uses_classic {
             self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
         }
@@ -65,7 +65,7 @@ struct Reconciliation<'a> {
 }
 
 impl Reconciliation<'_> {
-    /// What the member has next; `None` for no change.
+    /// Returns the member's next assignment, or `None` for no change.
     fn next(&self, has_subscription_changed: bool) -> Result<Option<CurrentAssignment>, ApiError> {
         let CurrentAssignment { member_epoch, state, pending_revocation, .. } = self.current;
         let target_epoch = self.group.target.epoch;
@@ -83,7 +83,7 @@ impl Reconciliation<'_> {
             MemberState::UnrevokedPartitions | MemberState::UnreleasedPartitions => {
                 Some(self.towards_target(*member_epoch))
             }
-            // A newer broker was the coordinator: what it meant is not known.
+            // A newer broker wrote this state, so the member must restart without partitions.
             MemberState::Unknown => {
                 if self.owned.is_none_or(|owned| !owned.is_empty()) {
                     return Err(ApiError::new(
@@ -97,7 +97,7 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// The member gives up the topics that it is subscribed to no longer, and keeps its epoch.
+    /// Revokes the topics that the member no longer subscribes to, without changing its epoch.
     fn without_unsubscribed(&self) -> Option<CurrentAssignment> {
         let (kept, dropped): (HeldPartitions, HeldPartitions) = self
             .current
@@ -126,7 +126,8 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// Gives up what the target does not have; or takes what of the target is free, in the target's epoch.
+    /// Revokes partitions that are not in the target. If there are none, assigns the target's free partitions
+    /// and moves to the target's epoch.
     fn towards_target(&self, member_epoch: i32) -> CurrentAssignment {
         let Split { kept, revoked, free, has_unreleased } = self.split();
         if !revoked.is_empty() && owns_any(self.owned, &revoked) {
@@ -177,7 +178,8 @@ impl Reconciliation<'_> {
         split
     }
 
-    /// Whether nobody else owns the partition. What the member itself was to give up is not taken by another yet.
+    /// Returns `true` if no other member owns the partition. One that this member was to revoke has no other
+    /// owner yet.
     fn is_free(&self, topic: TopicId, partition: i32) -> bool {
         let pending = &self.member.current().pending_revocation;
         has_bug(Bug::GiveBeforeRevoked)
@@ -186,15 +188,15 @@ impl Reconciliation<'_> {
     }
 }
 
-/// What a member has and is to have, partition by partition.
+/// The difference between a member's current and target assignments.
 #[derive(Default)]
 struct Split {
-    /// It has them, and is to have them.
+    /// Partitions in both assignments.
     kept: HeldPartitions,
-    /// It has them, and is not to have them.
+    /// Partitions only in the current assignment.
     revoked: HeldPartitions,
-    /// It is to have them, and nobody has them.
+    /// Partitions only in the target assignment that no other member owns.
     free: Partitions,
-    /// It is to have some that another still has.
+    /// Another member still owns a partition of the target assignment.
     has_unreleased: bool,
 }

@@ -1,4 +1,4 @@
-//! The records of consumer groups as bytes, in the versions that Kafka 4.3.1 writes.
+//! Encoding of consumer group records, in the versions that Kafka 4.3.1 writes.
 //! Source: Kafka `GroupCoordinatorRecordHelpers`, `GroupCoordinatorRecordSerde`.
 
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ use crate::messages::{
 };
 use crate::record::{Unreadable, read_key, read_value, record};
 
-/// The record of a change of `group`.
+/// Encodes a change of `group`.
 pub(super) fn to_record(group: &str, change: &Change) -> Record {
     let group_id = group.to_owned();
     match change {
@@ -93,7 +93,7 @@ fn regex_value(resolved: &ResolvedRegex) -> ConsumerGroupRegularExpressionValue 
     }
 }
 
-/// Whether records of this type are of consumer groups.
+/// Returns `true` if `record_type` belongs to consumer groups.
 pub(in super::super) fn is_consumer_record(record_type: i16) -> bool {
     [
         ConsumerGroupMetadataKey::RECORD_TYPE,
@@ -107,7 +107,7 @@ pub(in super::super) fn is_consumer_record(record_type: i16) -> bool {
     .contains(&record_type)
 }
 
-/// The group and the change that a record tells of. `key` is what follows the record type, which is one of ours.
+/// Decodes a consumer group record into its group id and change. `key` is positioned after the record type.
 pub(in super::super) fn decode(
     record_type: i16,
     key: &mut Reader<'_>,
@@ -168,7 +168,8 @@ fn current_from_value(value: ConsumerGroupCurrentMemberAssignmentValue) -> Curre
     }
 }
 
-/// Brokers before 4.3 did not write the epochs of partitions: they count as assigned in the member's epoch.
+/// Decodes partitions with their assignment epochs. Kafka before 4.3 wrote no epochs, so they default to the
+/// member epoch.
 /// Source: Kafka `Utils.assignmentFromTopicPartitions`.
 fn held_from_value(topics: Vec<CurrentTopicPartitions>, member_epoch: i32) -> HeldPartitions {
     let default_epoch = member_epoch.max(0);

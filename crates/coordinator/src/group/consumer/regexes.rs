@@ -1,4 +1,5 @@
-//! Subscriptions by regular expression: resolved off the coordinator's thread, and again as topics come.
+//! Subscriptions by regular expression. They are resolved on another thread, and refreshed when topics are
+//! created.
 //! Source: Kafka `maybeUpdateRegularExpressions`, `handleRegularExpressionsResult`, `TopicRegexResolver`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +18,10 @@ use crate::memory::{Growth, strings_size};
 use crate::messages::ErrorCode;
 use crate::pattern::{JOB_STEPS_MAX, Pattern};
 
-/// The least time between two resolutions of a group's expressions, in milliseconds.
+/// Minimum interval between two resolutions of a group's expressions, in milliseconds.
 const REFRESH_INTERVAL_MS_MIN: i64 = 10_000;
 
-/// Work for another thread: find the topics that regular expressions match.
+/// A job for another thread that resolves a group's regular expressions to topics.
 #[derive(Clone, Debug, PartialEq)]
 pub struct RegexJob {
     group: Arc<str>,
@@ -29,7 +30,7 @@ pub struct RegexJob {
     started_ms: i64,
 }
 
-/// What a [`RegexJob`] found.
+/// The result of a [`RegexJob`].
 #[derive(Clone, Debug, PartialEq)]
 pub struct ResolvedRegexes {
     group: Arc<str>,
@@ -46,10 +47,11 @@ impl ResolvedRegexes {
 }
 
 impl RegexJob {
-    /// Does the work. O(topics × expressions). `is_visible` says whether who asked may describe a topic.
+    /// Runs the job in O(topics × expressions). `is_visible` returns `true` if the requester may describe a
+    /// topic.
     ///
-    /// The expressions share the limits on steps and on the size of the result evenly, so an expensive one cannot
-    /// starve the others.
+    /// The expressions share the limits on steps and on the size of the result evenly, so an expensive one
+    /// cannot starve the others.
     #[must_use]
     pub fn run(self, is_visible: impl Fn(&str) -> bool) -> ResolvedRegexes {
         let version = self.image.provenance.last_contained_offset.0;
@@ -78,17 +80,17 @@ impl RegexJob {
     }
 }
 
-/// What a member's heartbeat means for its regular expression.
+/// The effect of a heartbeat on the member's regular expression.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum RegexUpdate {
     Unchanged,
-    /// It is another, and will have to be resolved.
+    /// The expression has changed and is not resolved yet.
     Updated,
-    /// It is another, and it is known what it matches.
+    /// The expression has changed and needs no resolution.
     Resolved,
 }
 
-/// When the expressions of a group were resolved last, in milliseconds since 1970, and with which topics.
+/// The time (in milliseconds since 1970) and metadata offset of the last resolution of a group's expressions.
 #[derive(Clone, Copy)]
 pub(super) struct LastRefresh {
     at_ms: i64,
@@ -96,7 +98,7 @@ pub(super) struct LastRefresh {
 }
 
 impl ConsumerGroup {
-    /// When the expressions were resolved last.
+    /// Returns the time and metadata offset of the last resolution.
     pub(super) fn last_refresh(&self) -> LastRefresh {
         let last = self.regexes.values().next();
         last.map_or(LastRefresh { at_ms: i64::MIN, version: 0 }, |resolved| LastRefresh {
@@ -107,8 +109,8 @@ impl ConsumerGroup {
 }
 
 impl Decision<'_> {
-    /// A member, whose metadata is written, has the expression `after` where it had `before`. Has the group's expressions
-    /// resolved if they need it.
+    /// Handles the change of a member's expression from `before` to `after`, once its metadata is written.
+    /// Starts a [`RegexJob`] if the group's expressions need a refresh.
     pub(super) fn update_regex(
         &mut self,
         shared: &mut Shared,
@@ -148,7 +150,7 @@ impl Decision<'_> {
             || now_ms > last.at_ms.saturating_add(shared.config.consumer.regex_refresh_interval_ms);
         if is_due {
             group.is_resolving = true;
-            shared.ask(Effect::ResolveRegexes(RegexJob {
+            shared.push_effect(Effect::ResolveRegexes(RegexJob {
                 group: Arc::clone(&group.id),
                 regexes: group.subscribed_regexes.keys().map(|regex| regex.as_str().into()).collect(),
                 image: Arc::clone(topics.image()),
@@ -167,12 +169,13 @@ fn invalid(regex: &str, error: &str) -> ApiError {
 }
 
 impl GroupCoordinator {
-    /// Writes what regular expressions match.
+    /// Writes the result of a [`RegexJob`].
     pub(in super::super) fn regexes_resolved(&mut self, found: ResolvedRegexes) {
         let Some(group) = self.groups.get_mut::<ConsumerGroup>(&found.group) else { return };
         group.is_resolving = false;
-        // Each record may list thousands of topics, so each is a decision of its own that needs only fit a batch alone.
-        // The new epoch is written with the last; if that is lost, the changed metadata hash causes one.
+        // Each record may list thousands of topics, so each is a decision of its own that needs only fit a
+        // batch alone. The new epoch is written with the last; if that is lost, the changed metadata hash
+        // causes one.
         let mut resolved = found.resolved;
         resolved.retain(|regex, _| group.subscribed_regexes.contains_key(&**regex));
         let mut is_changed = false;

@@ -1,4 +1,4 @@
-//! The only writer of a group's state.
+//! Replay of records, the only writer of a consumer group's logged state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,12 +6,11 @@ use std::sync::Arc;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
 
-use super::super::config::GroupConfig;
+use super::super::config::{GroupConfig, GroupTimes};
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
 };
-use super::super::settings::GroupTimes;
 use super::change::{Change, MemberMetadata, ResolvedRegex};
 use super::classic_members::ClassicJoin;
 use super::member::{CurrentAssignment, regex_of};
@@ -128,9 +127,9 @@ impl ConsumerGroup {
         });
         for (topic, partitions) in before.iter().flat_map(|before| before.held()) {
             for partition in partitions.keys() {
-                let place = (*topic, *partition);
-                if self.owners.get(&place).is_some_and(|owner| owner == id) {
-                    self.owners.remove(&place);
+                let key = (*topic, *partition);
+                if self.owners.get(&key).is_some_and(|owner| owner == id) {
+                    self.owners.remove(&key);
                 }
             }
         }
@@ -160,7 +159,7 @@ impl ConsumerGroup {
         before
     }
 
-    /// A member says this of itself.
+    /// Adds a member's metadata to the derived counts and indexes.
     fn count(&mut self, id: &Arc<str>, metadata: &MemberMetadata) {
         for topic in &metadata.subscribed_topic_names {
             self.subscription_count(topic).by_name += 1;
@@ -182,7 +181,7 @@ impl ConsumerGroup {
         }
     }
 
-    /// A member says this of itself no longer.
+    /// Removes a member's previous metadata from the derived counts and indexes.
     fn uncount(&mut self, id: &Arc<str>, metadata: &MemberMetadata) {
         for topic in &metadata.subscribed_topic_names {
             self.change_topic(topic, |count| count.by_name = count.by_name.saturating_sub(1));
@@ -227,7 +226,7 @@ impl ConsumerGroup {
 }
 
 impl CurrentAssignment {
-    /// Everything that the member holds, be it to give it up.
+    /// Returns all partitions that the member owns, including those pending revocation.
     fn held(&self) -> impl Iterator<Item = (&ottla_protocol::types::TopicId, &BTreeMap<i32, i32>)> {
         self.assigned.iter().chain(&self.pending_revocation)
     }

@@ -1,4 +1,4 @@
-//! Static members: who has which instance id, and who takes over.
+//! Static members of a consumer group: lookup by instance id, and replacement.
 
 use std::sync::Arc;
 
@@ -10,7 +10,8 @@ use super::{Change, ConsumerGroup, Decision};
 use crate::messages::ErrorCode;
 
 impl ConsumerGroup {
-    /// The member that has an instance id. Errors: there is none, or it is another than `member_id`.
+    /// Returns the member with `instance_id`. Errors: UNKNOWN_MEMBER_ID if there is none, FENCED_INSTANCE_ID
+    /// if its id is not `member_id`.
     pub(super) fn known_static_member(
         &self,
         member_id: &str,
@@ -31,7 +32,8 @@ impl ConsumerGroup {
 }
 
 impl Decision<'_> {
-    /// A static member joins, or comes back. `is_classic` says by which protocol.
+    /// Joins a static member, replacing the previous owner of `instance_id`. `is_classic` is set for a
+    /// JoinGroup.
     /// Source: Kafka `getOrMaybeSubscribeStaticConsumerGroupMember`.
     pub(super) fn join_static(
         &mut self,
@@ -43,7 +45,7 @@ impl Decision<'_> {
             let known = self.group.members.get(&member_id).cloned().unwrap_or_default();
             return Ok((member_id, known));
         };
-        // By the protocol of consumer groups, whoever has the id has to let go of it first.
+        // In the consumer protocol the previous owner must leave first, to release the instance id.
         if !is_classic && old.classic().is_none() && old.epoch() != LEAVE_STATIC_EPOCH {
             return Err(ApiError::new(
                 ErrorCode::UNRELEASED_INSTANCE_ID,

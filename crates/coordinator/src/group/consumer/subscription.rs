@@ -1,4 +1,4 @@
-//! What the members are subscribed to, all together.
+//! The combined subscription of a consumer group.
 
 use std::collections::BTreeSet;
 
@@ -8,7 +8,7 @@ use super::super::topics::TopicsView;
 use super::member::Member;
 use super::{Change, ConsumerGroup, Decision};
 
-/// Whether all members are subscribed to the same topics.
+/// The subscription type of a group: homogeneous if all members subscribe to the same topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SubscriptionType {
     Homogeneous,
@@ -16,7 +16,7 @@ pub(super) enum SubscriptionType {
 }
 
 impl ConsumerGroup {
-    /// Whether all members are subscribed to the same topics. Source: Kafka `ConsumerGroup.subscriptionType`.
+    /// Returns the group's subscription type. Source: Kafka `ConsumerGroup.subscriptionType`.
     pub(super) fn subscription_type(&self) -> SubscriptionType {
         let counts = self.subscribed_topics.values();
         let is_homogeneous = match self.subscribed_regexes.values().next() {
@@ -29,7 +29,7 @@ impl ConsumerGroup {
         if is_homogeneous { SubscriptionType::Homogeneous } else { SubscriptionType::Heterogeneous }
     }
 
-    /// The topics that a member is subscribed to, those that exist.
+    /// Returns the ids of the existing topics that `member` subscribes to.
     pub(super) fn subscribed_topic_ids(&self, member: &Member, topics: &TopicsView) -> BTreeSet<TopicId> {
         let named = member.metadata().subscribed_topic_names.iter();
         // An expression that is not resolved yet matches nothing.
@@ -38,12 +38,12 @@ impl ConsumerGroup {
         named.chain(matched).filter_map(|name| Some(topics.topic(name)?.id)).collect()
     }
 
-    /// Hash of what the topics that the group is subscribed to are like.
+    /// Returns the metadata hash of the subscribed topics.
     pub(super) fn topics_hash(&self, topics: &mut TopicsView) -> i64 {
         topics.hash(self.subscribed_topics.keys().map(String::as_str))
     }
 
-    /// Whether a topic that the group is subscribed to may have changed since the group looked last.
+    /// Returns `true` if a subscribed topic may have changed since the last check.
     pub(super) fn may_topics_have_changed(&mut self, topics: &TopicsView) -> bool {
         let Some(version) = self.checked_topics else { return true };
         if topics.has_changed(self.subscribed_topics.keys().map(String::as_str), version) {
@@ -55,7 +55,7 @@ impl ConsumerGroup {
 }
 
 impl Decision<'_> {
-    /// Writes a new group epoch if `is_changed`, or if the topics are not what they were.
+    /// Bumps the group epoch if `is_changed` is set or the metadata hash has changed.
     /// Source: Kafka `GroupMetadataManager.updateSubscriptionMetadata`.
     pub(super) fn update_group_epoch(&mut self, is_changed: bool, topics: &mut TopicsView) {
         let hash = self.group.topics_hash(topics);

@@ -1,4 +1,4 @@
-//! The target assignment: what each member is to have.
+//! Computation of a consumer group's target assignment.
 //! Source: Kafka `TargetAssignmentBuilder`, `GroupMetadataManager.maybeUpdateTargetAssignment`.
 
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ use super::{Change, ConsumerGroup, Decision};
 use crate::memory::Growth;
 
 impl Decision<'_> {
-    /// Writes a new target assignment if the group's epoch asks for one, and the last is old enough.
+    /// Writes a new target assignment if one is due.
     pub(super) fn update_target(&mut self, shared: &Shared, topics: &TopicsView) {
         let group = &*self.group;
         if !group.is_target_due(shared.now.wall) {
@@ -36,13 +36,13 @@ impl Decision<'_> {
 }
 
 impl ConsumerGroup {
-    /// Whether the group's epoch asks for a new target assignment, and the last is old enough.
+    /// Returns `true` if the assignment epoch lags the group epoch and the assignment interval has elapsed.
     pub(super) fn is_target_due(&self, now: Timestamp) -> bool {
         self.target.epoch < self.group_epoch
             && self.target.has_interval_elapsed(self.times.assignment_interval_ms, now)
     }
 
-    /// Runs the assignor; gives the members whose target is another than before.
+    /// Runs the assignor, and returns the targets that have changed.
     fn compute_target(&self, assignor: &str, topics: &TopicsView) -> Vec<(Arc<str>, Assignment)> {
         let is_homogeneous = self.subscription_type() == SubscriptionType::Homogeneous;
         let mut subscriptions = Subscriptions::new(self, topics);
@@ -50,7 +50,7 @@ impl ConsumerGroup {
         let members = self.members.iter().enumerate().map(|(index, (id, member))| AssignedMember {
             id,
             instance_id: member.metadata().instance_id.as_deref(),
-            // All are subscribed to the same, so one list is enough.
+            // All members have the same subscription, so one list is enough.
             topics: if index > 0 && is_homogeneous { Arc::default() } else { subscriptions.of(member) },
             assigned: self.target.members.get(id).map_or(&nothing, |target| target),
         });
@@ -60,10 +60,10 @@ impl ConsumerGroup {
     }
 }
 
-/// What a member is subscribed to, as it says it: names and a regular expression.
+/// A member's subscription: topic names and a regular expression.
 type Subscription<'a> = (&'a [String], Option<&'a str>);
 
-/// What the members are subscribed to, as indexes of topics. Members that say the same share a list.
+/// The members' subscriptions as lists of topic indexes. Members with equal subscriptions share a list.
 struct Subscriptions<'a> {
     group: &'a ConsumerGroup,
     view: &'a TopicsView,

@@ -16,12 +16,12 @@ pub(super) fn session_timeout_ms(timeout_ms: i32) -> i32 {
 
 impl ConsumerGroup {
     /// Restarts the session timer of a member.
-    pub(super) fn watch_session(&mut self, shared: &mut Shared, member_id: &Arc<str>, timeout_ms: i32) {
+    pub(super) fn arm_session_timer(&mut self, shared: &mut Shared, member_id: &Arc<str>, timeout_ms: i32) {
         self.timers.arm(shared, MemberTimer::Session, member_id, session_timeout_ms(timeout_ms));
     }
 
     /// Starts the join timer of a classic member that must rejoin, unless it is already running.
-    pub(super) fn watch_join(&mut self, shared: &mut Shared, member_id: &Arc<str>, timeout_ms: i32) {
+    pub(super) fn arm_join_timer(&mut self, shared: &mut Shared, member_id: &Arc<str>, timeout_ms: i32) {
         if !self.timers.is_set(MemberTimer::Join, member_id) {
             self.timers.arm(shared, MemberTimer::Join, member_id, timeout_ms);
         }

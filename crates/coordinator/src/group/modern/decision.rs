@@ -9,7 +9,7 @@ use super::super::coordinator::{GroupCoordinator, Replay, Reply};
 use super::super::error::from_append;
 use super::{GroupChange, ModernGroup};
 use crate::host::Record;
-use crate::journal::{self, BatchKind, DECISION_SIZE_MAX, Fate, record_size};
+use crate::journal::{self, BatchKind, DECISION_SIZE_MAX, WriteResult, record_size};
 use crate::memory::{self, Growth, MemoryBudget};
 use crate::messages::ErrorCode;
 
@@ -119,14 +119,14 @@ impl GroupCoordinator {
         let (mut done, now) = (G::done(Box::new(update)), self.shared.now);
         if records.is_empty() {
             if !self.uncommitted_groups.contains_key(&group) {
-                self.finish(&mut done, Fate::Committed);
+                self.finish(&mut done, WriteResult::Committed);
             } else if let Err(mut done) = self.shared.journal.push_after_all(done, now) {
-                self.finish(&mut done, Fate::Committed);
+                self.finish(&mut done, WriteResult::Committed);
             }
             return;
         }
         if records.iter().map(record_size).sum::<usize>() > DECISION_SIZE_MAX {
-            self.finish(&mut done, Fate::Refused(ErrorCode::RECORD_LIST_TOO_LARGE));
+            self.finish(&mut done, WriteResult::Rejected(ErrorCode::RECORD_LIST_TOO_LARGE));
             return self.undo(done, ErrorCode::RECORD_LIST_TOO_LARGE);
         }
         let records = records.into_iter().map(|record| (record, Replay::Group)).collect();
@@ -141,7 +141,7 @@ impl GroupCoordinator {
         if update.is_classic_created
             && let Some(mut group) = groups.remove::<ClassicGroup>(&update.group)
         {
-            group.answer_all(shared, from_append(error));
+            group.fail_pending_requests(shared, from_append(error));
             group.cancel_timers(shared);
         }
         if let Some(group) = update.removed {

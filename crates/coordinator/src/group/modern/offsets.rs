@@ -17,8 +17,8 @@ const MEMBER_EPOCHS_FROM: i16 = 9;
 pub(in super::super) enum Admission {
     /// All partitions.
     All,
-    /// The request has an older member epoch. It may commit only partitions that the member still owns and that
-    /// were assigned in or before that epoch.
+    /// The request has an older member epoch. It may commit only partitions that the member still owns and
+    /// that were assigned in or before that epoch.
     Held {
         /// Assignment epoch of each partition that the member owns.
         held: BTreeMap<(TopicId, i32), i32>,

@@ -22,7 +22,7 @@ use crate::messages::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
-/// From this version of OffsetCommit on, a group that does not exist has an error of its own.
+/// First version of OffsetCommit that returns GROUP_ID_NOT_FOUND for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 /// Size of an offset's value without its metadata, in bytes.
 const VALUE_SIZE: usize = 42;
@@ -30,17 +30,18 @@ const VALUE_SIZE: usize = 42;
 /// One partition of a commit: topic name and id, partition, and the client's metadata.
 type Entry<'a> = (&'a str, TopicId, i32, Option<&'a str>);
 
-/// Who commits, as either request says it.
+/// The member identity in an OffsetCommit or TxnOffsetCommit request.
 pub(in super::super) struct Committer<'a> {
     pub(in super::super) member_id: &'a str,
     pub(in super::super) group_instance_id: Option<&'a str>,
-    /// Negative if it is no member.
+    /// The generation id or member epoch. Negative if the client is not a member.
     pub(in super::super) generation: i32,
     pub(in super::super) is_transactional: bool,
 }
 
 impl GroupCoordinator {
-    /// Writes offsets, and answers when they are committed. Source: Kafka `OffsetMetadataManager.commitOffset`.
+    /// Handles an OffsetCommit, and responds when its records are committed. Source: Kafka
+    /// `OffsetMetadataManager.commitOffset`.
     pub(in super::super) fn commit_offsets(
         &mut self,
         token: RequestToken,
@@ -59,7 +60,7 @@ impl GroupCoordinator {
             ErrorCode::ILLEGAL_GENERATION
         };
         let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
-        let places = || {
+        let entries = || {
             request.topics.iter().flat_map(|topic| {
                 let id = TopicId(topic.topic_id);
                 topic.partitions.iter().map(move |partition| {
@@ -68,7 +69,7 @@ impl GroupCoordinator {
             })
         };
         if let Err(error) =
-            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, places()))
+            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
         {
             let response = GroupResponse::OffsetCommit(offset_commit_error(request, error));
             return self.shared.respond(token, response);
@@ -112,7 +113,7 @@ impl GroupCoordinator {
         self.write_commit(BatchKind::Plain, &group, records, reply);
     }
 
-    /// Writes offsets that count when the producer's transaction commits.
+    /// Handles a TxnOffsetCommit. Its offsets take effect when the producer's transaction commits.
     /// Source: Kafka `OffsetMetadataManager.commitTransactionalOffset`.
     pub(in super::super) fn commit_txn_offsets(
         &mut self,
@@ -128,9 +129,9 @@ impl GroupCoordinator {
         };
         let unknown_group = ErrorCode::ILLEGAL_GENERATION;
         let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
-        let places = || {
+        let entries = || {
             request.topics.iter().flat_map(|topic| {
-                // Most versions do not say the id.
+                // Most versions have no topic id.
                 let id = self.topics.topic_id(&topic.name);
                 topic.partitions.iter().map(move |partition| {
                     (&*topic.name, id, partition.partition_index, partition.committed_metadata.as_deref())
@@ -138,7 +139,7 @@ impl GroupCoordinator {
             })
         };
         if let Err(error) =
-            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, places()))
+            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
         {
             let response = txn_offset_commit_error(request, error, context.api_version);
             return self.shared.respond(token, GroupResponse::TxnOffsetCommit(response));
@@ -159,7 +160,7 @@ impl GroupCoordinator {
                         metadata: metadata.into(),
                         commit_timestamp: now,
                         expire_timestamp: None,
-                        // Only version 6 says.
+                        // Only version 6 has a topic id.
                         topic_id: TopicId(topic.topic_id),
                     };
                     records.push(self.offset_record(&group, &topic.name, partition.partition_index, offset));
@@ -180,7 +181,8 @@ impl GroupCoordinator {
         self.write_commit(kind, &group, records, reply);
     }
 
-    /// Whether the committer may commit; a member that does proves that it is alive.
+    /// Returns the partitions that `committer` may commit. A valid commit also renews a classic member's
+    /// session.
     fn admit_commit(
         &mut self,
         group_id: &str,
@@ -195,14 +197,15 @@ impl GroupCoordinator {
             Some(Group::Streams(group)) => group.admit_commit(committer, api_version, topics),
             // Share groups have no committed offsets.
             Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
-            // A client that manages its assignment itself, or a tool.
+            // An admin client, or a consumer with manual assignment.
             None if committer.generation < 0 => Ok(Admission::All),
             None => Err(unknown_group),
         }
     }
 
-    /// Checks that the committer may commit all partitions whose metadata is valid, and that their records can fit one
-    /// batch. Every record repeats the group id, so the size is checked before any record is built.
+    /// Checks that the committer may commit all partitions whose metadata is valid, and that their records
+    /// can fit one batch. Every record repeats the group id, so the size is checked before any record is
+    /// built.
     fn admit_partitions<'a>(
         &self,
         group_id: &str,
@@ -226,7 +229,7 @@ impl GroupCoordinator {
 
     fn check_metadata(&self, metadata: &str) -> Result<(), ErrorCode> {
         let size_max = self.shared.config.offset_metadata_size_max;
-        // A text has at most as many UTF-16 units as bytes.
+        // A string has at most as many UTF-16 code units as bytes.
         if metadata.len() > size_max && metadata.encode_utf16().count() > size_max {
             Err(ErrorCode::OFFSET_METADATA_TOO_LARGE)
         } else {
@@ -245,7 +248,7 @@ impl GroupCoordinator {
         (records::offset_commit(&key, Some(&offset)), Replay::Offset(key, Some(offset)))
     }
 
-    /// Writes the offsets. If there is no such group, this makes it: a simple one.
+    /// Writes the offsets, creating a simple group if the group does not exist.
     fn write_commit(
         &mut self,
         kind: BatchKind,

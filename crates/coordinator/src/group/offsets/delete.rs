@@ -1,8 +1,8 @@
 //! OffsetDelete, DeleteGroups, and the offsets of deleted topics.
 
 //!
-//! No deletion is atomic: its tombstones may fill any number of batches. A group's own tombstones follow those of its
-//! offsets, so an interrupted deletion leaves a group that can be deleted again.
+//! No deletion is atomic: its tombstones may fill any number of batches. A group's own tombstones follow
+//! those of its offsets, so an interrupted deletion leaves a group that can be deleted again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::messages::{
 };
 use crate::timers::{Entry, Timer};
 
-/// Time after which rejected tombstones of deleted topics are written again, in milliseconds.
+/// Backoff before rejected tombstones of deleted topics are written again, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 1_000;
 
 /// Deleted topics by name: the id of each, and the time of its deletion if that is known.
@@ -46,14 +46,14 @@ impl GroupCoordinator {
         request: &OffsetDeleteRequest,
     ) {
         let group = self.groups.get_any(&request.group_id);
-        let refusal = match group {
+        let rejection = match group {
             Some(Group::Classic(group)) if !group.is_empty() && !group.is_consumer() => {
                 Some(ErrorCode::NON_EMPTY_GROUP)
             }
             Some(Group::Share(_)) | None => Some(ErrorCode::GROUP_ID_NOT_FOUND),
             Some(_) => None,
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             let response =
                 OffsetDeleteResponse { error_code: error.into(), ..OffsetDeleteResponse::default() };
             return self.shared.respond(token, GroupResponse::OffsetDelete(response));
@@ -89,7 +89,8 @@ impl GroupCoordinator {
         self.respond_after_all(token, context, response);
     }
 
-    /// Deletes whole groups that are empty. Source: Kafka `GroupCoordinatorShard.deleteGroups`.
+    /// Handles a DeleteGroups. Only empty groups can be deleted. Source: Kafka
+    /// `GroupCoordinatorShard.deleteGroups`.
     pub(in super::super) fn delete_groups(
         &mut self,
         token: RequestToken,
@@ -101,17 +102,17 @@ impl GroupCoordinator {
         }
     }
 
-    /// Deletes groups that are empty, those in `refused` excepted: they have an error already.
+    /// Deletes the empty groups among `group_ids`, except those that already have an error in `errors`.
     pub(in super::super) fn delete_groups_now(
         &mut self,
         token: RequestToken,
         context: &RequestContext,
         group_ids: &[String],
-        refused: &BTreeMap<String, ErrorCode>,
+        errors: &BTreeMap<String, ErrorCode>,
     ) {
         let mut has_deleted = false;
         let results = group_ids.iter().map(|group_id| {
-            let error = match (refused.get(group_id), self.groups.get_any(group_id)) {
+            let error = match (errors.get(group_id), self.groups.get_any(group_id)) {
                 (Some(error), _) => *error,
                 (None, None) => ErrorCode::GROUP_ID_NOT_FOUND,
                 (None, Some(group)) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
@@ -132,15 +133,16 @@ impl GroupCoordinator {
         }
     }
 
-    /// Takes an empty group out of its map, and writes the tombstones of its own records. Its offsets stay.
+    /// Removes an empty group from the map and writes the tombstones of its own records. Its offsets stay.
     pub(in super::super) fn delete_group(&mut self, group_id: &str) {
         let Some(mut group) = self.groups.remove_any(group_id) else { return };
         group.cancel_timers(&mut self.shared);
         let tombstones = group.tombstones().into_iter().map(|record| (record, Replay::Group)).collect();
-        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved(Box::new(group)));
+        self.write(BatchKind::Plain, tombstones, Done::GroupDeleted(Box::new(group)));
     }
 
-    /// Deletes the offsets of topics that are gone. An offset that is known to be of a later life of the name stays.
+    /// Deletes the offsets of deleted topics. An offset with the id of a recreated topic of the same name
+    /// stays.
     /// Source: Kafka `OffsetMetadataManager.onTopicsDeleted`.
     pub(in super::super) fn topics_deleted(&mut self, topics: &[(String, TopicId)]) {
         let mut deleted = DeletedTopics::new();
@@ -150,9 +152,9 @@ impl GroupCoordinator {
         self.delete_topic_offsets(deleted, |slot, id, _| slot.is_of(id));
     }
 
-    /// Forgets topics that were deleted while no coordinator was there to hear of it. Whatever the log speaks of was there when the
-    /// partition got its leader, and the cluster's state is newer than that.
-    pub(in super::super) fn forget_lost_topics(&mut self) {
+    /// Deletes the state of topics that were deleted while no coordinator was active. Every topic in the log
+    /// existed before the partition got its current leader, and the image is newer than that.
+    pub(in super::super) fn clean_up_missing_topics(&mut self) {
         if self.topics.version() == 0 {
             return;
         }
@@ -166,7 +168,7 @@ impl GroupCoordinator {
             }
         }
         self.delete_topic_offsets(lost, Slot::predates_deletion);
-        self.forget_share_topics(is_lost);
+        self.remove_share_topics(is_lost);
     }
 
     /// Writes tombstones for the offsets of `topics` that `is_stale` selects.
@@ -201,7 +203,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Schedules another attempt for `topics`. No client retries it, and a new topic must not inherit the offsets.
+    /// Schedules another attempt for `topics`. No client retries it, and a new topic must not inherit the
+    /// offsets.
     pub(in super::super) fn retry_deletion_later(&mut self, topics: DeletedTopics) {
         let Self { deletion_retry: retry, shared, .. } = self;
         for (name, ids) in topics {
@@ -214,7 +217,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Makes the next attempt if it is due.
+    /// Handles a popped entry of the retry timer, and retries the deletion if it is due.
     pub(in super::super) fn deletion_retry_timer(&mut self, entry: &Entry) {
         let Self { deletion_retry: retry, shared, .. } = self;
         if shared.timers.is_due(&mut retry.timer, entry, TimerKey::DeletionRetry, shared.now.mono) {
@@ -226,7 +229,7 @@ impl GroupCoordinator {
     /// Writes the tombstones of offsets, in as many batches as they need.
     pub(super) fn write_tombstones(&mut self, keys: Vec<OffsetKey>) {
         for key in keys {
-            self.offsets.decided(&key);
+            self.offsets.begin_write(&key);
             let size = records::offset_key_size(&key.group, &key.topic);
             self.shared.journal.push_tombstone(Replay::Offset(key, None), size, None, self.shared.now);
         }
@@ -234,16 +237,16 @@ impl GroupCoordinator {
 }
 
 impl Slot {
-    /// Returns `true` if the committed offset is known to belong to a topic that was deleted earlier. The name may belong
-    /// to a new topic by now, whose commits must stay.
+    /// Returns `true` if the committed offset is known to belong to a topic that was deleted earlier. The
+    /// name may belong to a new topic by now, whose commits must stay.
     fn predates_deletion(&self, topic_id: TopicId, deleted_at: Option<Timestamp>) -> bool {
         let Some(offset) = self.committed.as_ref().map(|logged| &logged.offset) else { return false };
         let is_older = deleted_at.is_some_and(|deleted_at| offset.commit_timestamp <= deleted_at);
         self.in_flight == 0 && (offset.topic_id == topic_id || (offset.topic_id == TopicId::ZERO && is_older))
     }
 
-    /// Whether something in it may be of this life of its topic. Transactional commits do not say, and what is in
-    /// flight was decided before the topic was deleted.
+    /// Returns `true` if an offset in the slot may belong to the topic with `topic_id`. Transactional commits
+    /// have no topic id, and in-flight records were decided before the topic was deleted.
     fn is_of(&self, topic_id: TopicId) -> bool {
         let may_be = |id: TopicId| id == TopicId::ZERO || id == topic_id;
         let is_committed = self.committed.as_ref().is_some_and(|logged| may_be(logged.offset.topic_id));

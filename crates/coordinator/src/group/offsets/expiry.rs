@@ -1,7 +1,7 @@
-//! Offsets that nobody needs any more expire, and with the last of them their group.
+//! Expiry of unused offsets, and of empty groups whose last offset has expired.
 //!
-//! Every `offsets.retention.check.interval.ms` all groups are looked at, in slices: between two slices the host gets its
-//! turn. Source: Kafka `GroupCoordinatorShard.cleanupGroupMetadata`.
+//! All groups are scanned every `offsets.retention.check.interval.ms`. The scan runs in slices, so that the
+//! host can do other work in between. Source: Kafka `GroupCoordinatorShard.cleanupGroupMetadata`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,28 +14,29 @@ use super::super::groups::Group;
 use super::{CommittedOffset, OffsetKey};
 use crate::timers::{Entry, Timer};
 
-/// Groups and offsets that one slice looks at, roughly: a group is looked at as a whole.
+/// Approximate number of groups and offsets per slice. A group is never split across slices.
 const SLICE: usize = 2_000;
 
-/// Where the scan for expired offsets stands.
+/// The state of the scan for expired offsets.
 #[derive(Debug, Default)]
 pub(in super::super) struct ExpiryScan {
     timer: Timer,
-    /// The last group that was looked at, while a scan runs.
+    /// The last group scanned, while a scan is in progress.
     last_group: Option<Arc<str>>,
     clock: ClockWatch,
-    /// When groups of the newer protocols were first found empty by a scan. Their records do not say it.
+    /// The time at which a scan first found each consumer or streams group empty. Their records do not store
+    /// it.
     empty_since: BTreeMap<Arc<str>, Timestamp>,
 }
 
 impl GroupCoordinator {
-    /// Begins to look for expired offsets from time to time.
+    /// Starts the periodic scan for expired offsets.
     pub(in super::super) fn begin_expiry(&mut self) {
         self.expiry.clock = ClockWatch::new(self.shared.now);
         self.schedule_expiry();
     }
 
-    /// Sets the time of the next scan.
+    /// Schedules the next scan.
     fn schedule_expiry(&mut self) {
         self.arm_expiry(self.shared.config.offsets_retention_check_interval_ms);
     }
@@ -45,7 +46,7 @@ impl GroupCoordinator {
         self.shared.timers.arm(&mut self.expiry.timer, now, timeout_ms, || TimerKey::Expiry);
     }
 
-    /// The next scan, or its next slice, may be due.
+    /// Handles a popped entry of the expiry timer, and scans the next slice if it is due.
     pub(in super::super) fn expiry_timer(&mut self, entry: &Entry) {
         let now = self.shared.now.mono;
         if self.shared.timers.is_due(&mut self.expiry.timer, entry, TimerKey::Expiry, now) {
@@ -58,23 +59,23 @@ impl GroupCoordinator {
         if after.is_none() && self.expiry.clock.jump_ms(self.shared.now).is_some() {
             return self.schedule_expiry();
         }
-        let mut looked_at = 0;
+        let mut scanned = 0;
         let mut slice = Vec::new();
         let groups =
             self.groups.iter_after(after.as_deref()).filter(|group| !matches!(group, Group::Share(_)));
         for group_id in groups.map(Group::id) {
-            if looked_at >= SLICE {
+            if scanned >= SLICE {
                 self.expiry.last_group = slice.last().cloned();
                 break;
             }
-            looked_at += 1 + self.offsets.count(group_id);
+            scanned += 1 + self.offsets.count(group_id);
             slice.push(Arc::clone(group_id));
         }
         for group_id in slice {
             self.expire_group(&group_id);
         }
         if self.expiry.last_group.is_some() {
-            // Due at once, in the host's next turn.
+            // Continue as soon as the host has handled its other work.
             self.arm_expiry(1);
         } else {
             let is_tracked =
@@ -84,9 +85,10 @@ impl GroupCoordinator {
         }
     }
 
-    /// When the time of a group's offsets starts to run: not before the group is empty, as in classic groups (KIP-211). Kafka goes by the time
-    /// of the commit alone, and deletes old offsets as soon as an application is stopped.
-    fn clock_of_newer(&mut self, group_id: &Arc<str>, is_empty: bool) -> ExpiryClock {
+    /// Returns the start of the retention period for a consumer or streams group. For an empty group it is
+    /// not before the group became empty, as in classic groups (KIP-211). Kafka uses only the commit time,
+    /// and so deletes old offsets as soon as an application stops.
+    fn modern_expiry_clock(&mut self, group_id: &Arc<str>, is_empty: bool) -> ExpiryClock {
         if !is_empty {
             self.expiry.empty_since.remove(group_id);
             return ExpiryClock::Commit;
@@ -100,7 +102,7 @@ impl GroupCoordinator {
         let is_empty = group.is_empty();
         let clock = match group {
             Group::Classic(group) => group.expiry_clock(),
-            _ => Some(self.clock_of_newer(group_id, is_empty)),
+            _ => Some(self.modern_expiry_clock(group_id, is_empty)),
         };
         let Some((expired, keeps_any)) = self.expired_offsets(group_id, clock) else { return };
         self.write_tombstones(expired);
@@ -109,7 +111,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The group's offsets that have expired, and whether it keeps any. `None` if nothing may expire in its state.
+    /// Returns the group's expired offsets and whether any remain, or `None` if no offset may expire in the
+    /// group's state.
     fn expired_offsets(
         &self,
         group_id: &Arc<str>,
@@ -123,10 +126,10 @@ impl GroupCoordinator {
             let is_subscribed =
                 self.groups.get_any(group_id).is_some_and(|group| group.is_subscribed_to(topic));
             for (&partition, slot) in slots {
-                let is_settled = slot.in_flight == 0 && slot.open_transactions.is_empty();
+                let is_stable = slot.in_flight == 0 && slot.open_transactions.is_empty();
                 let is_expired = |offset| self.is_expired(offset, clock);
                 let committed = slot.committed.as_ref().map(|logged| &logged.offset);
-                if !is_subscribed && is_settled && committed.is_some_and(is_expired) {
+                if !is_subscribed && is_stable && committed.is_some_and(is_expired) {
                     let (group, topic) = (Arc::clone(group_id), Arc::clone(topic));
                     expired.push(OffsetKey { group, topic, partition });
                 } else {

@@ -9,14 +9,15 @@ use super::super::interface::{GroupResponse, OffsetFetch, RequestContext};
 use super::super::modern;
 use super::Slot;
 use crate::host::RequestToken;
-use crate::journal::Fate;
+use crate::journal::WriteResult;
 use crate::messages::{
     ErrorCode, OffsetFetchRequestGroup, OffsetFetchResponseGroup, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopics,
 };
 
 impl GroupCoordinator {
-    /// Answers with what is committed. A fetch of stable offsets first waits for everything that was decided before it.
+    /// Handles an OffsetFetch from the committed offsets. With `require_stable` it first waits until all
+    /// earlier decisions are committed.
     /// Source: Kafka `GroupCoordinatorService.fetchOffsets`.
     pub(in super::super) fn fetch_offsets(
         &mut self,
@@ -35,11 +36,11 @@ impl GroupCoordinator {
         let fetch = Box::new(StableFetch { token, api_version: context.api_version, request });
         let waits = self.shared.journal.push_after_all(Done::StableFetch(Some(fetch)), self.shared.now);
         if let Err(Done::StableFetch(Some(fetch))) = waits {
-            self.finish_stable_fetch(&fetch, Fate::Committed);
+            self.finish_stable_fetch(&fetch, WriteResult::Committed);
         }
     }
 
-    /// Estimated bytes that the response to `request` copies from the committed offsets.
+    /// Returns the estimated bytes that the response to `request` copies from the committed offsets.
     pub(in super::super) fn fetch_size(&self, request: &OffsetFetch) -> usize {
         let Some(known) = self.offsets.groups.get(request.group.group_id.as_str()) else { return 0 };
         let size = |slot: &Slot| size_of::<OffsetFetchResponsePartitions>() + slot.metadata_size();
@@ -56,7 +57,8 @@ impl GroupCoordinator {
             .sum()
     }
 
-    /// Whether who asks may: a member of a consumer group has to be in the epoch that it says.
+    /// Checks that the client may fetch offsets. A member of a consumer or streams group must send its
+    /// current epoch.
     fn admit_fetch(&self, request: &OffsetFetch) -> Result<(), ErrorCode> {
         let OffsetFetchRequestGroup { group_id, member_id, member_epoch, .. } = &request.group;
         match self.groups.get_any(group_id) {
@@ -71,14 +73,15 @@ impl GroupCoordinator {
         }
     }
 
-    /// What a fetch of stable offsets waited for is committed, or is not.
-    pub(in super::super) fn finish_stable_fetch(&mut self, fetch: &StableFetch, fate: Fate) {
-        let error = match fate.error() {
+    /// Responds to a stable fetch after the decisions that it waited for are committed or have failed.
+    pub(in super::super) fn finish_stable_fetch(&mut self, fetch: &StableFetch, result: WriteResult) {
+        let error = match result.error() {
             None => {
                 let response = self.committed_offsets(&fetch.request);
                 return self.shared.respond(fetch.token, GroupResponse::OffsetFetch(response));
             }
-            // Old consumers do not retry on COORDINATOR_NOT_AVAILABLE. Source: Kafka `handleOffsetFetchException`.
+            // Old consumers do not retry on COORDINATOR_NOT_AVAILABLE. Source: Kafka
+            // `handleOffsetFetchException`.
             Some(
                 ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
                 | ErrorCode::NOT_ENOUGH_REPLICAS
@@ -89,12 +92,13 @@ impl GroupCoordinator {
         self.shared.fail_fetch(fetch, error);
     }
 
-    /// Source: Kafka `OffsetMetadataManager.fetchOffsets`, `fetchAllOffsets`.
+    /// Builds the result for one group. Source: Kafka `OffsetMetadataManager.fetchOffsets`,
+    /// `fetchAllOffsets`.
     fn committed_offsets(&self, request: &OffsetFetch) -> OffsetFetchResponseGroup {
         let OffsetFetch { group, require_stable } = request;
         let topics = match &group.topics {
             None => self.all_committed(&group.group_id, *require_stable),
-            Some(_) => self.asked_committed(group, *require_stable),
+            Some(_) => self.requested_committed(group, *require_stable),
         };
         OffsetFetchResponseGroup {
             group_id: group.group_id.clone(),
@@ -103,7 +107,7 @@ impl GroupCoordinator {
         }
     }
 
-    fn asked_committed(
+    fn requested_committed(
         &self,
         group: &OffsetFetchRequestGroup,
         require_stable: bool,
@@ -113,9 +117,9 @@ impl GroupCoordinator {
             let slots = known.and_then(|topics| topics.get(topic.name.as_str()));
             let partitions = topic.partition_indexes.iter().map(|&partition| {
                 let slot = slots.and_then(|slots| slots.get(&partition));
-                let shown =
-                    slot.and_then(|slot| slot.show(partition, TopicId(topic.topic_id), require_stable));
-                shown.unwrap_or_else(|| no_offset(partition))
+                let fetched =
+                    slot.and_then(|slot| slot.fetch(partition, TopicId(topic.topic_id), require_stable));
+                fetched.unwrap_or_else(|| no_offset(partition))
             });
             OffsetFetchResponseTopics {
                 name: topic.name.clone(),
@@ -132,7 +136,7 @@ impl GroupCoordinator {
             OffsetFetchResponseTopics {
                 name: name.to_string(),
                 partitions: committed
-                    .filter_map(|(&partition, slot)| slot.show(partition, TopicId::ZERO, require_stable))
+                    .filter_map(|(&partition, slot)| slot.fetch(partition, TopicId::ZERO, require_stable))
                     .collect(),
                 ..OffsetFetchResponseTopics::default()
             }
@@ -146,9 +150,9 @@ impl GroupCoordinator {
 }
 
 impl Slot {
-    /// What OffsetFetch says of the partition, or `None` if it has no offset, or one of another life of the topic than
-    /// the one that is asked for. The zero id asks for any.
-    fn show(
+    /// Returns the OffsetFetch result of the partition, or `None` if it has no offset or the offset has a
+    /// different topic id. A zero `topic_id` matches any.
+    fn fetch(
         &self,
         partition_index: i32,
         topic_id: TopicId,

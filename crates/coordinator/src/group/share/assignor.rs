@@ -1,5 +1,5 @@
-//! The simple assignor: every partition has about as many readers as every other, every member about as many partitions.
-//! What a member has it keeps, as far as that allows. Source: Kafka `SimpleAssignor`.
+//! The simple assignor: it balances the number of members per partition and of partitions per member. Members
+//! keep their partitions where the balance allows. Source: Kafka `SimpleAssignor`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,16 +12,16 @@ pub(super) const SIMPLE: &str = "simple";
 
 type Partition = (TopicId, i32);
 
-/// A member as the assignor sees it.
+/// A member, as input to the assignor.
 #[derive(Clone, Debug)]
 pub(super) struct AssignedMember<'a> {
-    /// The topics that it is subscribed to.
+    /// The subscribed topics.
     pub(super) topics: BTreeSet<TopicId>,
-    /// What it was to have before.
+    /// The member's previous target assignment.
     pub(super) assigned: &'a Partitions,
 }
 
-/// What each member is to have of `assignable`, in the order of `members`.
+/// Returns each member's share of `assignable`, in the order of `members`.
 pub(super) fn assign(assignable: &Partitions, members: &[AssignedMember<'_>]) -> Vec<Partitions> {
     let is_homogeneous = members.windows(2).all(|pair| pair[0].topics == pair[1].topics);
     let partitions_of = |topic: &TopicId| {
@@ -32,20 +32,20 @@ pub(super) fn assign(assignable: &Partitions, members: &[AssignedMember<'_>]) ->
     if is_homogeneous {
         let topics = members.first().into_iter().flat_map(|member| &member.topics);
         let partitions: Vec<Partition> = topics.flat_map(partitions_of).collect();
-        share_out(&partitions, &(0..members.len()).collect::<Vec<_>>(), members, &mut assigned);
+        distribute(&partitions, &(0..members.len()).collect::<Vec<_>>(), members, &mut assigned);
         return assigned;
     }
     let topics: BTreeSet<TopicId> = members.iter().flat_map(|member| &member.topics).copied().collect();
     for topic in topics {
         let subscribed = members.iter().enumerate().filter(|(_, member)| member.topics.contains(&topic));
         let subscribed: Vec<usize> = subscribed.map(|(index, _)| index).collect();
-        share_out(&partitions_of(&topic), &subscribed, members, &mut assigned);
+        distribute(&partitions_of(&topic), &subscribed, members, &mut assigned);
     }
     assigned
 }
 
-/// Shares `partitions` out among the members of these indexes.
-fn share_out(
+/// Distributes `partitions` among the members with the indexes `readers`.
+fn distribute(
     partitions: &[Partition],
     readers: &[usize],
     members: &[AssignedMember<'_>],
@@ -54,15 +54,16 @@ fn share_out(
     if partitions.is_empty() || readers.is_empty() {
         return;
     }
-    // Readers of each partition, and partitions in all: w = all / readers.
+    // `sharing` is the number of members per partition, and `all` the total number of assignments.
     let sharing = readers.len().div_ceil(partitions.len());
     let all = sharing * partitions.len();
-    let share =
-        |place: usize| (all * (place + 1)).div_ceil(readers.len()) - (all * place).div_ceil(readers.len());
+    let share = |position: usize| {
+        (all * (position + 1)).div_ceil(readers.len()) - (all * position).div_ceil(readers.len())
+    };
     let mut read_by: BTreeMap<Partition, usize> =
         partitions.iter().map(|partition| (*partition, 0)).collect();
     let mut has: Vec<BTreeSet<Partition>> = Vec::with_capacity(readers.len());
-    for (place, reader) in readers.iter().enumerate() {
+    for (position, reader) in readers.iter().enumerate() {
         let mut kept = BTreeSet::new();
         for (topic, index) in members[*reader]
             .assigned
@@ -71,7 +72,7 @@ fn share_out(
         {
             if let Some(count) = read_by.get_mut(&(topic, index))
                 && *count < sharing
-                && kept.len() < share(place)
+                && kept.len() < share(position)
             {
                 *count += 1;
                 kept.insert((topic, index));
@@ -79,16 +80,18 @@ fn share_out(
         }
         has.push(kept);
     }
-    // The rest goes round robin to whoever has too little.
+    // Assign the remaining partitions round robin to members below their share.
     let mut next = 0;
     for (partition, count) in &mut read_by {
         while *count < sharing {
-            let places = (next..readers.len()).chain(0..next);
-            let wants = |place: &usize| has[*place].len() < share(*place) && !has[*place].contains(partition);
-            let Some(place) = places.into_iter().find(wants) else { break };
-            has[place].insert(*partition);
+            let positions = (next..readers.len()).chain(0..next);
+            let wants = |position: &usize| {
+                has[*position].len() < share(*position) && !has[*position].contains(partition)
+            };
+            let Some(position) = positions.into_iter().find(wants) else { break };
+            has[position].insert(*partition);
             *count += 1;
-            next = (place + 1) % readers.len();
+            next = (position + 1) % readers.len();
         }
     }
     for (reader, has) in readers.iter().zip(has) {
@@ -112,7 +115,7 @@ mod tests {
         topics.iter().map(|(id, count)| (topic(*id), (0..*count).collect())).collect()
     }
 
-    /// How many partitions each member gets, and how many members read each partition.
+    /// Returns the number of partitions of each member, and the distinct numbers of members per partition.
     fn shares(topics: &[(u128, i32)], subscriptions: &[&[u128]]) -> (Vec<usize>, BTreeSet<usize>) {
         let nothing = Partitions::new();
         let members: Vec<_> = subscriptions
@@ -134,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn every_partition_has_as_many_readers_and_every_member_about_as_many_partitions() {
+    fn assignment_balances_partitions_and_members() {
         assert_eq!(shares(&[(1, 4)], &[&[1], &[1]]), (vec![2, 2], BTreeSet::from([1])));
         assert_eq!(shares(&[(1, 2)], &[&[1], &[1], &[1]]), (vec![2, 1, 1], BTreeSet::from([2])));
         assert_eq!(shares(&[(1, 1)], &[&[1_u128][..]; 5]), (vec![1; 5], BTreeSet::from([5])));
@@ -144,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn members_keep_what_they_have() {
+    fn members_keep_previous_partitions() {
         let before = BTreeMap::from([(topic(1), BTreeSet::from([3]))]);
         let nothing = Partitions::new();
         let topics = BTreeSet::from([topic(1)]);

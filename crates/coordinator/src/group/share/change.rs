@@ -1,4 +1,4 @@
-//! What one record of a share group says.
+//! Decoded records of a share group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -12,32 +12,34 @@ use crate::memory::strings_size;
 
 pub(super) use crate::messages::ShareGroupMemberMetadataValue as MemberMetadata;
 
-/// What a member has, and in which epoch.
+/// The current assignment and epoch of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct CurrentAssignment {
     pub(super) member_epoch: i32,
-    /// The epoch before: the answer that told the member of the present one may be lost.
+    /// The previous member epoch, kept because the member may have missed the response with the current one.
     pub(super) previous_member_epoch: i32,
     pub(super) assigned: Partitions,
 }
 
 impl Default for CurrentAssignment {
-    /// What a member has that just came.
+    /// Returns the current assignment of a new member.
     fn default() -> Self {
         Self { member_epoch: 0, previous_member_epoch: -1, assigned: Partitions::new() }
     }
 }
 
-/// Partitions of a topic whose state is made or being made.
+/// The partitions of one topic whose state is initializing or initialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct StateTopic {
     pub(super) name: String,
     pub(super) partitions: BTreeSet<i32>,
-    /// When it began, in milliseconds since 1970. Not in the record: after a load it begins then.
+    /// Start of the initialization, in milliseconds since 1970. It is not persisted, and is reset to the load
+    /// time.
     pub(super) since_ms: i64,
 }
 
-/// The partitions of which the share coordinator knows, or is to know, by topic.
+/// The state partition metadata: the partitions for which the share coordinator has or will have state, by
+/// topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in super::super) struct StatePartitions {
     pub(super) initializing: BTreeMap<TopicId, StateTopic>,
@@ -51,15 +53,15 @@ pub(in super::super) struct StatePartitions {
 pub(in super::super) enum Change {
     /// The group's epoch and metadata hash.
     Group(Option<(i32, i64)>),
-    /// What a member said of itself.
+    /// A member's metadata and subscription.
     Member(Arc<str>, Option<Arc<MemberMetadata>>),
     /// The target assignment's epoch, and its time in milliseconds since 1970.
     TargetEpoch(Option<(i32, i64)>),
-    /// What a member is to have.
+    /// A member's target assignment.
     Target(Arc<str>, Option<Arc<Partitions>>),
-    /// What a member has.
+    /// A member's current assignment.
     Current(Arc<str>, Option<Arc<CurrentAssignment>>),
-    /// What the share coordinator keeps.
+    /// The group's state partition metadata.
     StatePartitions(Option<Arc<StatePartitions>>),
 }
 
@@ -72,7 +74,8 @@ impl GroupChange for Change {
         matches!(self, Self::Group(None))
     }
 
-    /// Estimated bytes that the value takes in a group; 0 for a tombstone. A target includes the member's copy of it.
+    /// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone. A target includes
+    /// the member's copy of it.
     fn memory_size(&self) -> usize {
         let topic_size = |partitions: &BTreeSet<i32>| 150 + 10 * partitions.len();
         match self {

@@ -1,4 +1,4 @@
-//! DeleteGroups, when there are share groups among them: first the share coordinator forgets their state.
+//! DeleteGroups for share groups, whose state must first be deleted from the share coordinator.
 //! Source: Kafka `GroupCoordinatorService.deleteGroups`, `shareGroupBuildPartitionDeleteRequest`.
 
 use std::collections::BTreeMap;
@@ -7,12 +7,12 @@ use std::sync::Arc;
 use super::super::coordinator::GroupCoordinator;
 use super::super::interface::RequestContext;
 use super::change::{Change, StatePartitions};
-use super::jobs::Follows;
+use super::jobs::JobCompletion;
 use super::{Decision, Partitions, ShareGroup, ShareOperation};
 use crate::host::RequestToken;
 use crate::messages::ErrorCode;
 
-/// A DeleteGroups that waits for the share coordinator.
+/// A DeleteGroups request that waits for the share coordinator.
 #[derive(Debug)]
 pub(in super::super) struct Deletion {
     pub(in super::super) token: RequestToken,
@@ -24,23 +24,23 @@ pub(in super::super) struct Deletion {
     missing: usize,
 }
 
-/// The deletions that wait.
+/// The pending DeleteGroups requests.
 #[derive(Debug, Default)]
 pub(in super::super) struct Deletions {
-    made: u64,
+    next_id: u64,
     pending: BTreeMap<u64, Deletion>,
 }
 
 impl Deletions {
-    /// Takes all: they will not be done here.
+    /// Removes and returns all pending requests, when the coordinator unloads.
     pub(in super::super) fn drain(&mut self) -> Vec<Deletion> {
         std::mem::take(&mut self.pending).into_values().collect()
     }
 }
 
 impl GroupCoordinator {
-    /// Has the state of share groups deleted that are to be deleted. Returns whether there is any: the groups themselves
-    /// are deleted when it is gone.
+    /// Starts deleting the state of the empty share groups among `group_ids`. Returns `true` if any has
+    /// state; the groups are then deleted after their state.
     pub(in super::super) fn delete_share_states(
         &mut self,
         token: RequestToken,
@@ -59,8 +59,8 @@ impl GroupCoordinator {
         if with_state.is_empty() {
             return false;
         }
-        let deletion = self.share.deletions.made;
-        self.share.deletions.made += 1;
+        let deletion = self.share.deletions.next_id;
+        self.share.deletions.next_id += 1;
         let pending = Deletion {
             token,
             context: context.clone(),
@@ -83,13 +83,13 @@ impl GroupCoordinator {
             decision.apply(Change::StatePartitions(Some(Arc::new(state))));
             let mut update = decision.into_update(None);
             update.follow_up =
-                Some((ShareOperation::Delete { partitions }, Follows::GroupDeletion(deletion)));
+                Some((ShareOperation::Delete { partitions }, JobCompletion::GroupDeletion(deletion)));
             self.write_update(update);
         }
         true
     }
 
-    /// Everything that the share coordinator may have, of topics that exist.
+    /// Returns all partitions for which the share coordinator may have state.
     fn stored(&self, state: &StatePartitions) -> Partitions {
         let mut partitions = Partitions::new();
         for (id, topic) in state.initialized.iter().chain(&state.initializing) {
@@ -104,7 +104,7 @@ impl GroupCoordinator {
         partitions
     }
 
-    /// The state of one group is deleted, or was not.
+    /// Handles the result of deleting the state of one group.
     pub(super) fn share_state_deleted(&mut self, deletion: u64, group: &Arc<str>, error: ErrorCode) {
         let Some(pending) = self.share.deletions.pending.get_mut(&deletion) else { return };
         if error != ErrorCode::NONE {
@@ -118,7 +118,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// The log refused that the state of some group is going to be deleted: no group of the request is deleted.
+    /// Fails all groups of a request, because the record that marks one group's state as deleting failed.
     pub(super) fn fail_deletion(&mut self, deletion: u64, error: ErrorCode) {
         if let Some(done) = self.share.deletions.pending.remove(&deletion) {
             let error = super::super::error::from_append(error);

@@ -1,4 +1,4 @@
-//! What ShareGroupDescribe and ListGroups show of a group.
+//! ShareGroupDescribe, and the ListGroups entry of a share group.
 
 use super::super::coordinator::GroupCoordinator;
 use super::super::topics::TopicsView;
@@ -9,7 +9,7 @@ use crate::messages::{
     ShareDescribedMember,
 };
 
-/// The name of this kind of group on the wire.
+/// The group type on the wire.
 pub(in super::super) const GROUP_TYPE: &str = "share";
 
 impl GroupCoordinator {
@@ -42,7 +42,7 @@ impl ShareGroup {
         }
     }
 
-    /// The group in brief.
+    /// Returns the group's entry in a ListGroups response.
     pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),
@@ -67,7 +67,7 @@ fn describe_member(id: &str, member: &Member, topics: &TopicsView) -> ShareDescr
     }
 }
 
-/// Partitions with the names of their topics; topics that are gone are left out.
+/// Converts partitions for the response, with topic names. Deleted topics are omitted.
 fn assignment(partitions: &Partitions, topics: &TopicsView) -> ShareDescribeAssignment {
     let known = partitions.iter().filter_map(|(id, partitions)| {
         let topic = topics.image().topics.by_id(*id)?;

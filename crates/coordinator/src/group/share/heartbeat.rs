@@ -1,4 +1,4 @@
-//! ShareGroupHeartbeat: a member joins, changes, goes on, or leaves.
+//! ShareGroupHeartbeat: members join, stay in or leave a share group.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, MemberTimer};
 use super::super::topics::TopicsView;
 use super::change::{Change, CurrentAssignment, MemberMetadata};
-use super::jobs::Follows;
+use super::jobs::JobCompletion;
 use super::{Decision, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::Growth;
@@ -18,13 +18,15 @@ use crate::messages::{
     ShareHeartbeatTopicPartitions,
 };
 
-/// Most UTF-16 units of a member id: a uuid in Java's form. Source: Kafka `KafkaApis.isMemberIdValid`.
+/// Maximum length of a member id in UTF-16 code units: that of a Java UUID. Source: Kafka
+/// `KafkaApis.isMemberIdValid`.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
-/// Maximum sum of the sizes of all subscriptions of a group, in topic names. Every heartbeat visits all of them.
+/// Maximum sum of the sizes of all subscriptions of a group, in topic names. Every heartbeat visits all of
+/// them.
 const SUBSCRIBED_NAMES_MAX: usize = 250_000;
 
-/// A response that says why.
-fn refused(error: &ApiError) -> ShareGroupHeartbeatResponse {
+/// Builds an error response with the message of `error`.
+fn error_response(error: &ApiError) -> ShareGroupHeartbeatResponse {
     ShareGroupHeartbeatResponse {
         error_code: error.code.into(),
         error_message: Some(error.text().to_owned()),
@@ -32,7 +34,7 @@ fn refused(error: &ApiError) -> ShareGroupHeartbeatResponse {
     }
 }
 
-/// What is wrong with a request, whatever the groups are.
+/// Validates a request, independently of any group.
 /// Source: Kafka `GroupCoordinatorService.throwIfShareGroupHeartbeatRequestIsInvalid`.
 pub(in super::super) fn check_request(
     request: &ShareGroupHeartbeatRequest,
@@ -55,11 +57,11 @@ pub(in super::super) fn check_request(
     } else {
         return Ok(());
     };
-    Err(refused(&ApiError::invalid_request(message)))
+    Err(error_response(&ApiError::invalid_request(message)))
 }
 
 impl GroupCoordinator {
-    /// Answers a ShareGroupHeartbeat when what it tells is committed.
+    /// Handles a ShareGroupHeartbeat. The response is sent when the state that it reflects is committed.
     /// Source: Kafka `GroupMetadataManager.shareGroupHeartbeat`.
     pub(in super::super) fn share_group_heartbeat(
         &mut self,
@@ -72,7 +74,7 @@ impl GroupCoordinator {
             _ => self.heartbeat_of_share_member(token, context, request),
         };
         if let Err(error) = result {
-            self.shared.respond(token, GroupResponse::ShareGroupHeartbeat(refused(&error)));
+            self.shared.respond(token, GroupResponse::ShareGroupHeartbeat(error_response(&error)));
         }
     }
 
@@ -99,7 +101,7 @@ impl GroupCoordinator {
             Ok((response, operation)) => {
                 let response = GroupResponse::ShareGroupHeartbeat(response);
                 update.reply = Some(Reply { token, api_version: context.api_version, response });
-                update.follow_up = operation.map(|operation| (operation, Follows::Initialized));
+                update.follow_up = operation.map(|operation| (operation, JobCompletion::Initialized));
                 self.write_update(update);
                 Ok(())
             }
@@ -118,7 +120,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// A member leaves by its heartbeat. Source: Kafka `GroupMetadataManager.shareGroupLeave`.
+    /// Handles a heartbeat that leaves the group. Source: Kafka `GroupMetadataManager.shareGroupLeave`.
     fn leave_share_group(
         &mut self,
         token: RequestToken,
@@ -142,7 +144,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Takes a member out. Source: Kafka `GroupMetadataManager.shareGroupFenceMember`.
+    /// Removes a member. Source: Kafka `GroupMetadataManager.shareGroupFenceMember`.
     pub(in super::super) fn fence_share_member(
         &mut self,
         group_id: &Arc<str>,
@@ -164,7 +166,7 @@ impl GroupCoordinator {
     }
 }
 
-/// A heartbeat of a member, or of one to be.
+/// The handler of one heartbeat that does not leave the group.
 struct Heartbeat<'a> {
     shared: &'a mut Shared,
     topics: &'a mut TopicsView,
@@ -173,7 +175,7 @@ struct Heartbeat<'a> {
 }
 
 impl Heartbeat<'_> {
-    /// The answer, and what the host has to do at the share coordinator.
+    /// Returns the response, and the operation to send to the share coordinator, if any.
     fn decide(
         &mut self,
         decision: &mut Decision<'_>,
@@ -182,7 +184,7 @@ impl Heartbeat<'_> {
         let member_id = self.admit(decision.group)?;
         let before = decision.group.members.get(&member_id).cloned().unwrap_or_default();
         let current = before.current();
-        // Partitions whose state was made since the last assignment are to be assigned.
+        // Partitions that were initialized since the last assignment need a new one.
         let is_pending =
             decision.group.target.epoch >= decision.group.group_epoch && decision.group.has_unassigned();
         let metadata = self.metadata(before.metadata.as_deref());
@@ -203,7 +205,7 @@ impl Heartbeat<'_> {
         }
         let has_new_epoch = decision.update_epoch(has_changed || is_pending, self.topics);
         decision.update_target(self.shared.now.wall, self.topics, &self.shared.memory);
-        decision.give_target(&member_id, has_new_epoch, self.topics);
+        decision.apply_target(&member_id, has_new_epoch, self.topics);
         let (config, now_ms) = (&self.shared.config.share, self.shared.now.wall.0);
         let operation = if self.shared.memory.is_full(Growth::Existing) {
             None
@@ -213,20 +215,20 @@ impl Heartbeat<'_> {
         let group = &mut *decision.group;
         group.timers.arm(self.shared, MemberTimer::Session, &member_id, group.times.session_timeout_ms);
         let next = group.members.get(&member_id).map(super::Member::current).unwrap_or_default();
-        let tells = request.member_epoch == JOIN_EPOCH
+        let sends_assignment = request.member_epoch == JOIN_EPOCH
             || request.subscribed_topic_names.is_some()
             || next.assigned != current.assigned;
         let response = ShareGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: next.member_epoch,
             heartbeat_interval_ms: group.times.heartbeat_interval_ms,
-            assignment: tells.then(|| assignment(&next)),
+            assignment: sends_assignment.then(|| assignment(&next)),
             ..ShareGroupHeartbeatResponse::default()
         };
         Ok((response, operation))
     }
 
-    /// The id of the member, if it may speak for the epoch that it says.
+    /// Checks the group's capacity and the member epoch, and returns the member id.
     fn admit(&self, group: &ShareGroup) -> Result<Arc<str>, ApiError> {
         let (member_id, epoch) = (self.request.member_id.as_str(), self.request.member_epoch);
         let size_max = self.shared.config.share.size_max;
@@ -260,7 +262,7 @@ impl Heartbeat<'_> {
         Err(ApiError::new(ErrorCode::FENCED_MEMBER_EPOCH, message))
     }
 
-    /// What the member says of itself, by this request and those before.
+    /// Returns the member metadata after applying the request to `before`.
     fn metadata(&self, before: Option<&MemberMetadata>) -> MemberMetadata {
         let mut names = match &self.request.subscribed_topic_names {
             Some(names) => names.clone(),

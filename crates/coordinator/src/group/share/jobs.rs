@@ -1,4 +1,4 @@
-//! What the host does for share groups at the share coordinator, and what follows.
+//! Operations that the host sends to the share coordinator for share groups, and their completion.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,56 +9,56 @@ use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::Effect;
 use super::super::modern::GroupUpdate;
 use super::ShareGroup;
-use crate::journal::Fate;
+use crate::journal::WriteResult;
 use crate::messages::ErrorCode;
 
-/// One thing that the host does, until its outcome comes back.
+/// Identifier of a [`ShareJob`], valid until its result is reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShareJobToken(pub u64);
 
-/// Something to do at the share coordinator.
+/// An operation that the host must send to the share coordinator.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareJob {
-    /// Its name.
+    /// The token for reporting the result.
     pub token: ShareJobToken,
-    /// The group that it is about.
+    /// The id of the share group.
     pub group: Arc<str>,
-    /// What to do.
+    /// The operation to perform.
     pub operation: ShareOperation,
 }
 
-/// What to do at the share coordinator.
+/// An operation on the persisted state of share partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ShareOperation {
-    /// Make the state of partitions, anew if need be.
+    /// Initializes the state of partitions, resetting existing state if needed.
     Initialize {
         /// Epoch of the new state.
         state_epoch: i32,
-        /// Where each partition begins; -1 leaves it to the group's config.
+        /// The start offset of each partition, or -1 to use the group's config.
         partitions: BTreeMap<TopicId, BTreeMap<i32, Offset>>,
     },
-    /// Delete the state of partitions.
+    /// Deletes the state of partitions.
     Delete {
-        /// The partitions.
+        /// The partitions, by topic.
         partitions: BTreeMap<TopicId, BTreeSet<i32>>,
     },
 }
 
-/// What follows when a job is done.
+/// The action to take when a job completes.
 #[derive(Debug)]
-pub(in super::super) enum Follows {
-    /// The partitions may be assigned.
+pub(in super::super) enum JobCompletion {
+    /// Marks the partitions as initialized.
     Initialized,
-    /// They may be, and an AlterShareGroupOffsets is answered.
+    /// Marks the partitions as initialized, and responds to an AlterShareGroupOffsets.
     Altered(Option<Reply>),
-    /// A DeleteShareGroupOffsets is answered.
+    /// Responds to a DeleteShareGroupOffsets.
     OffsetsDeleted(Option<Reply>),
-    /// The group can be deleted: the number of the deletion.
+    /// Continues the pending DeleteGroups with this sequence number.
     GroupDeletion(u64),
 }
 
-impl Follows {
-    /// The request that waits.
+impl JobCompletion {
+    /// Returns the pending response, if any.
     pub(in super::super) fn into_reply(self) -> Option<Reply> {
         match self {
             Self::Altered(reply) | Self::OffsetsDeleted(reply) => reply,
@@ -67,82 +67,89 @@ impl Follows {
     }
 }
 
-/// A job that the host is doing.
+/// A job in progress.
 #[derive(Debug)]
 struct Running {
     group: Arc<str>,
-    follows: Follows,
+    completion: JobCompletion,
 }
 
-/// The jobs that the host is doing.
+/// The jobs in progress.
 #[derive(Debug, Default)]
 pub(in super::super) struct ShareJobs {
-    made: u64,
+    next_id: u64,
     running: BTreeMap<ShareJobToken, Running>,
 }
 
-/// What became of a job: the error of each partition.
+/// The result of a job: the error code of each partition.
 pub(in super::super) type Outcomes = BTreeMap<(TopicId, i32), ErrorCode>;
 
 impl ShareJobs {
-    /// Makes the names of this life of the coordinator differ from those of earlier ones.
-    pub(in super::super) fn stir(&mut self, entropy: u64) {
-        self.made = self.made.max(entropy);
+    /// Advances the token counter to at least `entropy`, so that tokens differ from those of an earlier
+    /// coordinator.
+    pub(in super::super) fn reseed(&mut self, entropy: u64) {
+        self.next_id = self.next_id.max(entropy);
     }
 
-    /// Takes the requests that wait for jobs: their outcome will not be told here.
+    /// Drops all jobs when the coordinator unloads, and returns their pending responses.
     pub(in super::super) fn drain(&mut self) -> Vec<Reply> {
         let running = std::mem::take(&mut self.running).into_values();
-        running.filter_map(|running| running.follows.into_reply()).collect()
+        running.filter_map(|running| running.completion.into_reply()).collect()
     }
 }
 
 impl GroupCoordinator {
     /// Completes an update of a share group, and starts its job if the records are committed.
-    pub(in super::super) fn finish_share(&mut self, update: &mut GroupUpdate<ShareGroup>, fate: Fate) {
-        self.shared.finish_reply(&mut update.reply, fate);
-        if fate == Fate::Committed {
-            if let Some((operation, follows)) = update.follow_up.take() {
-                self.begin_share_job(&update.group, operation, follows);
+    pub(in super::super) fn finish_share(
+        &mut self,
+        update: &mut GroupUpdate<ShareGroup>,
+        result: WriteResult,
+    ) {
+        self.shared.finish_reply(&mut update.reply, result);
+        if result == WriteResult::Committed {
+            if let Some((operation, completion)) = update.follow_up.take() {
+                self.begin_share_job(&update.group, operation, completion);
             }
-        } else if let Some((_, follows)) = &mut update.follow_up {
-            self.fail_follows(follows, fate);
+        } else if let Some((_, completion)) = &mut update.follow_up {
+            self.fail_job_completion(completion, result);
         }
     }
 
-    /// Has the host do something.
-    fn begin_share_job(&mut self, group: &Arc<str>, operation: ShareOperation, follows: Follows) {
+    /// Passes a job to the host.
+    fn begin_share_job(&mut self, group: &Arc<str>, operation: ShareOperation, completion: JobCompletion) {
         let jobs = &mut self.share.jobs;
-        let token = ShareJobToken(jobs.made);
-        jobs.made += 1;
-        jobs.running.insert(token, Running { group: Arc::clone(group), follows });
-        self.shared.ask(Effect::ShareState(ShareJob { token, group: Arc::clone(group), operation }));
+        let token = ShareJobToken(jobs.next_id);
+        jobs.next_id += 1;
+        jobs.running.insert(token, Running { group: Arc::clone(group), completion });
+        self.shared.push_effect(Effect::ShareState(ShareJob { token, group: Arc::clone(group), operation }));
     }
 
-    /// The host has done something, or failed at some of it.
+    /// Handles the result of a job, which may have failed for some partitions.
     pub(in super::super) fn share_job_done(&mut self, token: ShareJobToken, outcomes: &Outcomes) {
-        let Some(Running { group, follows }) = self.share.jobs.running.remove(&token) else { return };
-        match follows {
-            Follows::Initialized => self.partitions_initialized(&group, outcomes, None),
-            Follows::Altered(reply) => {
+        let Some(Running { group, completion }) = self.share.jobs.running.remove(&token) else { return };
+        match completion {
+            JobCompletion::Initialized => self.partitions_initialized(&group, outcomes, None),
+            JobCompletion::Altered(reply) => {
                 let reply = reply.map(|reply| reply.with_alter_errors(outcomes));
                 self.partitions_initialized(&group, outcomes, reply);
             }
-            Follows::OffsetsDeleted(reply) => self.offsets_deleted(&group, outcomes, reply),
-            Follows::GroupDeletion(deletion) => {
+            JobCompletion::OffsetsDeleted(reply) => self.offsets_deleted(&group, outcomes, reply),
+            JobCompletion::GroupDeletion(deletion) => {
                 let error = outcomes.values().find(|error| **error != ErrorCode::NONE);
                 self.share_state_deleted(deletion, &group, error.copied().unwrap_or(ErrorCode::NONE));
             }
         }
     }
 
-    /// What was to come before a job failed: whoever waits for it learns so.
-    fn fail_follows(&mut self, follows: &mut Follows, fate: Fate) {
-        match follows {
-            Follows::Initialized => {}
-            Follows::Altered(reply) | Follows::OffsetsDeleted(reply) => self.shared.finish_reply(reply, fate),
-            Follows::GroupDeletion(deletion) => {
-                let error = fate.error().unwrap_or(ErrorCode::NONE);
+    /// Fails the request that waits for a job, because the records that precede the job failed.
+    fn fail_job_completion(&mut self, completion: &mut JobCompletion, result: WriteResult) {
+        match completion {
+            JobCompletion::Initialized => {}
+            JobCompletion::Altered(reply) | JobCompletion::OffsetsDeleted(reply) => {
+                self.shared.finish_reply(reply, result)
+            }
+            JobCompletion::GroupDeletion(deletion) => {
+                let error = result.error().unwrap_or(ErrorCode::NONE);
                 self.fail_deletion(*deletion, error);
             }
         }

@@ -1,4 +1,4 @@
-//! How groups come from the log, go silent, and are told of other settings.
+//! Loading, unloading and deletion of share groups.
 
 use std::sync::Arc;
 
@@ -7,12 +7,12 @@ use super::super::error::delete_result;
 use super::super::interface::GroupResponse;
 use super::change::Change;
 use super::record::to_record;
-use super::{Partitions, ShareGroup, ShareGroups};
+use super::{Partitions, PendingShareOperations, ShareGroup};
 use crate::host::Record;
 use crate::messages::ErrorCode;
 
-impl ShareGroups {
-    /// The partition is led elsewhere: answers everything that waits.
+impl PendingShareOperations {
+    /// Fails all requests that wait for the share coordinator, when the coordinator unloads.
     pub(in super::super) fn unload(&mut self, shared: &mut Shared, error: ErrorCode) {
         for reply in self.jobs.drain() {
             shared.fail(reply, error);
@@ -25,30 +25,32 @@ impl ShareGroups {
 }
 
 impl GroupCoordinator {
-    /// The log is replayed: the sessions of the members start.
+    /// Activates the share groups after the log is loaded.
     pub(in super::super) fn share_loaded(&mut self) {
         let now = self.shared.now;
-        self.share.jobs.stir(now.mono.0);
-        self.groups.values_mut::<ShareGroup>().for_each(|group| group.begin_waits(now.wall.0));
+        self.share.jobs.reseed(now.mono.0);
+        self.groups
+            .values_mut::<ShareGroup>()
+            .for_each(|group| group.restart_initialization_interval(now.wall.0));
         self.activate_groups::<ShareGroup>();
     }
 }
 
 impl ShareGroup {
-    /// States that were being made when the log was written are waited for from now on.
-    fn begin_waits(&mut self, now_ms: i64) {
+    /// Restarts the retry interval of partitions that were initializing when the log was written.
+    fn restart_initialization_interval(&mut self, now_ms: i64) {
         if let Some(state) = &mut self.state_partitions {
             let state = Arc::make_mut(state);
             state.initializing.values_mut().for_each(|topic| topic.since_ms = now_ms);
         }
     }
 
-    /// The group is gone.
+    /// Cancels all timers of the group.
     pub(in super::super) fn cancel_timers(&mut self, shared: &mut Shared) {
         self.timers.cancel_all(shared);
     }
 
-    /// The tombstones of everything that the log has of the group, in Kafka's order.
+    /// Returns the tombstones of all records of the group, in Kafka's order.
     /// Source: Kafka `ShareGroup.createGroupTombstoneRecords`.
     pub(in super::super) fn tombstones(&self) -> Vec<Record> {
         let members = || self.members.keys().map(Arc::clone);
@@ -63,7 +65,7 @@ impl ShareGroup {
 }
 
 impl GroupCoordinator {
-    /// The partitions that a group has begun to read.
+    /// Returns the partitions of a group that have initialized state.
     pub(in super::super) fn share_partitions(&self, group_id: &str) -> Partitions {
         self.groups.get::<ShareGroup>(group_id).map(ShareGroup::initialized).unwrap_or_default()
     }

@@ -1,4 +1,4 @@
-//! AlterShareGroupOffsets and DeleteShareGroupOffsets: an operator moves a group that has no members.
+//! AlterShareGroupOffsets and DeleteShareGroupOffsets, which change the offsets of an empty share group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use super::super::interface::{GroupResponse, RequestContext};
 use super::super::modern::GroupUpdate;
 use super::change::StateTopic;
 use super::describe::GROUP_TYPE;
-use super::jobs::{Follows, Outcomes};
+use super::jobs::{JobCompletion, Outcomes};
 use super::{Decision, Partitions, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::{self, Growth};
@@ -23,7 +23,7 @@ use crate::messages::{
 const NO_START_OFFSET: &str = "-1 is no offset. To have the group begin anew, delete its offsets.";
 
 impl GroupCoordinator {
-    /// Has partitions begin elsewhere. Source: Kafka `GroupMetadataManager.alterShareGroupOffsets`.
+    /// Resets the start offsets of partitions. Source: Kafka `GroupMetadataManager.alterShareGroupOffsets`.
     pub(in super::super) fn alter_share_offsets(
         &mut self,
         token: RequestToken,
@@ -51,15 +51,16 @@ impl GroupCoordinator {
         let mut update = self.open_share_group(group_id);
         let now_ms = self.shared.now.wall.0;
         let (mut responses, mut initializing, mut offsets) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for asked in &request.topics {
-            let topic = self.topics.topic(&asked.topic_name);
+        for requested in &request.topics {
+            let topic = self.topics.topic(&requested.topic_name);
             let mut starts = BTreeMap::new();
-            let partitions = asked.partitions.iter().map(|partition| {
+            let partitions = requested.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
                 if !topic.is_some_and(|topic| topic.partitions.contains_key(&index)) {
                     return altered(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
                 }
-                // The share coordinator would take it for a late try to make the state, and change nothing (docs/decisions/0016).
+                // The share coordinator would treat -1 as a late retry of an initialization, and ignore it
+                // (docs/decisions/0016).
                 if Offset(partition.start_offset) == Offset::UNKNOWN {
                     let error_message = Some(NO_START_OFFSET.to_owned());
                     return AlteredSharePartition {
@@ -71,13 +72,13 @@ impl GroupCoordinator {
                 altered(index, ErrorCode::NONE)
             });
             responses.push(AlteredShareTopic {
-                topic_name: asked.topic_name.clone(),
+                topic_name: requested.topic_name.clone(),
                 partitions: partitions.collect(),
                 topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id.0),
             });
             if let Some(topic) = topic.filter(|_| !starts.is_empty()) {
                 // A request may name a topic more than once.
-                let name = asked.topic_name.clone();
+                let name = requested.topic_name.clone();
                 let empty = StateTopic { name, partitions: BTreeSet::new(), since_ms: now_ms };
                 initializing.entry(topic.id).or_insert(empty).partitions.extend(starts.keys());
                 offsets.entry(topic.id).or_insert_with(BTreeMap::new).extend(starts);
@@ -101,11 +102,11 @@ impl GroupCoordinator {
         let state_epoch = decision.group.group_epoch;
         let operation = ShareOperation::Initialize { state_epoch, partitions: offsets };
         update.append(decision);
-        update.follow_up = Some((operation, Follows::Altered(reply)));
+        update.follow_up = Some((operation, JobCompletion::Altered(reply)));
         self.write_update(update);
     }
 
-    /// Has the share coordinator forget topics. Source: Kafka `GroupCoordinatorShard.initiateDeleteShareGroupOffsets`.
+    /// Deletes the state of topics. Source: Kafka `GroupCoordinatorShard.initiateDeleteShareGroupOffsets`.
     pub(in super::super) fn delete_share_offsets(
         &mut self,
         token: RequestToken,
@@ -129,21 +130,21 @@ impl GroupCoordinator {
         let is_known = group.state_partitions.is_some();
         let mut state = group.state_partitions();
         let mut partitions = Partitions::new();
-        for asked in request.topics.iter().filter(|_| is_known) {
-            let Some(topic) = topics.topic(&asked.topic_name) else {
+        for requested in request.topics.iter().filter(|_| is_known) {
+            let Some(topic) = topics.topic(&requested.topic_name) else {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-                response.responses.push(not_deleted(&asked.topic_name, error, error.message()));
+                response.responses.push(not_deleted(&requested.topic_name, error, error.message()));
                 continue;
             };
             if let Some(initialized) = state.initialized.remove(&topic.id) {
-                state.deleting.insert(topic.id, asked.topic_name.clone());
+                state.deleting.insert(topic.id, requested.topic_name.clone());
                 partitions.insert(topic.id, initialized.partitions);
             } else if state.deleting.contains_key(&topic.id) {
                 partitions.entry(topic.id).or_insert_with(|| topic.partitions.keys().copied().collect());
             } else {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 let message = "There is no offset information to delete.";
-                response.responses.push(not_deleted(&asked.topic_name, error, message));
+                response.responses.push(not_deleted(&requested.topic_name, error, message));
             }
         }
         let mut update = group.update_state_partitions(state, None);
@@ -152,12 +153,13 @@ impl GroupCoordinator {
         if partitions.is_empty() {
             update.reply = reply;
         } else {
-            update.follow_up = Some((ShareOperation::Delete { partitions }, Follows::OffsetsDeleted(reply)));
+            update.follow_up =
+                Some((ShareOperation::Delete { partitions }, JobCompletion::OffsetsDeleted(reply)));
         }
         self.write_update(update);
     }
 
-    /// The share coordinator has forgotten topics, or not. Source: Kafka `completeDeleteShareGroupOffsets`.
+    /// Handles the result of deleting the state of topics. Source: Kafka `completeDeleteShareGroupOffsets`.
     pub(super) fn offsets_deleted(
         &mut self,
         group_id: &Arc<str>,
@@ -196,7 +198,7 @@ impl GroupCoordinator {
 }
 
 impl Reply {
-    /// The answer to an AlterShareGroupOffsets, with what went wrong at the share coordinator.
+    /// Adds the share coordinator's errors to an AlterShareGroupOffsets response.
     pub(super) fn with_alter_errors(mut self, outcomes: &Outcomes) -> Self {
         if let GroupResponse::AlterShareGroupOffsets(response) = &mut self.response {
             for topic in &mut response.responses {

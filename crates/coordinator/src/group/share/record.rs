@@ -1,4 +1,4 @@
-//! The records of share groups as bytes, in the versions that Kafka 4.3.1 writes.
+//! Encoding of share group records, in the versions that Kafka 4.3.1 writes.
 //! Source: Kafka `GroupCoordinatorRecordHelpers`, `GroupCoordinatorRecordSerde`.
 
 use std::collections::BTreeMap;
@@ -21,10 +21,10 @@ use crate::messages::{
 };
 use crate::record::{Unreadable, read_key, read_value, record};
 
-/// The only member state that is written: a member of a share group has nothing to wait for.
+/// The only member state that is written, because share group members never reconcile.
 const STABLE: i8 = 0;
 
-/// The record of a change of `group`.
+/// Encodes a change of `group`.
 pub(super) fn to_record(group: &str, change: &Change) -> Record {
     let group_id = group.to_owned();
     match change {
@@ -97,7 +97,7 @@ fn state_value(state: &StatePartitions) -> ShareGroupStatePartitionMetadataValue
     }
 }
 
-/// Whether records of this type are of share groups.
+/// Returns `true` if `record_type` belongs to share groups.
 pub(in super::super) fn is_share_record(record_type: i16) -> bool {
     [
         ShareGroupMetadataKey::RECORD_TYPE,
@@ -110,7 +110,7 @@ pub(in super::super) fn is_share_record(record_type: i16) -> bool {
     .contains(&record_type)
 }
 
-/// The group and the change that a record tells of. `key` is what follows the record type, which is one of ours.
+/// Decodes a share group record into its group id and change. `key` is positioned after the record type.
 pub(in super::super) fn decode(
     record_type: i16,
     key: &mut Reader<'_>,
@@ -191,11 +191,12 @@ mod tests {
 
     use super::*;
 
-    /// A segment of `__consumer_offsets` of Apache Kafka 4.3.1, written while `compat/share/run` was at work.
+    /// A segment of `__consumer_offsets` that Apache Kafka 4.3.1 wrote during the share group compatibility
+    /// tests.
     const LOG: &[u8] = include_bytes!("../../../tests/fixtures/share_groups_4_3_1.log");
 
     #[test]
-    fn kafkas_records_are_read_and_written_byte_for_byte() {
+    fn kafka_records_round_trip_byte_for_byte() {
         let mut kinds = std::collections::BTreeSet::new();
         for batch in batches(LOG).map(Result::unwrap) {
             for record in records(batch.records_bytes(), batch.header().record_count).map(Result::unwrap) {
@@ -204,7 +205,7 @@ mod tests {
                 let record_type = reader.i16().unwrap();
                 assert!(is_share_record(record_type), "{record_type}");
                 let Ok((group, change)) = decode(record_type, &mut reader, record.value) else {
-                    panic!("a record of type {record_type} cannot be read");
+                    panic!("failed to decode a record of type {record_type}");
                 };
                 let again = to_record(&group, &change);
                 assert_eq!((&*again.key, again.value.as_deref()), (key, record.value), "{change:?}");

@@ -1,4 +1,4 @@
-//! The only writer of a group's state.
+//! Replay of records, the only writer of a share group's logged state.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -6,20 +6,19 @@ use std::sync::Arc;
 use ottla_metadata::image::MetadataImage;
 use ottla_protocol::budget::Reservation;
 
-use super::super::config::GroupConfig;
+use super::super::config::{GroupConfig, GroupTimes};
 use super::super::coordinator::{Done, Shared};
 use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
 };
-use super::super::settings::GroupTimes;
 use super::change::Change;
-use super::jobs::{Follows, ShareOperation};
+use super::jobs::{JobCompletion, ShareOperation};
 use super::{GROUP_SIZE, ShareGroup};
 use crate::memory::MemoryBudget;
 
 impl ModernGroup for ShareGroup {
     type Change = Change;
-    type FollowUp = (ShareOperation, Follows);
+    type FollowUp = (ShareOperation, JobCompletion);
 
     fn new(id: Arc<str>, budget: &MemoryBudget) -> Self {
         Self {

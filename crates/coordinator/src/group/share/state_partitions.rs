@@ -1,4 +1,4 @@
-//! Which partitions the share coordinator keeps a state of.
+//! Tracking of the partitions for which the share coordinator has state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use super::jobs::Outcomes;
 use super::{Decision, ShareGroup, ShareOperation};
 use crate::messages::ErrorCode;
 
-/// What is written for the name of a topic that is gone, as Kafka does.
+/// The name that is written for a deleted topic, as in Kafka.
 const UNKNOWN_TOPIC: &str = "<UNKNOWN>";
 
 impl ShareGroup {
@@ -30,7 +30,8 @@ impl ShareGroup {
         decision.into_update(reply)
     }
 
-    /// Partitions of subscribed topics that have no state, and for which none is being made, or for too long.
+    /// Returns the subscribed partitions that are neither initialized nor initializing. An initialization
+    /// older than `retry_interval_ms` does not count.
     /// Source: Kafka `GroupMetadataManager.subscribedTopicsChangeMap`.
     pub(super) fn without_state(
         &self,
@@ -43,7 +44,7 @@ impl ShareGroup {
         for name in self.subscribed_topics() {
             let Some(topic) = topics.topic(name) else { continue };
             let initializing = state.initializing.get(&topic.id);
-            // A time that is still to come says that the clock was set back: nobody waits for it.
+            // A start time in the future means that the clock was set back, so retry at once.
             let initializing =
                 initializing.filter(|topic| (0..retry_interval_ms).contains(&(now_ms - topic.since_ms)));
             let initialized = state.initialized.get(&topic.id);
@@ -63,7 +64,7 @@ impl ShareGroup {
 }
 
 impl Decision<'_> {
-    /// Notes that the state of partitions is being made. Source: Kafka `addInitializingTopicsRecords`.
+    /// Marks partitions as initializing. Source: Kafka `addInitializingTopicsRecords`.
     pub(super) fn begin_initializing(&mut self, topics: BTreeMap<TopicId, StateTopic>) {
         let mut state = self.group.state_partitions();
         for (id, topic) in topics {
@@ -79,7 +80,8 @@ impl Decision<'_> {
         self.apply(Change::StatePartitions(Some(Arc::new(state))));
     }
 
-    /// Has the state of partitions made that subscribed topics have and the share coordinator does not know.
+    /// Marks subscribed partitions without state as initializing, and returns the operation that initializes
+    /// them.
     pub(super) fn initialize_missing(
         &mut self,
         topics: &TopicsView,
@@ -100,9 +102,10 @@ impl Decision<'_> {
 }
 
 impl GroupCoordinator {
-    /// The state of partitions is made, or was not: those that have one may be assigned, the others are tried again later.
-    /// Source: Kafka `initializeShareGroupState`, `uninitializeShareGroupState`, which take all partitions of a request for
-    /// failed if one is.
+    /// Handles the result of an initialization. Successful partitions may be assigned, and failed ones are
+    /// retried later.
+    /// Source: Kafka `initializeShareGroupState`, `uninitializeShareGroupState`, which treat all partitions
+    /// of a request as failed if one has failed.
     pub(super) fn partitions_initialized(
         &mut self,
         group_id: &Arc<str>,
@@ -111,7 +114,7 @@ impl GroupCoordinator {
     ) {
         let Self { groups, topics, .. } = self;
         let Some(group) = groups.get_mut::<ShareGroup>(group_id) else {
-            // It was deleted meanwhile.
+            // The group was deleted in the meantime.
             return self.write_update(GroupUpdate::<ShareGroup>::new(group_id, reply));
         };
         let mut state = group.state_partitions();
@@ -136,19 +139,20 @@ impl GroupCoordinator {
         self.write_update(update);
     }
 
-    /// Topics are gone: the share coordinator forgets them by itself.
+    /// Removes deleted topics from the state partition metadata. The share coordinator deletes their state by
+    /// itself.
     /// Source: Kafka `GroupMetadataManager.maybeCleanupShareGroupState`.
-    pub(in super::super) fn forget_share_topics(&mut self, is_gone: impl Fn(TopicId) -> bool) {
+    pub(in super::super) fn remove_share_topics(&mut self, is_deleted: impl Fn(TopicId) -> bool) {
         let groups = self.groups.values::<ShareGroup>().filter(|group| {
             let state = group.state_partitions.as_deref();
-            state.is_some_and(|state| state.topics().any(&is_gone))
+            state.is_some_and(|state| state.topics().any(&is_deleted))
         });
         for id in groups.map(|group| Arc::clone(&group.id)).collect::<Vec<_>>() {
             let Some(group) = self.groups.get_mut::<ShareGroup>(&id) else { continue };
             let mut state = group.state_partitions();
-            state.initializing.retain(|id, _| !is_gone(*id));
-            state.initialized.retain(|id, _| !is_gone(*id));
-            state.deleting.retain(|id, _| !is_gone(*id));
+            state.initializing.retain(|id, _| !is_deleted(*id));
+            state.initialized.retain(|id, _| !is_deleted(*id));
+            state.deleting.retain(|id, _| !is_deleted(*id));
             let update = group.update_state_partitions(state, None);
             self.write_update(update);
         }

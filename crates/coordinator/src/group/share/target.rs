@@ -1,4 +1,4 @@
-//! The target assignment: what each member is to have, and has at once.
+//! Computation of a share group's target assignment, which members receive without reconciliation.
 //! Source: Kafka `GroupMetadataManager.maybeUpdateTargetAssignment`, `ShareGroupAssignmentBuilder`.
 
 use std::collections::BTreeSet;
@@ -14,7 +14,8 @@ use super::{Decision, Member, Partitions, ShareGroup};
 use crate::memory::{Growth, MemoryBudget};
 
 impl ShareGroup {
-    /// Whether partitions of subscribed topics have a state, and nobody to read them; or have a reader and no state.
+    /// Returns `true` if the assigned partitions of a subscribed topic differ from its initialized
+    /// partitions.
     /// Source: Kafka `GroupMetadataManager.initializedAssignmentPending`.
     pub(super) fn has_unassigned(&self) -> bool {
         let Some(state) = self.state_partitions.as_deref().filter(|_| !self.is_empty()) else { return false };
@@ -29,14 +30,15 @@ impl ShareGroup {
 }
 
 impl Member {
-    /// The topics that it is subscribed to, those that exist.
+    /// Returns the ids of the existing topics that the member subscribes to.
     fn topic_ids(&self, topics: &TopicsView) -> BTreeSet<TopicId> {
         self.topics().iter().filter_map(|name| Some(topics.topic(name)?.id)).collect()
     }
 }
 
 impl Decision<'_> {
-    /// Writes a new group epoch if `is_changed`, or if the topics are not what they were. Returns whether it did.
+    /// Bumps the group epoch if `is_changed` is set or the metadata hash has changed. Returns `true` if it
+    /// did.
     pub(super) fn update_epoch(&mut self, is_changed: bool, topics: &mut TopicsView) -> bool {
         let subscribed = || self.group.subscribed_topics().into_iter();
         let may_have_changed =
@@ -55,7 +57,8 @@ impl Decision<'_> {
         is_changed
     }
 
-    /// Writes a new target assignment if the group's epoch asks for one, and the last is old enough.
+    /// Writes a new target assignment if the assignment epoch lags the group epoch and the assignment
+    /// interval has elapsed.
     pub(super) fn update_target(&mut self, now: Timestamp, topics: &TopicsView, budget: &MemoryBudget) {
         let group = &*self.group;
         let is_due = group.target.has_interval_elapsed(group.times.assignment_interval_ms, now);
@@ -76,8 +79,8 @@ impl Decision<'_> {
         }
     }
 
-    /// Gives a member its target: others may read the same, so there is nothing to wait for.
-    pub(super) fn give_target(
+    /// Makes a member's target its current assignment. Partitions are shared, so no revocation is needed.
+    pub(super) fn apply_target(
         &mut self,
         member_id: &Arc<str>,
         has_subscription_changed: bool,

@@ -1,36 +1,37 @@
-//! The sticky assignor: tasks stay where they are or where their state is, as far as that keeps the load even.
+//! The sticky task assignor: tasks stay with their owner or move to their standby state, as far as the load
+//! stays balanced.
 //!
 //! ```text
 //!   active:   previous owner ─► previous standby ─► least loaded process, its least loaded member
 //!   standby:  previous owner ─► previous standby ─► least loaded process that has nothing of the task
 //! ```
-//! A member keeps tasks up to its quota, the even share; whoever reaches it is out of the account, and the share of the
-//! rest is computed anew. Source: KIP-1071; Kafka `StickyTaskAssignor`, `ProcessState`.
+//! A member keeps tasks up to its quota, the even share. When a member reaches it, the quota is recomputed
+//! for the remaining members. Source: KIP-1071; Kafka `StickyTaskAssignor`, `ProcessState`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::tasks::{ByKind, Tasks};
 
-/// A subtopology to be worked on.
+/// A subtopology, as input to the assignor.
 pub(super) struct AssignedSubtopology<'a> {
     pub(super) id: &'a str,
     pub(super) task_count: i32,
-    /// Whether it has state that standby tasks can copy.
+    /// The subtopology has state that standby tasks can replicate.
     pub(super) is_stateful: bool,
 }
 
-/// A member to be given tasks.
+/// A member, as input to the assignor.
 pub(super) struct AssignedMember<'a> {
     pub(super) process_id: &'a str,
-    /// The last target assignment.
+    /// The member's previous target assignment.
     pub(super) previous: &'a ByKind<Tasks>,
 }
 
 /// Index of the subtopology, and partition.
 type TaskId = (usize, i32);
 
-/// Shares out the tasks of `subtopologies`, which are in order of id, with so many copies of each state where there is
-/// room. Gives what each member is to have. O(tasks × log members).
+/// Returns the target assignment of each member. `subtopologies` are sorted by id. Each stateful task gets up
+/// to `standby_replicas` standby tasks, in distinct processes. O(tasks × log members).
 pub(super) fn assign(
     subtopologies: &[AssignedSubtopology<'_>],
     members: &[AssignedMember<'_>],
@@ -53,7 +54,7 @@ pub(super) fn assign(
     load.into_assignments(subtopologies)
 }
 
-/// Who had each task before.
+/// The previous owners of each task.
 struct Previous {
     active: BTreeMap<TaskId, usize>,
     standby: BTreeMap<TaskId, Vec<usize>>,
@@ -91,7 +92,7 @@ impl Quota {
         Self { tasks, members, share: tasks.div_ceil(members) }
     }
 
-    /// A member has so many tasks now.
+    /// Updates the quota after a member has reached `member_tasks` tasks.
     fn count(&mut self, member_tasks: usize) {
         if member_tasks == self.share {
             self.members = self.members.saturating_sub(1);
@@ -103,14 +104,14 @@ impl Quota {
 
 #[derive(Default)]
 struct Process {
-    /// Its members by the number of their tasks.
+    /// The members of the process, as pairs of task count and member index.
     members: BTreeSet<(usize, usize)>,
     tasks: BTreeSet<TaskId>,
     task_count: usize,
 }
 
 impl Process {
-    /// Tasks per member, finely enough to tell apart what differs.
+    /// Returns the number of tasks per member, in fixed point with enough precision to order processes.
     fn load(&self) -> u64 {
         const SCALE: u64 = 1 << 20;
         self.task_count as u64 * SCALE / self.members.len().max(1) as u64
@@ -130,7 +131,7 @@ impl MemberLoad {
     }
 }
 
-/// What was shared out so far.
+/// The assignment in progress.
 struct Load {
     members: Vec<MemberLoad>,
     processes: Vec<Process>,
@@ -183,14 +184,14 @@ impl Load {
         self.quota.count(before + 1);
     }
 
-    /// The member with the least to do of the least loaded process, among those that `may_have` a task.
+    /// Returns the least loaded member of the least loaded process that satisfies `may_have`.
     fn least_loaded(&self, may_have: impl Fn(&Process) -> bool) -> Option<usize> {
         let mut processes = self.by_load.iter().map(|(_, process)| &self.processes[*process]);
         let process = processes.find(|process| may_have(process))?;
         process.members.first().map(|(_, member)| *member)
     }
 
-    /// Of these members the one with the least to do, if its process may have the task.
+    /// Returns the least loaded of `members` whose process satisfies `may_have`.
     fn least_of(&self, members: &[usize], may_have: impl Fn(&Process) -> bool) -> Option<usize> {
         let process = |member: usize| &self.processes[self.members[member].process];
         let able = members.iter().copied().filter(|&member| may_have(process(member)));
@@ -198,7 +199,7 @@ impl Load {
     }
 
     fn assign_active(&mut self, mut tasks: Vec<TaskId>, previous: &Previous) {
-        // Partition by partition, so that the tasks of a subtopology spread.
+        // Order by partition first, so that the tasks of a subtopology are spread across members.
         tasks.sort_by_key(|(subtopology, partition)| (*partition, *subtopology));
         tasks.retain(|task| {
             let owner = previous.active.get(task).copied();
@@ -227,9 +228,9 @@ impl Load {
                 let lacks = |process: &Process| !process.tasks.contains(&task);
                 let owner = previous.active.get(&task).map_or(&[][..], std::slice::from_ref);
                 let copies = previous.standby.get(&task).map_or(&[][..], Vec::as_slice);
-                let has_room = |member: &usize| self.members[*member].count() < self.quota.share;
-                let holder = self.least_of(owner, lacks).filter(has_room);
-                match holder.or_else(|| self.least_of(copies, lacks).filter(has_room)) {
+                let has_capacity = |member: &usize| self.members[*member].count() < self.quota.share;
+                let holder = self.least_of(owner, lacks).filter(has_capacity);
+                match holder.or_else(|| self.least_of(copies, lacks).filter(has_capacity)) {
                     Some(member) => self.add(member, task, false),
                     None => {
                         left.push((task, replicas - placed));
@@ -241,7 +242,7 @@ impl Load {
         left.sort_unstable_by(|a, b| b.cmp(a));
         for (task, replicas) in left {
             for _ in 0..replicas {
-                // Every process has it: there are fewer copies than wanted.
+                // If every process already has the task, it gets fewer standby replicas than configured.
                 let Some(member) = self.least_loaded(|process| !process.tasks.contains(&task)) else { break };
                 self.add(member, task, false);
             }
@@ -274,7 +275,8 @@ impl Load {
 mod tests {
     use super::*;
 
-    /// Assigns, and writes what each member has: active tasks as they are, standby tasks in brackets.
+    /// Runs the assignor and compares each member's tasks with `expected`, which has standby tasks in
+    /// parentheses.
     fn check(
         subtopologies: &[(&str, i32, bool)],
         members: &[(&str, ByKind<Tasks>)],
@@ -302,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn new_tasks_go_to_the_least_loaded_process() {
+    fn new_tasks_go_to_least_loaded_process() {
         let new = ByKind::default;
         check(
             &[("0", 3, false), ("1", 3, true)],
@@ -310,7 +312,7 @@ mod tests {
             0,
             &["0_0 0_2 1_1", "0_1 1_0 1_2"],
         );
-        // Two members of one process get as much as the one of the other, each.
+        // Each of the two members of process `a` gets as many tasks as the single member of `b`.
         check(
             &[("0", 6, false)],
             &[("a", new()), ("a", new()), ("b", new())],
@@ -320,28 +322,28 @@ mod tests {
     }
 
     #[test]
-    fn tasks_stay_up_to_the_even_share() {
+    fn tasks_stay_with_owner_up_to_quota() {
         let alone = check(&[("0", 4, true)], &[("a", ByKind::default())], 0, &["0_0 0_1 0_2 0_3"]);
         let two = [("a", alone[0].clone()), ("b", ByKind::default())];
         let shared = check(&[("0", 4, true)], &two, 0, &["0_0 0_1", "0_2 0_3"]);
-        // Nothing moves while nothing changes.
+        // No task moves if the input is unchanged.
         let two = [("a", shared[0].clone()), ("b", shared[1].clone())];
         check(&[("0", 4, true)], &two, 0, &["0_0 0_1", "0_2 0_3"]);
     }
 
     #[test]
-    fn copies_of_state_are_in_other_processes_and_take_over() {
+    fn standby_tasks_run_in_other_processes_and_take_over() {
         let new = ByKind::default;
         let members = [("a", new()), ("b", new())];
         let copied = check(&[("0", 2, true)], &members, 1, &["0_0 (0_1)", "0_1 (0_0)"]);
-        // The first member is gone: its task goes to where its state is.
+        // The first member has left, so its task moves to its standby.
         check(&[("0", 2, true)], &[("b", copied[1].clone()), ("c", new())], 1, &["0_1 (0_0)", "0_0 (0_1)"]);
-        // No second process, no copies.
+        // A single process gets no standby tasks.
         check(&[("0", 2, true)], &[("a", new())], 2, &["0_0 0_1"]);
     }
 
     #[test]
-    fn every_task_is_worked_on_once_and_evenly() {
+    fn active_tasks_are_assigned_once_and_balanced() {
         for members in 1..12_usize {
             for tasks in [1, 7, 24, 100] {
                 let members: Vec<(String, ByKind<Tasks>)> =

@@ -1,4 +1,4 @@
-//! What one record of a streams group says.
+//! Decoded records of a streams group.
 
 use std::sync::Arc;
 
@@ -14,17 +14,17 @@ pub(super) use crate::messages::StreamsGroupMemberMetadataValue as MemberMetadat
 /// A change of one keyed value of a group; `None` is its tombstone.
 #[derive(Clone, Debug, PartialEq)]
 pub(in super::super) enum Change {
-    /// The group's epoch, and what of topics and configs holds in it.
+    /// The group epoch, with the metadata hash and the assignment configs of that epoch.
     Group(Option<Arc<StreamsGroupMetadataValue>>),
     /// The topology of the application.
     Topology(Option<Arc<StreamsGroupTopologyValue>>),
-    /// What a member said of itself.
+    /// A member's metadata.
     Member(Arc<str>, Option<Arc<MemberMetadata>>),
     /// The target assignment's epoch, and its time in milliseconds since 1970.
     TargetEpoch(Option<(i32, i64)>),
-    /// What a member is to have.
+    /// A member's target assignment.
     Target(Arc<str>, Option<Arc<ByKind<Tasks>>>),
-    /// What a member has.
+    /// A member's current assignment.
     Current(Arc<str>, Option<Arc<CurrentAssignment>>),
 }
 
@@ -37,10 +37,10 @@ impl GroupChange for Change {
         matches!(self, Self::Group(None))
     }
 
-    /// Estimated bytes that the value takes in a group; 0 for a tombstone.
+    /// Returns the estimated bytes that the value occupies in a group; 0 for a tombstone.
     ///
-    /// A target includes the cost of holding its tasks, so the memory budget can reject an assignment, and never has to
-    /// reject a member's progress towards it.
+    /// A target includes the cost of holding its tasks, so the memory budget can reject an assignment, and
+    /// never has to reject a member's progress towards it.
     fn memory_size(&self) -> usize {
         match self {
             // The source topics and the configured topology repeat most of it.

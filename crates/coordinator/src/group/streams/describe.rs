@@ -1,4 +1,4 @@
-//! What StreamsGroupDescribe and ListGroups show of a group.
+//! StreamsGroupDescribe, and the ListGroups entry of a streams group.
 
 use std::sync::Arc;
 
@@ -12,10 +12,10 @@ use crate::messages::{
     StreamsDescribedTopic, StreamsDescribedTopology, StreamsSubtopology, StreamsTopicInfo,
 };
 
-/// The name of this kind of group on the wire; its members' protocol has the same.
+/// The group type on the wire, which is also the protocol type.
 pub(in super::super) const GROUP_TYPE: &str = "streams";
 
-/// The assignor of streams groups. There is no other.
+/// Name of the only assignor of streams groups.
 const ASSIGNOR: &str = "sticky";
 
 impl GroupCoordinator {
@@ -76,7 +76,7 @@ impl StreamsGroup {
         }
     }
 
-    /// An internal topic, with the number of partitions that was found for it, if the group is ready.
+    /// Describes an internal topic, with its computed partition count if the group is ready.
     fn describe_topic(&self, topic: &StreamsTopicInfo) -> StreamsDescribedTopic {
         let ready = self.configured.as_ref().filter(|configured| configured.is_ready());
         let found = ready.and_then(|configured| configured.partition_counts.get(&topic.name));
@@ -121,7 +121,7 @@ impl StreamsGroup {
         }
     }
 
-    /// The group in brief.
+    /// Returns the group's entry in a ListGroups response.
     pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),

@@ -1,4 +1,4 @@
-//! Who has which partitions, for applications that ask each other for what is in their state stores.
+//! Mapping of endpoints to partitions, which Kafka Streams uses to route interactive queries.
 //! Source: Kafka `EndpointToPartitionsManager`, `StreamsGroup.buildEndpointToPartitions`.
 
 use super::super::topics::TopicsView;
@@ -7,7 +7,7 @@ use super::{StreamsGroup, topology};
 use crate::messages::{StreamsEndpoint, StreamsEndpointPartitions, StreamsTopicPartition};
 
 impl StreamsGroup {
-    /// The partitions of every member that says where it can be asked.
+    /// Returns the partitions of every member that has a user endpoint.
     pub(super) fn partitions_by_endpoint(&self, topics: &TopicsView) -> Vec<StreamsEndpointPartitions> {
         let members = self.members.values().filter_map(|member| {
             let endpoint = member.metadata().user_endpoint.as_ref()?;

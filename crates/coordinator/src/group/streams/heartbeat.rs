@@ -1,4 +1,4 @@
-//! StreamsGroupHeartbeat: a member joins with its topology, changes, goes on, or rejoins.
+//! StreamsGroupHeartbeat for members that join, rejoin or stay in the group.
 //! Source: Kafka `GroupMetadataManager.streamsGroupHeartbeat`.
 
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
 use super::describe::GROUP_TYPE;
 use super::member::{CurrentAssignment, Member};
-use super::request::refused;
+use super::request::error_response;
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, is_subset, owns_exactly};
 use super::topology::{self, ConfiguredTopology, StatusCode};
 use super::{Change, Decision, StreamsGroup};
@@ -26,11 +26,11 @@ use crate::messages::{
     StreamsMemberTag, StreamsOwnedTasks, StreamsStatus,
 };
 
-/// Epoch of a topology of which the topics are not as they should be.
+/// The validated topology epoch while topics are missing or do not match the topology.
 const NOT_VALIDATED: i32 = -1;
 
 impl GroupCoordinator {
-    /// Answers a StreamsGroupHeartbeat when what it tells is committed.
+    /// Handles a StreamsGroupHeartbeat. The response is sent when the state that it reflects is committed.
     pub(in super::super) fn streams_group_heartbeat(
         &mut self,
         token: RequestToken,
@@ -42,7 +42,7 @@ impl GroupCoordinator {
             _ => self.heartbeat_of_streams_member(token, context, request),
         };
         if let Err(error) = result {
-            let response = GroupResponse::StreamsGroupHeartbeat(Box::new(refused(&error)));
+            let response = GroupResponse::StreamsGroupHeartbeat(Box::new(error_response(&error)));
             self.shared.respond(token, response);
         }
     }
@@ -58,7 +58,7 @@ impl GroupCoordinator {
         let is_new = update.is_created;
         let Self { groups, shared, topics, .. } = self;
         let group =
-            groups.get_mut::<StreamsGroup>(&update.group).expect("it was there, or was just put there");
+            groups.get_mut::<StreamsGroup>(&update.group).expect("the group exists or was just created");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request, is_new }.decide(&mut decision);
         update.append(decision);
@@ -76,7 +76,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// The group of a request. A member that joins makes it if there is none, also in place of an empty classic one.
+    /// Starts an update of the request's group. A joining member creates the group if needed, or replaces an
+    /// empty classic group.
     /// Source: Kafka `getOrCreateStreamsGroup`.
     fn open_streams_group(
         &mut self,
@@ -95,13 +96,13 @@ impl GroupCoordinator {
     }
 }
 
-/// A heartbeat of a member, or of one to be.
+/// The handler of one heartbeat that does not leave the group.
 struct Heartbeat<'a> {
     shared: &'a mut Shared,
     topics: &'a mut TopicsView,
     context: &'a RequestContext,
     request: &'a StreamsGroupHeartbeatRequest,
-    /// The group was made for it.
+    /// This heartbeat created the group.
     is_new: bool,
 }
 
@@ -118,7 +119,8 @@ impl Heartbeat<'_> {
             let change = Change::Member(Arc::clone(&member_id), Some(Arc::new(metadata)));
             decision.try_apply([change], &self.shared.memory, Growth::New)?;
         }
-        // What the group had before counts: a first topology is nobody's past.
+        // Compare with the topology from before this heartbeat, because the group's first topology cannot be
+        // stale.
         let known_epoch = decision.group.topology.as_ref().map(|topology| topology.epoch);
         let topology = decision.update_topology(request.topology.as_ref(), &self.shared.memory)?;
         if let Some(known) = known_epoch.filter(|known| topology_epoch < *known) {
@@ -134,7 +136,7 @@ impl Heartbeat<'_> {
         let is_waiting = decision.group.initial_delay.is_set();
         let target = (!is_waiting).then(|| decision.group.target.get(&member_id));
         decision.reconcile(self.shared, &member_id, target, owned(request).as_ref())?;
-        let timeout_ms = decision.group.settings.times.session_timeout_ms;
+        let timeout_ms = decision.group.config.times.session_timeout_ms;
         decision.group.timers.arm(self.shared, MemberTimer::Session, &member_id, timeout_ms);
         if request.shutdown_application && decision.group.shutdown_requested_by.is_none() {
             decision.group.shutdown_requested_by = Some(Arc::clone(&member_id));
@@ -146,7 +148,7 @@ impl Heartbeat<'_> {
         Ok(StreamsHeartbeat { response, missing_topics: configured.missing_topics.clone() })
     }
 
-    /// The member of the request, as it was; a new one is nothing yet.
+    /// Returns the request's member as it was before the heartbeat. A new member has no records yet.
     fn find_member(&self, group: &StreamsGroup) -> Result<(Arc<str>, Member), ApiError> {
         let member_id = self.request.member_id.as_str();
         let size_max = self.shared.config.streams.size_max;
@@ -168,7 +170,7 @@ impl Heartbeat<'_> {
         Ok((Arc::clone(id), member.clone()))
     }
 
-    /// What a member says of itself from here on.
+    /// Returns the member metadata after applying the request to `before`.
     fn metadata(&self, before: &MemberMetadata) -> MemberMetadata {
         let StreamsGroupHeartbeatRequest {
             rack_id, topology, process_id, user_endpoint, client_tags, ..
@@ -200,7 +202,7 @@ impl Heartbeat<'_> {
         }
     }
 
-    /// Looks at the topology's topics if they may have changed, and writes a new group epoch if anything did.
+    /// Reconfigures the topology if its topics may have changed, and bumps the group epoch on any change.
     fn update_epoch(
         &mut self,
         decision: &mut Decision<'_>,
@@ -230,7 +232,7 @@ impl Heartbeat<'_> {
         let metadata = StreamsGroupMetadataValue {
             metadata_hash: hash,
             validated_topology_epoch: validated,
-            last_assignment_configs: Some(group.settings.assignment_configs()),
+            last_assignment_configs: Some(group.config.assignment_configs()),
             ..(*group.metadata).clone()
         };
         if has_member_changed || metadata != *group.metadata {
@@ -255,23 +257,25 @@ impl Heartbeat<'_> {
         }
         let member = group.members.get(member_id).cloned().unwrap_or_default();
         let CurrentAssignment { member_epoch, assigned, .. } = member.current();
-        let is_news = self.request.member_epoch == JOIN_EPOCH || *assigned != before.assigned;
-        if is_news && member.metadata().user_endpoint.is_some() {
+        let is_new_assignment = self.request.member_epoch == JOIN_EPOCH || *assigned != before.assigned;
+        if is_new_assignment && member.metadata().user_endpoint.is_some() {
             group.endpoint_epoch = group.endpoint_epoch.saturating_add(1);
         }
-        // The answer that told it may be lost. Kafka tells only once (docs/decisions/0024).
-        let tells = is_news || owned(self.request).is_some_and(|owned| !owns_exactly(&owned, assigned));
-        let tells_endpoints = group.endpoint_epoch != self.request.endpoint_information_epoch;
+        // Resend the assignment if the member reports other tasks, because a response may be lost. Kafka
+        // sends it only once (docs/decisions/0024).
+        let sends_assignment =
+            is_new_assignment || owned(self.request).is_some_and(|owned| !owns_exactly(&owned, assigned));
+        let sends_endpoints = group.endpoint_epoch != self.request.endpoint_information_epoch;
         StreamsGroupHeartbeatResponse {
             member_id: member_id.to_string(),
             member_epoch: *member_epoch,
-            heartbeat_interval_ms: group.settings.times.heartbeat_interval_ms,
+            heartbeat_interval_ms: group.config.times.heartbeat_interval_ms,
             status: Some(status),
-            active_tasks: tells.then(|| tasks(&assigned.active)),
-            standby_tasks: tells.then(|| tasks(&assigned.standby)),
-            warmup_tasks: tells.then(|| tasks(&assigned.warmup)),
-            partitions_by_user_endpoint: tells_endpoints.then(|| group.partitions_by_endpoint(self.topics)),
-            // As Kafka does: a group that has yet to be written has no such epoch.
+            active_tasks: sends_assignment.then(|| tasks(&assigned.active)),
+            standby_tasks: sends_assignment.then(|| tasks(&assigned.standby)),
+            warmup_tasks: sends_assignment.then(|| tasks(&assigned.warmup)),
+            partitions_by_user_endpoint: sends_endpoints.then(|| group.partitions_by_endpoint(self.topics)),
+            // As in Kafka, a group that is not yet written has no endpoint epoch.
             endpoint_information_epoch: if self.is_new { 0 } else { group.endpoint_epoch },
             ..StreamsGroupHeartbeatResponse::default()
         }
@@ -279,25 +283,25 @@ impl Heartbeat<'_> {
 }
 
 impl Decision<'_> {
-    /// The topology of the group. The first member that brings one sets it.
+    /// Returns the group's topology. The first member that sends a topology sets it.
     ///
-    /// Errors: a member brings another.
+    /// Errors: the member sends a different topology.
     fn update_topology(
         &mut self,
-        brought: Option<&StreamsHeartbeatTopology>,
+        received: Option<&StreamsHeartbeatTopology>,
         budget: &MemoryBudget,
     ) -> Result<Arc<StreamsGroupTopologyValue>, ApiError> {
-        let brought = brought.map(stored_topology);
+        let received = received.map(stored_topology);
         let known = self.group.topology.clone();
-        match (known, brought) {
+        match (known, received) {
             (Some(known), None) => Ok(known),
-            // A member of an older version of the application: it is told.
-            (Some(known), Some(brought)) if known.epoch > brought.epoch => Ok(known),
-            (Some(known), Some(brought)) if is_same(&known, &brought) => Ok(known),
+            // The member runs an older version of the application, and gets a stale topology status.
+            (Some(known), Some(received)) if known.epoch > received.epoch => Ok(known),
+            (Some(known), Some(received)) if is_same(&known, &received) => Ok(known),
             (Some(_), Some(_)) => Err(ApiError::invalid_request("Topology updates are not supported yet.")),
-            (None, Some(brought)) if brought.epoch < 0 => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
-            (None, Some(brought)) => {
-                let topology = Arc::new(brought);
+            (None, Some(received)) if received.epoch < 0 => Err(ErrorCode::UNKNOWN_SERVER_ERROR.into()),
+            (None, Some(received)) => {
+                let topology = Arc::new(received);
                 self.try_apply([Change::Topology(Some(Arc::clone(&topology)))], budget, Growth::New)?;
                 Ok(topology)
             }
@@ -306,17 +310,17 @@ impl Decision<'_> {
     }
 }
 
-/// Whether two topologies are the same, in whatever order their subtopologies come.
-fn is_same(known: &StreamsGroupTopologyValue, brought: &StreamsGroupTopologyValue) -> bool {
+/// Returns `true` if the topologies are equal, ignoring the order of subtopologies.
+fn is_same(known: &StreamsGroupTopologyValue, received: &StreamsGroupTopologyValue) -> bool {
     let sorted = |topology: &StreamsGroupTopologyValue| {
         let mut topology = topology.clone();
         topology.subtopologies.sort_by(|a, b| a.subtopology_id.cmp(&b.subtopology_id));
         topology
     };
-    known.epoch == brought.epoch && (known == brought || sorted(known) == sorted(brought))
+    known.epoch == received.epoch && (known == received || sorted(known) == sorted(received))
 }
 
-/// The topology as it is written.
+/// Converts the topology of a request to its record value.
 fn stored_topology(topology: &StreamsHeartbeatTopology) -> StreamsGroupTopologyValue {
     use crate::messages::{
         StreamsCopartitionGroup, StreamsHeartbeatTopicInfo, StreamsSubtopology, StreamsTopicConfig,
@@ -355,7 +359,7 @@ fn stored_topology(topology: &StreamsHeartbeatTopology) -> StreamsGroupTopologyV
     StreamsGroupTopologyValue { epoch: topology.epoch, subtopologies: subtopologies.collect() }
 }
 
-/// What the member says that it has, if it says it.
+/// Returns the tasks that the member reports, if the request has them.
 fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<OwnedTasks<'_>> {
     Some(ByKind {
         active: request.active_tasks.as_deref()?,
@@ -364,7 +368,7 @@ fn owned(request: &StreamsGroupHeartbeatRequest) -> Option<OwnedTasks<'_>> {
     })
 }
 
-/// Whether the topology has the tasks that the member says that it has.
+/// Checks that the tasks that the member reports exist in the topology.
 fn check_tasks(
     request: &StreamsGroupHeartbeatRequest,
     configured: &ConfiguredTopology,
@@ -384,8 +388,8 @@ fn check_tasks(
     Ok(())
 }
 
-/// Whether a member may speak for the epoch that it says. The epoch before is good if the answer that told of the
-/// present one may be lost. Source: Kafka `throwIfStreamsGroupMemberEpochIsInvalid`.
+/// Checks the member epoch of a request. The previous epoch is accepted if the member may have missed the
+/// response with the current one. Source: Kafka `throwIfStreamsGroupMemberEpochIsInvalid`.
 fn check_epoch(
     current: &CurrentAssignment,
     epoch: i32,

@@ -1,4 +1,4 @@
-//! Members go: by their own wish, or because they went silent or did not do their part.
+//! Removal of members from a streams group, because they leave or time out.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::messages::{
 };
 
 impl GroupCoordinator {
-    /// A member leaves by its heartbeat. Source: Kafka `GroupMetadataManager.streamsGroupLeave`.
+    /// Handles a heartbeat that leaves the group. Source: Kafka `GroupMetadataManager.streamsGroupLeave`.
     pub(super) fn leave_streams_group(
         &mut self,
         token: RequestToken,
@@ -42,7 +42,7 @@ impl GroupCoordinator {
         Ok(())
     }
 
-    /// Takes a member out. Source: Kafka `GroupMetadataManager.streamsGroupFenceMember`.
+    /// Removes a member. Source: Kafka `GroupMetadataManager.streamsGroupFenceMember`.
     pub(in super::super) fn fence_streams_member(
         &mut self,
         group_id: &Arc<str>,

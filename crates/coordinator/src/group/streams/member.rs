@@ -1,4 +1,4 @@
-//! One member: what it said of itself, and what it has.
+//! Members of a streams group and their current assignments.
 
 use std::collections::BTreeMap;
 
@@ -6,22 +6,23 @@ use super::super::modern::{self, GroupMember, JOIN_EPOCH};
 use super::change::MemberMetadata;
 use super::tasks::{ByKind, HeldTasks};
 
-/// How far a member is on its way to the target assignment.
+/// The reconciliation state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// It has what it is to have.
+    /// The member has its target assignment.
     #[default]
     Stable,
-    /// It has to give up tasks first.
+    /// The member must revoke tasks first.
     UnrevokedTasks,
-    /// It waits for tasks that others have to give up.
+    /// The member waits for other members to revoke tasks.
     UnreleasedTasks,
-    /// A newer broker wrote a state that is not known here.
+    /// A state written by a newer broker.
     Unknown,
 }
 
 impl MemberState {
-    /// The value in records. Source: Kafka `streams.MemberState`; those of consumer groups begin at 0.
+    /// Returns the value in records. Source: Kafka `streams.MemberState`; the values of consumer groups begin
+    /// at 0.
     pub(super) fn value(self) -> i8 {
         match self {
             Self::Stable => 1,
@@ -31,7 +32,7 @@ impl MemberState {
         }
     }
 
-    /// The state with this value.
+    /// Returns the state for a value in a record.
     pub(super) fn from_value(value: i8) -> Self {
         match value {
             1 => Self::Stable,
@@ -42,19 +43,19 @@ impl MemberState {
     }
 }
 
-/// What a member has, and in which epoch.
+/// The current assignment and epoch of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct CurrentAssignment {
     pub(super) member_epoch: i32,
-    /// The epoch before: the answer that told the member of the present one may be lost.
+    /// The previous member epoch, kept because the member may have missed the response with the current one.
     pub(super) previous_member_epoch: i32,
     pub(super) state: MemberState,
     pub(super) assigned: ByKind<HeldTasks>,
-    /// What it must give up.
+    /// Tasks that the member must revoke.
     pub(super) pending_revocation: ByKind<HeldTasks>,
 }
 
-/// What a member has that just came.
+/// The current assignment of a new member.
 static NO_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
     member_epoch: JOIN_EPOCH,
     previous_member_epoch: JOIN_EPOCH,
@@ -90,22 +91,22 @@ impl GroupMember for Member {
 }
 
 impl Member {
-    /// What it said of itself.
+    /// Returns the member's metadata, or defaults if it has no such record.
     pub(super) fn metadata(&self) -> &MemberMetadata {
         self.metadata.as_deref().unwrap_or(&NO_METADATA)
     }
 
-    /// What it has.
+    /// Returns the member's current assignment.
     pub(super) fn current(&self) -> &CurrentAssignment {
         self.current.as_deref().unwrap_or(&NO_ASSIGNMENT)
     }
 
-    /// The process that it runs in: members of one process share their state directory.
+    /// Returns the id of the member's process. Members of one process share a state directory.
     pub(super) fn process_id(&self) -> &str {
         &self.metadata().process_id
     }
 
-    /// Whether it has what the target assignment of this epoch gives it.
+    /// Returns `true` if the member is stable in `assignment_epoch`.
     pub(super) fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
         self.current().state == MemberState::Stable && self.epoch() == assignment_epoch
     }

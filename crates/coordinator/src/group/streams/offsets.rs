@@ -1,4 +1,4 @@
-//! Who may commit and fetch offsets of a streams group, and the group's end.
+//! Offset commit validation and tombstones of a streams group.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -13,7 +13,7 @@ use crate::host::Record;
 use crate::messages::ErrorCode;
 
 impl StreamsGroup {
-    /// Which partitions `committer` may commit. Source: Kafka `StreamsGroup.validateOffsetCommit`.
+    /// Returns the partitions that `committer` may commit. Source: Kafka `StreamsGroup.validateOffsetCommit`.
     pub(in super::super) fn admit_commit(
         &self,
         committer: &Committer<'_>,
@@ -23,7 +23,8 @@ impl StreamsGroup {
         modern::admit_commit(&self.members, committer, api_version, |member| self.held(member, topics))
     }
 
-    /// Epoch of assignment by partition of the topics that the member's active tasks read, be it to give them up.
+    /// Returns the assignment epoch of each source partition of the member's active tasks, including those
+    /// pending revocation.
     fn held(
         &self,
         member: &Member,
@@ -34,7 +35,7 @@ impl StreamsGroup {
         for subtopology in self.topology.iter().flat_map(|topology| &topology.subtopologies) {
             for topic in topology::sources(subtopology) {
                 let id = topics.topic_id(topic);
-                // What it still has comes last, and counts.
+                // Assigned tasks come last, so that their epochs win.
                 for tasks in [&current.pending_revocation.active, &current.assigned.active] {
                     let partitions = tasks.get(&subtopology.subtopology_id).into_iter().flatten();
                     held.extend(partitions.map(|(partition, epoch)| ((id, *partition), *epoch)));
@@ -44,7 +45,7 @@ impl StreamsGroup {
         held
     }
 
-    /// The tombstones of everything that the log has of the group, in Kafka's order.
+    /// Returns the tombstones of all records of the group, in Kafka's order.
     /// Source: Kafka `StreamsGroup.createGroupTombstoneRecords`.
     pub(in super::super) fn tombstones(&self) -> Vec<Record> {
         let members = || self.members.keys().map(Arc::clone);

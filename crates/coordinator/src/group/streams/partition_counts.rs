@@ -1,10 +1,12 @@
-//! How many partitions the internal topics of a topology are to have.
+//! Computation of the partition counts of a topology's internal topics.
 //!
-//! A repartition topic gets its own number if the application fixed it, else the largest input of the subtopology that
-//! writes it; topics that are joined have to have the same number; a changelog has one partition for each task.
+//! A repartition topic has the count that the application specifies, or else that of the largest input of the
+//! subtopology that writes it. Co-partitioned topics must have equal counts. A changelog topic has one
+//! partition per task.
 //!
-//! An application moves between Kafka and Ottla with its internal topics, so the numbers must come out the same, also where
-//! they depend on the order in which Kafka looks at subtopologies: that of a Java `HashMap`.
+//! An application keeps its internal topics when it moves between Kafka and Ottla, so the counts must be
+//! identical. That includes cases that depend on the order in which Kafka visits subtopologies, which is that
+//! of a Java `HashMap`.
 //! Source: Kafka `RepartitionTopics`, `CopartitionedTopicsEnforcer`, `ChangelogTopics`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,21 +15,21 @@ use super::topology::sources;
 use crate::messages::StreamsSubtopology;
 use crate::partitioner::java_string_hash;
 
-/// Why the numbers cannot be told.
+/// The reason why the partition counts cannot be computed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum CountError {
-    /// Topics that are there do not fit the topology.
+    /// Existing topics do not match the topology.
     Mismatch(String),
-    /// The topology contradicts itself.
+    /// The topology is inconsistent.
     Invalid(String),
-    /// The topology speaks of itself what is not there.
+    /// The topology has a dangling reference or a duplicate subtopology id.
     Malformed,
 }
 
 type Counts<'a> = BTreeMap<&'a str, i32>;
 
-/// Finds the number of partitions of every internal topic. `existing` gives that of topics that are there; all source
-/// topics must be.
+/// Computes the partition count of every internal topic. `existing` returns the count of an existing topic;
+/// all source topics must exist.
 pub(super) fn decide<'a>(
     subtopologies: &'a [StreamsSubtopology],
     existing: &impl Fn(&str) -> Option<i32>,
@@ -50,10 +52,10 @@ pub(super) fn decide<'a>(
     Ok(counts)
 }
 
-/// The subtopologies in the order in which a Java `HashMap` by their ids gives them.
+/// Returns the subtopologies in the iteration order of a Java `HashMap` keyed by their ids.
 fn in_java_order(subtopologies: &[StreamsSubtopology]) -> Result<Vec<&StreamsSubtopology>, CountError> {
     const CAPACITY_MIN: usize = 16;
-    // It grows when it is more than three quarters full.
+    // The table doubles when it is more than three quarters full.
     let mut capacity = CAPACITY_MIN;
     while subtopologies.len() > capacity / 4 * 3 {
         capacity *= 2;
@@ -71,19 +73,20 @@ fn in_java_order(subtopologies: &[StreamsSubtopology]) -> Result<Vec<&StreamsSub
     Ok(ordered)
 }
 
-/// Numbers of the repartition topics.
+/// Computes the partition counts of the repartition topics.
 ///
-/// Kafka looks at the subtopologies round after round, until none has an output without a number. A subtopology has its
-/// turn as soon as one of its inputs has a number; so it is visited once, at the round and place where that is so.
+/// Kafka iterates over the subtopologies in rounds until every output has a count, and resolves a subtopology
+/// as soon as one of its inputs has a count. This function visits each subtopology once, in the round and at
+/// the index at which Kafka resolves it.
 fn repartition<'a>(
     ordered: &[&'a StreamsSubtopology],
     existing: &impl Fn(&str) -> Option<i32>,
 ) -> Result<Counts<'a>, CountError> {
     let mut counts = Counts::new();
     let mut readers = BTreeMap::<&str, Vec<usize>>::new();
-    for (place, subtopology) in ordered.iter().enumerate() {
+    for (index, subtopology) in ordered.iter().enumerate() {
         for topic in &subtopology.repartition_source_topics {
-            readers.entry(&topic.name).or_default().push(place);
+            readers.entry(&topic.name).or_default().push(index);
             if topic.partitions != 0 {
                 counts.insert(&topic.name, topic.partitions);
             }
@@ -93,16 +96,16 @@ fn repartition<'a>(
         !subtopology.source_topics.is_empty()
             || subtopology.repartition_source_topics.iter().any(|topic| counts.contains_key(&*topic.name))
     };
-    let mut turns: BTreeSet<(usize, usize)> = BTreeSet::new();
+    let mut schedule: BTreeSet<(usize, usize)> = BTreeSet::new();
     let mut is_scheduled = vec![false; ordered.len()];
-    for (place, subtopology) in ordered.iter().enumerate() {
+    for (index, subtopology) in ordered.iter().enumerate() {
         if has_input(subtopology, &counts) {
-            turns.insert((0, place));
-            is_scheduled[place] = true;
+            schedule.insert((0, index));
+            is_scheduled[index] = true;
         }
     }
-    while let Some((round, place)) = turns.pop_first() {
-        let subtopology = ordered[place];
+    while let Some((round, index)) = schedule.pop_first() {
+        let subtopology = ordered[index];
         let repartitioned = subtopology
             .repartition_source_topics
             .iter()
@@ -116,8 +119,8 @@ fn repartition<'a>(
             counts.insert(sink, largest);
             for &reader in readers.get(sink.as_str()).into_iter().flatten() {
                 if !std::mem::replace(&mut is_scheduled[reader], true) {
-                    let round = if reader > place { round } else { round + 1 };
-                    turns.insert((round, reader));
+                    let round = if reader > index { round } else { round + 1 };
+                    schedule.insert((round, reader));
                 }
             }
         }
@@ -140,7 +143,7 @@ fn repartition<'a>(
     Ok(counts)
 }
 
-/// Gives topics that are joined the same number.
+/// Enforces equal partition counts within each co-partition group.
 fn copartition<'a>(
     ordered: &[&'a StreamsSubtopology],
     existing: &impl Fn(&str) -> Option<i32>,
@@ -150,7 +153,8 @@ fn copartition<'a>(
     let fixed: BTreeSet<&str> =
         repartition().filter(|topic| topic.partitions != 0).map(|topic| topic.name.as_str()).collect();
     let internal: BTreeSet<&str> = repartition().map(|topic| topic.name.as_str()).collect();
-    // `level` never changes the number of a fixed topic, so the distinct numbers are collected once for all groups.
+    // `equalize` never changes the count of a fixed topic, so the distinct counts are collected once for all
+    // groups.
     let fixed_counts: BTreeSet<i32> =
         fixed.iter().filter_map(|topic| existing(topic).or_else(|| counts.get(topic).copied())).collect();
     for subtopology in ordered {
@@ -164,14 +168,14 @@ fn copartition<'a>(
                 .map(|&i| Some(subtopology.repartition_source_topics.get(at(i)?)?.name.as_str()));
             let topics: Option<BTreeSet<&'a str>> = external.chain(own).collect();
             let topics = topics.ok_or(CountError::Malformed)?;
-            level(&topics, &fixed, &fixed_counts, &internal, existing, counts)?;
+            equalize(&topics, &fixed, &fixed_counts, &internal, existing, counts)?;
         }
     }
     Ok(())
 }
 
-/// Gives the topics of one group the same number.
-fn level<'a>(
+/// Sets the topics of one co-partition group to the same partition count.
+fn equalize<'a>(
     topics: &BTreeSet<&'a str>,
     fixed: &BTreeSet<&str>,
     fixed_counts: &BTreeSet<i32>,
@@ -187,14 +191,14 @@ fn level<'a>(
     };
     let (repartition, external) = (with_counts(true)?, with_counts(false)?);
     let common = if !external.is_empty() {
-        same(&external, external.values().copied())?
+        common_count(&external, external.values().copied())?
     } else if fixed.is_empty() {
         repartition.values().copied().max()
     } else {
-        // All fixed topics of the topology count, in this group or not.
-        same(&repartition, fixed_counts.iter().copied())?
+        // All fixed topics of the topology count, including those outside this group.
+        common_count(&repartition, fixed_counts.iter().copied())?
     };
-    // A group without topics asks for nothing.
+    // A group without topics imposes no constraint.
     let Some(common) = common else { return Ok(()) };
     for (topic, partitions) in &repartition {
         if fixed.contains(topic) && *partitions != common {
@@ -208,8 +212,8 @@ fn level<'a>(
     Ok(())
 }
 
-/// The number that all of `numbers` are; `shown` is what is told if they differ.
-fn same(
+/// Returns the common value of `numbers`. If they differ, the error message lists `shown`.
+fn common_count(
     shown: &BTreeMap<&str, i32>,
     mut numbers: impl Iterator<Item = i32>,
 ) -> Result<Option<i32>, CountError> {

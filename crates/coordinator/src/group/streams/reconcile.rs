@@ -1,7 +1,8 @@
-//! A member's way from what it has to what it is to have.
+//! Reconciliation of a member's current assignment with its target assignment.
 //!
-//! A task moves in two steps: whoever has it is told to give it up, and has it until its heartbeat says that it has not;
-//! then the next member gets it. Source: Kafka `CurrentAssignmentBuilder`, `GroupMetadataManager.maybeReconcile`.
+//! A task moves in two steps. Its owner must revoke it, and stays the owner until its heartbeat confirms
+//! that. Only then is it assigned to the next member. Source: Kafka `CurrentAssignmentBuilder`,
+//! `GroupMetadataManager.maybeReconcile`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -16,8 +17,8 @@ use super::{Change, Holders, StreamsGroup};
 use crate::messages::ErrorCode;
 
 impl Decision<'_> {
-    /// Moves a member on towards the target assignment, as far as it can go. `target` is `None` while nothing is
-    /// assigned yet; `owned` is what the member says that it has.
+    /// Advances a member towards its target assignment as far as possible. `target` is `None` during the
+    /// initial rebalance delay. `owned` are the tasks that the member reports.
     pub(super) fn reconcile(
         &mut self,
         shared: &mut Shared,
@@ -55,14 +56,14 @@ struct Reconciliation<'a> {
 }
 
 impl Reconciliation<'_> {
-    /// What the member has next; `None` for no change.
+    /// Returns the member's next assignment, or `None` for no change.
     fn next(&self) -> Result<Option<CurrentAssignment>, ApiError> {
         let CurrentAssignment { member_epoch, state, pending_revocation, .. } = self.current;
         Ok(match state {
             MemberState::Stable | MemberState::UnreleasedTasks => Some(self.towards_target(*member_epoch)),
             MemberState::UnrevokedTasks if owns_any(self.owned, pending_revocation) => None,
             MemberState::UnrevokedTasks => Some(self.towards_target(member_epoch.saturating_add(1))),
-            // A newer broker was the coordinator: what it meant is not known.
+            // A newer broker wrote this state, so the member must restart without tasks.
             MemberState::Unknown => {
                 let owns_nothing =
                     self.owned.is_some_and(|owned| owned.iter().all(|(_, tasks)| tasks.is_empty()));
@@ -78,7 +79,8 @@ impl Reconciliation<'_> {
         })
     }
 
-    /// Gives up what the target does not have; or takes what of the target is free, in the target's epoch.
+    /// Revokes tasks that are not in the target. If there are none, assigns the target's free tasks and moves
+    /// to the target's epoch.
     fn towards_target(&self, member_epoch: i32) -> CurrentAssignment {
         let mut split = Split::default();
         let CurrentAssignment { assigned, .. } = self.current;
@@ -138,8 +140,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Whether the member may begin with the task: nobody works on it, and nobody of its own process has its state
-    /// directory.
+    /// Returns `true` if the member may start the task: no member of its process owns it, and an active task
+    /// has no active owner.
     fn is_free(&self, kind: TaskKind, holders: &Holders) -> bool {
         let process_id = self.member.process_id();
         let is_own = |id: &Arc<str>| {
@@ -150,15 +152,15 @@ impl Reconciliation<'_> {
     }
 }
 
-/// What a member has and is to have, task by task.
+/// The difference between a member's current and target assignments.
 #[derive(Default)]
 struct Split {
-    /// It has them, and is to have them.
+    /// Tasks in both assignments.
     kept: ByKind<HeldTasks>,
-    /// It has them, and is not to have them.
+    /// Tasks only in the current assignment.
     revoked: ByKind<HeldTasks>,
-    /// It is to have them, and may have them.
+    /// Tasks only in the target assignment that the member may start.
     free: ByKind<HeldTasks>,
-    /// It is to have some that it may not have yet.
+    /// The target assignment has tasks that the member may not start yet.
     has_unreleased: bool,
 }

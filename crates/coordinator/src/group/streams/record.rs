@@ -1,4 +1,4 @@
-//! The records of streams groups as bytes, in the versions that Kafka 4.3.1 writes.
+//! Encoding of streams group records, in the versions that Kafka 4.3.1 writes.
 //! Source: Kafka `StreamsCoordinatorRecordHelpers`, `GroupCoordinatorRecordSerde`.
 
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::messages::{
 };
 use crate::record::{Unreadable, read_key, read_value, record};
 
-/// The record of a change of `group`.
+/// Encodes a change of `group`.
 pub(super) fn to_record(group: &str, change: &Change) -> Record {
     let group_id = group.to_owned();
     match change {
@@ -77,7 +77,7 @@ fn current_value(current: &CurrentAssignment) -> StreamsGroupCurrentMemberAssign
         let tasks = tasks.iter().map(|(subtopology_id, partitions)| StreamsCurrentTasks {
             subtopology_id: subtopology_id.clone(),
             partitions: partitions.keys().copied().collect(),
-            // None is said by an empty list.
+            // Tasks without epochs have an empty list, not null.
             assignment_epochs: Some(match kind {
                 TaskKind::Active => partitions.values().copied().collect(),
                 TaskKind::Standby | TaskKind::Warmup => Vec::new(),
@@ -100,7 +100,7 @@ fn current_value(current: &CurrentAssignment) -> StreamsGroupCurrentMemberAssign
 }
 
 fn current_assignment(value: StreamsGroupCurrentMemberAssignmentValue) -> CurrentAssignment {
-    // Brokers before 4.3 wrote no epochs: the member's counts then.
+    // Kafka before 4.3 wrote no assignment epochs, so they default to the member epoch.
     let active = |tasks: Vec<StreamsCurrentTasks>| -> HeldTasks {
         let held = tasks.into_iter().filter(|tasks| !tasks.partitions.is_empty()).map(|tasks| {
             let epochs = tasks.assignment_epochs.unwrap_or_default();
@@ -132,7 +132,7 @@ fn current_assignment(value: StreamsGroupCurrentMemberAssignmentValue) -> Curren
     }
 }
 
-/// Whether records of this type are of streams groups.
+/// Returns `true` if `record_type` belongs to streams groups.
 pub(in super::super) fn is_streams_record(record_type: i16) -> bool {
     [
         StreamsGroupMetadataKey::RECORD_TYPE,
@@ -145,7 +145,7 @@ pub(in super::super) fn is_streams_record(record_type: i16) -> bool {
     .contains(&record_type)
 }
 
-/// The group and the change that a record tells of. `key` is what follows the record type, which is one of ours.
+/// Decodes a streams group record into its group id and change. `key` is positioned after the record type.
 pub(in super::super) fn decode(
     record_type: i16,
     key: &mut Reader<'_>,

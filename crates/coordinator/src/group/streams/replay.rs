@@ -1,4 +1,4 @@
-//! The only writer of a group's state.
+//! Replay of records, the only writer of a streams group's logged state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
@@ -13,14 +13,14 @@ use super::super::modern::{
     FIRST_EPOCH, GroupUpdate, MemberTimers, ModernGroup, TargetAssignment, update_member,
 };
 use super::change::{Change, MemberMetadata};
+use super::config::EffectiveConfig;
 use super::member::CurrentAssignment;
-use super::settings::GroupSettings;
 use super::{GROUP_SIZE, StreamsGroup, topology};
 use crate::memory::MemoryBudget;
 use crate::messages::StreamsGroupMetadataValue;
 use crate::timers::Timer;
 
-/// What a group is like of which no record tells.
+/// Returns the metadata of a group that has no metadata record.
 fn no_metadata() -> StreamsGroupMetadataValue {
     StreamsGroupMetadataValue {
         epoch: FIRST_EPOCH,
@@ -45,7 +45,7 @@ impl ModernGroup for StreamsGroup {
             target: TargetAssignment::new(),
             holders: BTreeMap::new(),
             source_topics: BTreeSet::new(),
-            settings: GroupSettings::default(),
+            config: EffectiveConfig::default(),
             initial_delay: Timer::default(),
             configured: None,
             checked_topics: None,
@@ -90,13 +90,13 @@ impl ModernGroup for StreamsGroup {
     }
 
     fn update_config(&mut self, config: &GroupConfig, image: &MetadataImage) {
-        self.settings = GroupSettings::of(&self.id, &config.streams, image);
+        self.config = EffectiveConfig::of(&self.id, &config.streams, image);
     }
 
     fn resume(&mut self, shared: &mut Shared) {
         self.configured = None;
         self.checked_topics = None;
-        self.timers.resume(shared, &self.members, self.settings.times.session_timeout_ms);
+        self.timers.resume(shared, &self.members, self.config.times.session_timeout_ms);
     }
 }
 

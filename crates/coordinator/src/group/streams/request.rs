@@ -1,4 +1,4 @@
-//! What is wrong with a heartbeat, whatever the groups are.
+//! Validation of StreamsGroupHeartbeat requests.
 
 use ottla_metadata::api_error::ApiError;
 
@@ -8,16 +8,18 @@ use crate::messages::{
     ErrorCode, StreamsGroupHeartbeatRequest, StreamsGroupHeartbeatResponse, StreamsOwnedTasks,
 };
 
+/// Validates a request, independently of any group.
+///
 /// Source: Kafka `GroupCoordinatorService.throwIfStreamsGroupHeartbeatRequestIsInvalid` and
 /// `throwIfStreamsGroupHeartbeatRequestIsUsingUnsupportedFeatures`.
 pub(in super::super) fn check_request(
     request: &StreamsGroupHeartbeatRequest,
 ) -> Result<(), Box<StreamsHeartbeat>> {
-    check_features(request).and_then(|()| check(request)).map_err(|error| Box::new(refused(&error)))
+    check_features(request).and_then(|()| check(request)).map_err(|error| Box::new(error_response(&error)))
 }
 
-/// A response that says why.
-pub(super) fn refused(error: &ApiError) -> StreamsHeartbeat {
+/// Builds an error response with the message of `error`.
+pub(super) fn error_response(error: &ApiError) -> StreamsHeartbeat {
     let response = StreamsGroupHeartbeatResponse {
         error_code: error.code.into(),
         error_message: Some(error.text().to_owned()),
@@ -26,17 +28,17 @@ pub(super) fn refused(error: &ApiError) -> StreamsHeartbeat {
     StreamsHeartbeat { response, missing_topics: Vec::new() }
 }
 
-fn refuse_if(is_so: bool, message: &str) -> Result<(), ApiError> {
-    if is_so { Err(ApiError::invalid_request(message)) } else { Ok(()) }
+fn reject_if(condition: bool, message: &str) -> Result<(), ApiError> {
+    if condition { Err(ApiError::invalid_request(message)) } else { Ok(()) }
 }
 
 fn check_features(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
-    refuse_if(request.instance_id.is_some(), "Static membership is not yet supported.")?;
-    refuse_if(request.task_offsets.is_some(), "TaskOffsets are not supported yet.")?;
-    refuse_if(request.task_end_offsets.is_some(), "TaskEndOffsets are not supported yet.")?;
-    refuse_if(has_any(request.warmup_tasks.as_deref()), "WarmupTasks are not supported yet.")?;
+    reject_if(request.instance_id.is_some(), "Static membership is not yet supported.")?;
+    reject_if(request.task_offsets.is_some(), "TaskOffsets are not supported yet.")?;
+    reject_if(request.task_end_offsets.is_some(), "TaskEndOffsets are not supported yet.")?;
+    reject_if(has_any(request.warmup_tasks.as_deref()), "WarmupTasks are not supported yet.")?;
     let mut subtopologies = request.topology.iter().flat_map(|topology| &topology.subtopologies);
-    refuse_if(
+    reject_if(
         subtopologies.any(|subtopology| !subtopology.source_topic_regex.is_empty()),
         "Regular expressions for source topics are not supported yet.",
     )
@@ -48,17 +50,17 @@ fn has_any(tasks: Option<&[StreamsOwnedTasks]>) -> bool {
 
 fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     let is_blank = |text: &str| text.trim().is_empty();
-    refuse_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
-    refuse_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
-    refuse_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
+    reject_if(is_blank(&request.member_id), "MemberId can't be empty.")?;
+    reject_if(is_blank(&request.group_id), "GroupId can't be empty.")?;
+    reject_if(request.rack_id.as_deref().is_some_and(is_blank), "RackId can't be empty.")?;
     let (active, standby, warmup) = (&request.active_tasks, &request.standby_tasks, &request.warmup_tasks);
     match request.member_epoch {
         JOIN_EPOCH => {
             let no_timeout = request.rebalance_timeout_ms == -1;
-            refuse_if(no_timeout, "RebalanceTimeoutMs must be provided in first request.")?;
-            refuse_if(has_any(active.as_deref()), "ActiveTasks must be empty when (re-)joining.")?;
-            refuse_if(has_any(standby.as_deref()), "StandbyTasks must be empty when (re-)joining.")?;
-            refuse_if(request.topology.is_none(), "Topology must be non-null when (re-)joining.")?;
+            reject_if(no_timeout, "RebalanceTimeoutMs must be provided in first request.")?;
+            reject_if(has_any(active.as_deref()), "ActiveTasks must be empty when (re-)joining.")?;
+            reject_if(has_any(standby.as_deref()), "StandbyTasks must be empty when (re-)joining.")?;
+            reject_if(request.topology.is_none(), "Topology must be non-null when (re-)joining.")?;
             check_changelogs(request)?;
         }
         LEAVE_STATIC_EPOCH => return Err(ApiError::invalid_request("InstanceId can't be null.")),
@@ -71,9 +73,9 @@ fn check(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {
     }
     let given = [active.is_some(), standby.is_some(), warmup.is_some()];
     let is_partial = given.contains(&true) && given.contains(&false);
-    refuse_if(is_partial, "If one task-type is non-null, all must be non-null.")?;
+    reject_if(is_partial, "If one task-type is non-null, all must be non-null.")?;
     let is_late = request.member_epoch != JOIN_EPOCH && request.topology.is_some();
-    refuse_if(is_late, "Topology can only be provided when (re-)joining.")
+    reject_if(is_late, "Topology can only be provided when (re-)joining.")
 }
 
 fn check_changelogs(request: &StreamsGroupHeartbeatRequest) -> Result<(), ApiError> {

@@ -1,11 +1,11 @@
-//! The target assignment: what each member is to have.
+//! Computation of a streams group's target assignment.
 //! Source: Kafka `TargetAssignmentBuilder`, `GroupMetadataManager.maybeUpdateStreamsTargetAssignment`.
 
 use std::sync::Arc;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
 use super::assignor::{self, AssignedMember, AssignedSubtopology};
-use super::settings::standby_replicas;
+use super::config::standby_replicas;
 use super::tasks::{ByKind, Tasks};
 use super::topology::{ConfiguredTopology, StatusCode};
 use super::{Change, Decision, StreamsGroup};
@@ -14,8 +14,8 @@ use crate::memory::Growth;
 use crate::messages::StreamsStatus;
 
 impl Decision<'_> {
-    /// Writes a new target assignment if the group's epoch asks for one. If it has to wait, gives the status that says
-    /// why.
+    /// Writes a new target assignment if the assignment epoch lags the group epoch. If the assignment is
+    /// delayed, returns a status with the reason.
     pub(super) fn update_target(
         &mut self,
         shared: &Shared,
@@ -30,7 +30,7 @@ impl Decision<'_> {
             return None;
         }
         let now_ms = shared.now.wall.0;
-        if !group.target.has_interval_elapsed(group.settings.times.assignment_interval_ms, shared.now.wall) {
+        if !group.target.has_interval_elapsed(group.config.times.assignment_interval_ms, shared.now.wall) {
             let detail = "Assignment delayed due to the configured assignment interval.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
@@ -50,7 +50,8 @@ impl Decision<'_> {
 }
 
 impl StreamsGroup {
-    /// Estimated bytes of the subtopology ids in a target assignment, which repeats an id for each member with a task.
+    /// Returns the estimated bytes of the subtopology ids in a target assignment, which repeats an id for
+    /// each member with a task.
     fn target_ids_size(&self, configured: &ConfiguredTopology) -> usize {
         let copies = 1 + standby_replicas(self.metadata.last_assignment_configs.as_deref());
         let sizes = configured.task_counts.iter().map(|(id, count)| {
@@ -59,7 +60,8 @@ impl StreamsGroup {
         sizes.sum()
     }
 
-    /// Runs the assignor; gives the members whose target is another than before. Without its topics nobody can work.
+    /// Runs the assignor, and returns the targets that have changed. All targets are empty if the topology is
+    /// not ready.
     fn compute_target(&self, configured: &ConfiguredTopology) -> Vec<(Arc<str>, ByKind<Tasks>)> {
         let assignments = if configured.is_ready() {
             let mut subtopologies: Vec<_> = self
@@ -88,14 +90,14 @@ impl StreamsGroup {
 }
 
 impl GroupCoordinator {
-    /// The first members had their time to come together: they get their tasks.
+    /// Computes the target assignment when the initial rebalance delay ends.
     /// Source: Kafka `GroupMetadataManager.computeDelayedTargetAssignment`.
     pub(super) fn assign_after_delay(&mut self, group_id: &Arc<str>) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
         let Some(configured) = group.configured.clone().filter(|_| !group.is_empty()) else { return };
         let mut decision = Decision::new(group);
-        // Whoever asks is told to wait; nobody does here.
+        // There is no request to return the status to.
         let _ = decision.update_target(shared, &configured);
         let update = decision.into_update(None);
         if !update.records.is_empty() {

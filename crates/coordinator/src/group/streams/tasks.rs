@@ -1,19 +1,19 @@
-//! Tasks: which are there, and whose they are.
+//! Sets of streams tasks.
 //!
-//! A task is one partition of a subtopology. A member has it to work on it (active), or to keep a copy of its state
-//! (standby, and warm-up before it takes it over).
+//! A task is one partition of a subtopology. A member either processes it (active) or replicates its state
+//! (standby, or warm-up before taking it over).
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::messages::StreamsOwnedTasks;
 
-/// Partitions by subtopology. No subtopology is without partitions.
+/// Partitions by subtopology. Every subtopology has at least one partition.
 pub(super) type Tasks = BTreeMap<String, BTreeSet<i32>>;
 
-/// Tasks that a member has, each with the epoch in which it got it. Only active tasks have one that counts; others have 0.
+/// A member's tasks, each with the epoch in which it was assigned. The epoch is 0 for all but active tasks.
 pub(super) type HeldTasks = BTreeMap<String, BTreeMap<i32, i32>>;
 
-/// In which way a member has a task.
+/// The role in which a member owns a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum TaskKind {
     Active,
@@ -21,7 +21,7 @@ pub(super) enum TaskKind {
     Warmup,
 }
 
-/// One thing for each kind of task.
+/// One value for each [`TaskKind`].
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(in super::super) struct ByKind<T> {
     pub(super) active: T,
@@ -53,16 +53,16 @@ impl ByKind<HeldTasks> {
         self.iter().all(|(_, tasks)| tasks.is_empty())
     }
 
-    /// The tasks of each subtopology, with their kind.
+    /// Returns the tasks of each subtopology, with their kind.
     pub(super) fn subtopologies(&self) -> impl Iterator<Item = (TaskKind, &String, &BTreeMap<i32, i32>)> {
         self.iter().flat_map(|(kind, tasks)| tasks.iter().map(move |(id, partitions)| (kind, id, partitions)))
     }
 }
 
-/// What a member says that it has. A heartbeat that says nothing of it says that nothing has changed.
+/// The tasks that a member reports in a heartbeat. A heartbeat omits them if they are unchanged.
 pub(super) type OwnedTasks<'a> = ByKind<&'a [StreamsOwnedTasks]>;
 
-/// Whether some of `owned` is in `held`. A member that does not say what it has may have anything.
+/// Returns `true` if any of `owned` is in `held`. A member that reports nothing (`None`) may own anything.
 pub(super) fn owns_any(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>) -> bool {
     let Some(owned) = owned else { return true };
     owned.iter().zip(held.iter()).any(|((_, owned), (_, held))| {
@@ -73,7 +73,7 @@ pub(super) fn owns_any(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>)
     })
 }
 
-/// Whether all of `owned` is in `held`. A member that does not say what it has may have anything.
+/// Returns `true` if all of `owned` is in `held`. A member that reports nothing (`None`) may own anything.
 pub(super) fn is_subset(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>) -> bool {
     let Some(owned) = owned else { return false };
     owned.iter().zip(held.iter()).all(|((_, owned), (_, held))| {
@@ -84,7 +84,7 @@ pub(super) fn is_subset(owned: Option<&OwnedTasks<'_>>, held: &ByKind<HeldTasks>
     })
 }
 
-/// Whether `owned` is all of `held`, and nothing else.
+/// Returns `true` if `owned` and `held` contain the same tasks.
 pub(super) fn owns_exactly(owned: &OwnedTasks<'_>, held: &ByKind<HeldTasks>) -> bool {
     let count: usize = owned.iter().flat_map(|(_, owned)| *owned).map(|tasks| tasks.partitions.len()).sum();
     count == held.subtopologies().map(|(_, _, partitions)| partitions.len()).sum()

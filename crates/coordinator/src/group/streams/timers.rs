@@ -1,4 +1,4 @@
-//! The deadlines of members, and of a group's first assignment.
+//! The initial rebalance delay of a streams group.
 
 use std::sync::Arc;
 
@@ -7,9 +7,9 @@ use super::StreamsGroup;
 use crate::timers::Entry;
 
 impl StreamsGroup {
-    /// Has the group wait for more members before it assigns anything.
+    /// Starts the initial rebalance delay, unless it is disabled or already running.
     pub(super) fn delay_assignment(&mut self, shared: &mut Shared) {
-        let delay_ms = self.settings.initial_rebalance_delay_ms;
+        let delay_ms = self.config.initial_rebalance_delay_ms;
         if delay_ms <= 0 || self.initial_delay.is_set() {
             return;
         }
@@ -17,7 +17,7 @@ impl StreamsGroup {
         shared.timers.arm(&mut self.initial_delay, shared.now.mono, delay_ms.into(), key);
     }
 
-    /// The group is gone.
+    /// Cancels all timers of the group.
     pub(in super::super) fn cancel_timers(&mut self, shared: &mut Shared) {
         self.timers.cancel_all(shared);
         shared.timers.cancel(&mut self.initial_delay);
@@ -25,7 +25,7 @@ impl StreamsGroup {
 }
 
 impl GroupCoordinator {
-    /// The first members of a group may have had their time to come together.
+    /// Handles a popped entry of the initial delay timer, and assigns the tasks if it is due.
     pub(in super::super) fn streams_assignment_timer(&mut self, entry: &Entry, group_id: &Arc<str>) {
         let Self { groups, shared, .. } = self;
         let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };

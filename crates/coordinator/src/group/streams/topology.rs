@@ -1,5 +1,5 @@
-//! What a topology comes to with the cluster's topics as they are: how many tasks each subtopology has, which internal
-//! topics there have to be, and what stands in the way. Source: Kafka `InternalTopicManager.configureTopics`.
+//! Resolution of a topology against the cluster's topics: task counts, required internal topics, and problems
+//! that block the assignment. Source: Kafka `InternalTopicManager.configureTopics`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,15 +12,15 @@ use crate::messages::{
     ErrorCode, StreamsGroupTopologyValue, StreamsStatus, StreamsSubtopology, StreamsTopicInfo,
 };
 
-/// Topics that are named in a status at most.
+/// Maximum number of topics that a status names.
 const TOPICS_SHOWN: usize = 3;
-/// Maximum number of tasks of a topology, and of partitions of its internal topics. Subtopologies may read the same
-/// topics, so the size of the cluster does not bound them. Kafka has no limit.
+/// Maximum number of tasks of a topology, and of partitions of its internal topics. Subtopologies may read
+/// the same topics, so the size of the cluster does not bound them. Kafka has no limit.
 const TASKS_MAX: i64 = 100_000;
 /// Maximum sum over all subtopologies of tasks times source topics.
 const TASK_SOURCES_MAX: i64 = 1_000_000;
 
-/// What members are told about their group. Source: Kafka `StreamsGroupHeartbeatResponse.Status`.
+/// A status code in a heartbeat response. Source: Kafka `StreamsGroupHeartbeatResponse.Status`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum StatusCode {
     StaleTopology,
@@ -32,7 +32,7 @@ pub(super) enum StatusCode {
 }
 
 impl StatusCode {
-    /// The status with a text.
+    /// Builds a status with this code and `detail`.
     pub(super) fn with(self, detail: impl Into<String>) -> StreamsStatus {
         let status_code = match self {
             Self::StaleTopology => 0,
@@ -46,21 +46,21 @@ impl StatusCode {
     }
 }
 
-/// A topology with the cluster's topics.
+/// A topology resolved against the cluster's topics.
 #[derive(Debug, Default)]
 pub(super) struct ConfiguredTopology {
-    /// Number of tasks by subtopology; empty if it cannot be told.
+    /// Number of tasks by subtopology. Empty if it cannot be computed.
     pub(super) task_counts: BTreeMap<String, i32>,
-    /// Number of partitions that each internal topic is to have; empty if it cannot be told.
+    /// Required partition count of each internal topic. Empty if it cannot be computed.
     pub(super) partition_counts: BTreeMap<String, i32>,
-    /// Internal topics that have yet to be created.
+    /// Internal topics that do not exist yet.
     pub(super) missing_topics: Vec<CreatableTopic>,
-    /// What stands in the way of assigning tasks.
+    /// The problem that prevents the assignment of tasks, if any.
     pub(super) problem: Option<StreamsStatus>,
 }
 
 impl ConfiguredTopology {
-    /// Whether tasks can be assigned.
+    /// Returns `true` if tasks can be assigned.
     pub(super) fn is_ready(&self) -> bool {
         self.problem.is_none()
     }
@@ -70,13 +70,13 @@ impl ConfiguredTopology {
     }
 }
 
-/// The topics that a subtopology reads, be they the application's own.
+/// Returns the topics that a subtopology reads, including repartition topics.
 pub(super) fn sources(subtopology: &StreamsSubtopology) -> impl Iterator<Item = &str> {
     let repartition = subtopology.repartition_source_topics.iter().map(|topic| topic.name.as_str());
     subtopology.source_topics.iter().map(String::as_str).chain(repartition)
 }
 
-/// All topics of a topology, each once, in order of name.
+/// Returns the source, repartition and changelog topics of a topology.
 pub(super) fn topics(topology: &StreamsGroupTopologyValue) -> BTreeSet<&str> {
     let mut topics = BTreeSet::new();
     for subtopology in &topology.subtopologies {
@@ -86,9 +86,9 @@ pub(super) fn topics(topology: &StreamsGroupTopologyValue) -> BTreeSet<&str> {
     topics
 }
 
-/// Finds out what the topology comes to.
+/// Resolves `topology` against the topics in `view`.
 ///
-/// Errors: it contradicts itself, whatever topics there are.
+/// Errors: the topology is inconsistent or too large.
 pub(super) fn configure(
     topology: &StreamsGroupTopologyValue,
     view: &TopicsView,
@@ -197,7 +197,7 @@ fn creatable(topic: &StreamsTopicInfo, num_partitions: i32) -> CreatableTopic {
     CreatableTopic {
         name: topic.name.clone(),
         num_partitions,
-        // None given: the cluster's default.
+        // 0 means unspecified, and -1 selects the cluster's default.
         replication_factor: if topic.replication_factor == 0 { -1 } else { topic.replication_factor },
         configs: configs
             .map(|config| CreatableTopicConfig {

@@ -1,16 +1,17 @@
-//! The range assignor: each topic's partitions in consecutive ranges, to the members in order of instance id, then of
-//! member id. Topics with as many partitions are divided alike, so that what belongs together is read together.
+//! The range assignor: each topic's partitions are split into consecutive ranges, assigned to the members in
+//! order of instance id, then of member id. Topics with equal partition counts are split identically, which
+//! preserves co-partitioning.
 //! Source: Kafka `RangeAssignor`.
 
 use super::{AssignedMember, AssignedTopic, Assignment};
 
-/// How one topic is divided.
+/// The progress of splitting one topic into ranges.
 struct Division {
     partition_count: i32,
     quota: i32,
-    /// Members that get one more.
+    /// Number of remaining members that get one extra partition.
     extras: i32,
-    /// First partition that nobody has.
+    /// First unassigned partition.
     next: i32,
 }
 
@@ -34,7 +35,7 @@ impl Division {
     }
 }
 
-/// All members are subscribed to what the first is subscribed to.
+/// Assigns a group in which all members have the subscription of the first.
 pub(super) fn assign_homogeneous(
     topics: &[AssignedTopic],
     members: &[AssignedMember<'_>],
@@ -43,8 +44,11 @@ pub(super) fn assign_homogeneous(
     divide(topics, members, |_| subscribed, |_| members.len())
 }
 
-/// The members are subscribed to different topics.
-pub(super) fn assign_mixed(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -> Vec<Assignment> {
+/// Assigns a group whose members have different subscriptions.
+pub(super) fn assign_heterogeneous(
+    topics: &[AssignedTopic],
+    members: &[AssignedMember<'_>],
+) -> Vec<Assignment> {
     let mut subscribers = vec![0; topics.len()];
     for topic in members.iter().flat_map(|member| member.topics.iter()) {
         subscribers[*topic] += 1;
@@ -63,7 +67,7 @@ fn divide<'a>(
         .map(|(index, topic)| Division::new(topic.partition_count, subscriber_count(index)))
         .collect();
     let mut order: Vec<usize> = (0..members.len()).collect();
-    // Those with an instance id first.
+    // Static members come first.
     order.sort_by_key(|index| {
         let member = &members[*index];
         (member.instance_id.is_none(), member.instance_id.unwrap_or(member.id))

@@ -1,4 +1,4 @@
-//! What the assignors promise.
+//! Tests of the guarantees of the assignors.
 
 use proptest::collection::{btree_set, vec};
 use proptest::prelude::*;
@@ -10,7 +10,7 @@ fn topic(id: u128, partition_count: i32) -> AssignedTopic {
     AssignedTopic { id: TopicId(Uuid::from_u128(id)), partition_count }
 }
 
-/// Members by the indexes of their topics, with what they have.
+/// Runs an assignor. Each member has an id and topic indexes; `before` holds the previous assignments.
 fn run(
     assignor: &str,
     topics: &[AssignedTopic],
@@ -28,7 +28,7 @@ fn run(
     assign(assignor, topics, &members.collect::<Vec<_>>(), is_homogeneous)
 }
 
-/// `t:0,1 u:3`, with topics named by their index from `t`.
+/// Formats assignments like `t:0,1 u:3`, naming the topics `t`, `u` and so on.
 fn show(topics: &[AssignedTopic], assignments: &[Assignment]) -> Vec<String> {
     let name = |id| char::from(b't' + u8::try_from(topics.iter().position(|t| t.id == id).unwrap()).unwrap());
     let shown = assignments.iter().map(|assignment| {
@@ -42,7 +42,7 @@ fn show(topics: &[AssignedTopic], assignments: &[Assignment]) -> Vec<String> {
 }
 
 #[test]
-fn range_gives_each_member_the_same_partitions_of_every_topic() {
+fn range_assigns_same_partitions_of_every_topic() {
     let topics = [topic(1, 3), topic(2, 3)];
     let assigned = run(RANGE, &topics, &[("a", &[0, 1]), ("b", &[0, 1])], &[], true);
     assert_eq!(show(&topics, &assigned), ["t:0,1 u:0,1", "t:2 u:2"]);
@@ -58,14 +58,14 @@ fn range_orders_members_by_instance_id_then_member_id() {
 }
 
 #[test]
-fn range_divides_a_topic_among_its_subscribers() {
+fn range_divides_topic_among_subscribers() {
     let topics = [topic(1, 4), topic(2, 3)];
     let members: [(&str, &[usize]); 3] = [("a", &[0]), ("b", &[0, 1]), ("c", &[1])];
     assert_eq!(show(&topics, &run(RANGE, &topics, &members, &[], false)), ["t:0,1", "t:2,3 u:0,1", "u:2"]);
 }
 
 #[test]
-fn uniform_keeps_what_it_can() {
+fn uniform_minimizes_movement() {
     let topics = [topic(1, 6)];
     let one = run(UNIFORM, &topics, &[("a", &[0])], &[], true);
     assert_eq!(show(&topics, &one), ["t:0,1,2,3,4,5"]);
@@ -79,7 +79,7 @@ fn uniform_keeps_what_it_can() {
 }
 
 #[test]
-fn uniform_evens_out_what_the_subscriptions_leave_room_for() {
+fn uniform_balances_heterogeneous_subscriptions() {
     let topics = [topic(1, 4), topic(2, 4)];
     let members: [(&str, &[usize]); 2] = [("a", &[0, 1]), ("b", &[0])];
     assert_eq!(show(&topics, &run(UNIFORM, &topics, &members, &[], false)), ["u:0,1,2,3", "t:0,1,2,3"]);
@@ -87,7 +87,7 @@ fn uniform_evens_out_what_the_subscriptions_leave_room_for() {
 
 #[test]
 fn ten_thousand_members_are_assigned() {
-    // An assignor that took more than near-linear time would take this test minutes.
+    // With more than near-linear time this test would take minutes.
     let topics: Vec<_> = (1..=100).map(|id| topic(id, 200)).collect();
     let ids: Vec<String> = (0..10_000).map(|index| format!("member-{index:05}")).collect();
     let all: Vec<usize> = (0..100).collect();
@@ -129,7 +129,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn every_partition_of_a_subscribed_topic_has_one_owner_that_is_subscribed(
+    fn subscribed_partition_has_exactly_one_subscribed_owner(
         (topics, subscriptions, before) in any_group(),
         assignor in prop_oneof![Just(UNIFORM), Just(RANGE)],
     ) {
@@ -153,7 +153,7 @@ proptest! {
     }
 
     #[test]
-    fn uniform_shares_differ_by_one_at_most_and_move_no_more_than_they_must(
+    fn uniform_is_balanced_and_sticky(
         (topics, subscriptions, before) in any_group(),
     ) {
         let all: Vec<usize> = (0..topics.len()).collect();

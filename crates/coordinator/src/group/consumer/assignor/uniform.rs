@@ -1,5 +1,5 @@
-//! The uniform assignor for members that are all subscribed to the same: every member gets as many partitions as any
-//! other, or one more, and keeps what it has of its share. O(members + partitions), up to logarithms.
+//! The uniform assignor for homogeneous subscriptions. Partition counts of members differ by at most one, and
+//! each member keeps its partitions up to its quota. O(members + partitions), up to logarithms.
 //! Source: Kafka `UniformHomogeneousAssignmentBuilder`.
 
 use std::collections::BTreeMap;
@@ -7,15 +7,15 @@ use std::collections::BTreeMap;
 use super::{AssignedMember, AssignedTopic, Assignment, add, remove};
 use ottla_protocol::types::TopicId;
 
-/// What every member gets.
+/// The number of partitions per member.
 struct Quota {
-    /// At least.
-    least: usize,
-    /// Members that may still get one more.
+    /// The minimum for every member.
+    minimum: usize,
+    /// Number of remaining members that may get one extra partition.
     extras: usize,
 }
 
-/// All members are subscribed to what the first is subscribed to.
+/// Assigns a group in which all members have the subscription of the first.
 pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -> Vec<Assignment> {
     let subscribed = members.first().map(|member| &member.topics[..]).unwrap_or_default();
     let subscribed = subscribed.iter().map(|index| &topics[*index]);
@@ -26,9 +26,10 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
     }
     let mut unassigned = find_unassigned(&subscribed, members);
     let partition_count: usize = subscribed.values().sum();
-    let mut quota = Quota { least: partition_count / members.len(), extras: partition_count % members.len() };
+    let mut quota =
+        Quota { minimum: partition_count / members.len(), extras: partition_count % members.len() };
     let mut assignments = Vec::with_capacity(members.len());
-    let mut rooms = Vec::with_capacity(members.len());
+    let mut capacities = Vec::with_capacity(members.len());
     for (index, member) in members.iter().enumerate() {
         let mut assignment = member.assigned.clone();
         assignment.retain(|topic, partitions| {
@@ -36,12 +37,12 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
             partitions.retain(|partition| usize::try_from(*partition).is_ok_and(|index| index < count));
             !partitions.is_empty()
         });
-        rooms.push(fit(&mut assignment, &mut quota, members.len() - index, &mut unassigned));
+        capacities.push(fit(&mut assignment, &mut quota, members.len() - index, &mut unassigned));
         assignments.push(assignment);
     }
     let mut unassigned = unassigned.into_iter();
-    for (assignment, room) in assignments.iter_mut().zip(rooms) {
-        for (topic, partition) in unassigned.by_ref().take(room) {
+    for (assignment, capacity) in assignments.iter_mut().zip(capacities) {
+        for (topic, partition) in unassigned.by_ref().take(capacity) {
             add(assignment, topic, partition);
         }
     }
@@ -49,7 +50,7 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
     assignments
 }
 
-/// The partitions that nobody has, topic by topic.
+/// Returns the partitions without an owner, ordered by topic.
 fn find_unassigned(
     subscribed: &BTreeMap<TopicId, usize>,
     members: &[AssignedMember<'_>],
@@ -71,7 +72,8 @@ fn find_unassigned(
     unassigned.collect()
 }
 
-/// Takes from a member what is beyond its quota. Gives how many it may get. `members_left` counts it, too.
+/// Moves a member's partitions beyond its quota to `unassigned`, and returns the number that it can still
+/// receive. `members_left` includes this member.
 fn fit(
     assignment: &mut Assignment,
     quota: &mut Quota,
@@ -79,7 +81,7 @@ fn fit(
     unassigned: &mut Vec<(TopicId, i32)>,
 ) -> usize {
     let may_have_extra = quota.extras > 0;
-    let most = quota.least + usize::from(may_have_extra);
+    let most = quota.minimum + usize::from(may_have_extra);
     let held: usize = assignment.values().map(std::collections::BTreeSet::len).sum();
     let surplus: Vec<(TopicId, i32)> = assignment
         .iter()
@@ -90,13 +92,14 @@ fn fit(
         remove(assignment, topic, partition);
         unassigned.push((topic, partition));
     }
-    let mut room = most.saturating_sub(held);
+    let mut capacity = most.saturating_sub(held);
     let mut has_extra = may_have_extra;
-    // Whoever does not fill its extra place leaves it to others, as long as there are others.
-    if room > 0 && has_extra && members_left > quota.extras {
-        room -= 1;
+    // A member that does not already use its extra slot leaves it to later members, while enough of them
+    // remain.
+    if capacity > 0 && has_extra && members_left > quota.extras {
+        capacity -= 1;
         has_extra = false;
     }
     quota.extras -= usize::from(has_extra);
-    room
+    capacity
 }

@@ -1,10 +1,10 @@
-//! The settings of share groups: the broker's, and those that a group has of its own.
+//! Configuration of share groups: broker configs and group-level overrides.
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, GroupTimes, OwnSettings};
+use super::super::config::{ConfigOverrides, GroupTime, GroupTimes};
 
-/// The broker's settings of share groups; each is the broker config of the name given.
+/// The broker's configuration of share groups. Each field names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupConfig {
     /// `group.share.session.timeout.ms` with its `min` and `max`.
@@ -20,7 +20,7 @@ pub struct ShareGroupConfig {
 }
 
 impl Default for ShareGroupConfig {
-    /// The defaults of Kafka 4.3.1.
+    /// Returns the defaults of Kafka 4.3.1.
     fn default() -> Self {
         Self {
             session_timeout: GroupTime { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
@@ -33,13 +33,13 @@ impl Default for ShareGroupConfig {
 }
 
 impl ShareGroupConfig {
-    /// What holds for the group of this id.
+    /// Returns the effective timeouts and intervals of the group `group_id`.
     pub(super) fn group_times(&self, group_id: &str, image: &MetadataImage) -> GroupTimes {
-        let own = OwnSettings::of(group_id, image);
+        let overrides = ConfigOverrides::of(group_id, image);
         GroupTimes {
-            session_timeout_ms: own.time("share.session.timeout.ms", self.session_timeout),
-            heartbeat_interval_ms: own.time("share.heartbeat.interval.ms", self.heartbeat_interval),
-            assignment_interval_ms: own.time("share.assignment.interval.ms", self.assignment_interval),
+            session_timeout_ms: overrides.time("share.session.timeout.ms", self.session_timeout),
+            heartbeat_interval_ms: overrides.time("share.heartbeat.interval.ms", self.heartbeat_interval),
+            assignment_interval_ms: overrides.time("share.assignment.interval.ms", self.assignment_interval),
         }
     }
 }

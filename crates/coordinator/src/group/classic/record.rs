@@ -1,4 +1,4 @@
-//! A group as a record of the log, and back.
+//! Conversion between a classic group and its GroupMetadata record.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -19,7 +19,8 @@ use crate::messages::{
 use crate::timers::Timer;
 
 impl ClassicGroup {
-    /// The record of this generation with these assignments; of each member only the metadata for the chosen protocol.
+    /// Encodes the current generation with `assignments`. Only each member's metadata for the selected
+    /// protocol is stored.
     pub(super) fn to_record(&self, assignments: &BTreeMap<Arc<str>, Bytes>) -> Record {
         let protocol_name = self.protocol_name.as_deref().unwrap_or_default();
         let members = self.members.iter().map(|(id, member)| MemberMetadata {
@@ -43,7 +44,7 @@ impl ClassicGroup {
         records::group_metadata(&self.id, Some(&value))
     }
 
-    /// The record of a group that has had no generation yet.
+    /// Encodes a group that has had no generation yet.
     pub(super) fn to_empty_record(&self) -> Record {
         let value = GroupMetadataValue {
             protocol_type: String::new(),
@@ -56,7 +57,8 @@ impl ClassicGroup {
         records::group_metadata(&self.id, Some(&value))
     }
 
-    /// The group that a record tells of. Its timers do not run yet. Source: Kafka `GroupMetadataManager.replay`.
+    /// Restores a group from its record. Its timers are not started. Source: Kafka
+    /// `GroupMetadataManager.replay`.
     pub(in super::super) fn from_record(
         id: Arc<str>,
         value: GroupMetadataValue,
@@ -111,15 +113,16 @@ impl ClassicGroup {
         };
         member.update_memory();
         if let Some(replaced) = self.members.insert(id, member) {
-            // No coordinator writes a member twice; if one did, the counts must still be right.
+            // No coordinator writes a member twice, but the counts must stay correct if a record does.
             for protocol in replaced.protocols {
                 *self.protocol_counts.entry(protocol.name).or_insert(1) -= 1;
             }
         }
     }
 
-    /// The log is replayed: the sessions of the members start. A group over the limit rebalances, which gives its
-    /// members the chance to commit first. Source: Kafka `GroupMetadataManager.onLoaded`.
+    /// Starts the members' sessions after the log is loaded. A group that exceeds `group.max.size`
+    /// rebalances, which lets its members commit offsets first. Source: Kafka
+    /// `GroupMetadataManager.onLoaded`.
     pub(in super::super) fn loaded(&mut self, shared: &mut Shared) -> Option<Record> {
         for member_id in self.members.keys().cloned().collect::<Vec<_>>() {
             self.renew_session(shared, &member_id);
@@ -128,7 +131,8 @@ impl ClassicGroup {
     }
 }
 
-/// The topics of a consumer's subscription, or `None` if it cannot be read. Version 0 is the front of every version.
+/// Returns the topics of a consumer's subscription, or `None` if it cannot be decoded. Version 0 is a prefix
+/// of every later version.
 /// Source: Kafka `ClassicGroup.computeSubscribedTopics`.
 pub(super) fn subscribed_topics(metadata: &[u8]) -> Option<Vec<String>> {
     let mut reader = Reader::new(metadata);

@@ -11,9 +11,9 @@ use crate::messages::{
     TransactionDescription,
 };
 
-/// The answer to a ListTransactions where there are no transactions: names that are no states are told back all the same.
+/// Returns a ListTransactions response without transactions. It still reports the unknown state filters.
 #[must_use]
-pub fn list_nothing(request: &ListTransactionsRequest) -> ListTransactionsResponse {
+pub fn empty_list_response(request: &ListTransactionsRequest) -> ListTransactionsResponse {
     let is_unknown = |name: &&String| TransactionState::from_name(name).is_none();
     ListTransactionsResponse {
         unknown_state_filters: request.state_filters.iter().filter(is_unknown).cloned().collect(),
@@ -22,7 +22,7 @@ pub fn list_nothing(request: &ListTransactionsRequest) -> ListTransactionsRespon
 }
 
 impl TransactionCoordinator {
-    /// One transaction in full. Source: Kafka `TransactionCoordinator.handleDescribeTransactions`.
+    /// Describes one transaction. Source: Kafka `TransactionCoordinator.handleDescribeTransactions`.
     pub(super) fn describe(&self, transactional_id: &str) -> TransactionDescription {
         if transactional_id.is_empty() {
             return describe_error(transactional_id, ErrorCode::INVALID_REQUEST);
@@ -52,7 +52,8 @@ impl TransactionCoordinator {
         }
     }
 
-    /// The transactions that pass the filters; an empty filter lets all pass. Names that are no states are told back.
+    /// Lists the transactions that match the filters; an empty filter matches all. Unknown state filters are
+    /// reported in the response.
     /// Source: Kafka `TransactionStateManager.listTransactionStates`.
     pub(super) fn list(&self, request: &ListTransactionsRequest) -> ListTransactionsResponse {
         if let Err(error) = self.check_active() {
@@ -76,6 +77,6 @@ impl TransactionCoordinator {
             producer_id: metadata.producer_id.0,
             transaction_state: metadata.state.name().to_owned(),
         });
-        ListTransactionsResponse { transaction_states: states.collect(), ..list_nothing(request) }
+        ListTransactionsResponse { transaction_states: states.collect(), ..empty_list_response(request) }
     }
 }

@@ -1,25 +1,25 @@
-//! The settings of consumer groups: the broker's, and those that a group has of its own.
+//! Configuration of consumer groups: broker configs and group-level overrides.
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, GroupTimes, OwnSettings};
+use super::super::config::{ConfigOverrides, GroupTime, GroupTimes};
 
-/// Which conversions between classic and consumer groups are done while members are there.
+/// `group.consumer.migration.policy`: the allowed conversions between non-empty classic and consumer groups.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum MigrationPolicy {
-    /// Both.
+    /// Both upgrade and downgrade.
     #[default]
     Bidirectional,
-    /// From classic to consumer alone.
+    /// Only from classic to consumer.
     Upgrade,
-    /// From consumer to classic alone.
+    /// Only from consumer to classic.
     Downgrade,
-    /// None.
+    /// Neither upgrade nor downgrade.
     Disabled,
 }
 
 impl MigrationPolicy {
-    /// The policy of this name, in any case.
+    /// Parses a policy name, ignoring case.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         let named = [
@@ -40,7 +40,7 @@ impl MigrationPolicy {
     }
 }
 
-/// The broker's settings of consumer groups; each is the broker config of the name given.
+/// The broker's configuration of consumer groups. Each field names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ConsumerGroupConfig {
     /// `group.consumer.session.timeout.ms` with its `min` and `max`.
@@ -51,7 +51,8 @@ pub struct ConsumerGroupConfig {
     pub assignment_interval: GroupTime,
     /// `group.consumer.max.size`, in members.
     pub size_max: usize,
-    /// `group.consumer.assignors`: those of `uniform` and `range` that are served; the first is the default.
+    /// `group.consumer.assignors`: the enabled assignors, out of `uniform` and `range`. The first is the
+    /// default.
     pub assignors: Vec<String>,
     /// `group.consumer.migration.policy`
     pub migration_policy: MigrationPolicy,
@@ -60,7 +61,7 @@ pub struct ConsumerGroupConfig {
 }
 
 impl Default for ConsumerGroupConfig {
-    /// The defaults of Kafka 4.3.1.
+    /// Returns the defaults of Kafka 4.3.1.
     fn default() -> Self {
         Self {
             session_timeout: GroupTime { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
@@ -79,13 +80,14 @@ impl ConsumerGroupConfig {
         self.assignors.first().map_or(super::assignor::UNIFORM, String::as_str)
     }
 
-    /// What holds for the group of this id.
+    /// Returns the effective timeouts and intervals of the group `group_id`.
     pub(super) fn group_times(&self, group_id: &str, image: &MetadataImage) -> GroupTimes {
-        let own = OwnSettings::of(group_id, image);
+        let overrides = ConfigOverrides::of(group_id, image);
         GroupTimes {
-            session_timeout_ms: own.time("consumer.session.timeout.ms", self.session_timeout),
-            heartbeat_interval_ms: own.time("consumer.heartbeat.interval.ms", self.heartbeat_interval),
-            assignment_interval_ms: own.time("consumer.assignment.interval.ms", self.assignment_interval),
+            session_timeout_ms: overrides.time("consumer.session.timeout.ms", self.session_timeout),
+            heartbeat_interval_ms: overrides.time("consumer.heartbeat.interval.ms", self.heartbeat_interval),
+            assignment_interval_ms: overrides
+                .time("consumer.assignment.interval.ms", self.assignment_interval),
         }
     }
 }

@@ -1,14 +1,14 @@
-//! The settings of streams groups: the broker's, and those that a group has of its own.
+//! Configuration of streams groups: broker configs and group-level overrides.
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, GroupTimes, OwnSettings};
+use super::super::config::{ConfigOverrides, GroupTime, GroupTimes};
 use crate::messages::StreamsAssignmentConfig;
 
-/// Name under which the number of standby replicas is kept with an assignment.
+/// Key of the number of standby replicas in the stored assignment configs.
 const STANDBY_REPLICAS: &str = "num.standby.replicas";
 
-/// The broker's settings of streams groups; each is the broker config of the name given.
+/// The broker's configuration of streams groups. Each field names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct StreamsGroupConfig {
     /// `group.streams.session.timeout.ms` with its `min` and `max`.
@@ -28,7 +28,7 @@ pub struct StreamsGroupConfig {
 }
 
 impl Default for StreamsGroupConfig {
-    /// The defaults of Kafka 4.3.1.
+    /// Returns the defaults of Kafka 4.3.1.
     fn default() -> Self {
         Self {
             session_timeout: GroupTime { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
@@ -42,28 +42,29 @@ impl Default for StreamsGroupConfig {
     }
 }
 
-/// The settings of one group.
+/// The effective configuration of one streams group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct GroupSettings {
+pub(super) struct EffectiveConfig {
     pub(super) times: GroupTimes,
     pub(super) initial_rebalance_delay_ms: i32,
-    /// Copies of each state beside the active one.
+    /// Number of standby tasks for each stateful task.
     pub(super) standby_replicas: i32,
 }
 
-impl GroupSettings {
-    /// What holds for the group of this id.
+impl EffectiveConfig {
+    /// Returns the effective configuration of the group `group_id`.
     pub(super) fn of(group_id: &str, config: &StreamsGroupConfig, image: &MetadataImage) -> Self {
-        let own = OwnSettings::of(group_id, image);
-        let standby_replicas = own.number("streams.num.standby.replicas");
+        let overrides = ConfigOverrides::of(group_id, image);
+        let standby_replicas = overrides.number("streams.num.standby.replicas");
         Self {
             times: GroupTimes {
-                session_timeout_ms: own.time("streams.session.timeout.ms", config.session_timeout),
-                heartbeat_interval_ms: own.time("streams.heartbeat.interval.ms", config.heartbeat_interval),
-                assignment_interval_ms: own
+                session_timeout_ms: overrides.time("streams.session.timeout.ms", config.session_timeout),
+                heartbeat_interval_ms: overrides
+                    .time("streams.heartbeat.interval.ms", config.heartbeat_interval),
+                assignment_interval_ms: overrides
                     .time("streams.assignment.interval.ms", config.assignment_interval),
             },
-            initial_rebalance_delay_ms: own
+            initial_rebalance_delay_ms: overrides
                 .number("streams.initial.rebalance.delay.ms")
                 .unwrap_or(config.initial_rebalance_delay_ms),
             standby_replicas: standby_replicas
@@ -71,14 +72,14 @@ impl GroupSettings {
         }
     }
 
-    /// What an assignment depends on, as it is kept with the group's epoch.
+    /// Returns the configs that affect the assignment, as stored with the group epoch.
     pub(super) fn assignment_configs(&self) -> Vec<StreamsAssignmentConfig> {
         let (key, value) = (STANDBY_REPLICAS.to_owned(), self.standby_replicas.to_string());
         vec![StreamsAssignmentConfig { key, value }]
     }
 }
 
-/// Number of standby replicas that an assignment is to have.
+/// Returns the number of standby replicas in the stored assignment configs.
 pub(super) fn standby_replicas(configs: Option<&[StreamsAssignmentConfig]>) -> usize {
     let config = configs.into_iter().flatten().find(|config| config.key == STANDBY_REPLICAS);
     config.and_then(|config| config.value.parse().ok()).unwrap_or(0)

@@ -1,6 +1,6 @@
-//! The uniform assignor for members that are subscribed to different topics: what nobody has goes to the least loaded
-//! subscriber, then partitions move from the most loaded subscriber of a topic to the least loaded one until no topic's
-//! subscribers differ by more than one, as far as that goes. Members keep the rest.
+//! The uniform assignor for heterogeneous subscriptions. Unassigned partitions go to the least loaded
+//! subscriber. Then partitions move from a topic's most loaded subscriber to its least loaded one, until
+//! their loads differ by at most one or no move is possible. All other partitions keep their owner.
 //! Source: KIP-848; Kafka `UniformHeterogeneousAssignmentBuilder`, which does the same by other means.
 
 use std::cmp::Ordering;
@@ -8,10 +8,11 @@ use std::collections::BTreeSet;
 
 use super::{AssignedMember, AssignedTopic, Assignment, add, remove};
 
-/// Rounds over all topics at most. Each can only improve the balance; almost always two are enough.
+/// Maximum number of balancing rounds over all topics. Each can only improve the balance, and two are almost
+/// always enough.
 const ROUNDS_MAX: usize = 16;
 
-/// The members are subscribed to different topics.
+/// Assigns a group whose members have different subscriptions.
 pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -> Vec<Assignment> {
     let mut work = Work::new(topics, members);
     let order = work.order();
@@ -19,7 +20,7 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
         work.assign_unassigned(*topic);
     }
     let movable: Vec<usize> = order.into_iter().filter(|topic| work.subscribers[*topic].len() > 1).collect();
-    // The topic at which something moved last: a whole round without a move ends the work.
+    // The last topic in which a partition moved. A full round without a move ends the balancing.
     let mut last_moved = None;
     for round in 0..ROUNDS_MAX {
         for topic in &movable {
@@ -36,9 +37,9 @@ pub(super) fn assign(topics: &[AssignedTopic], members: &[AssignedMember<'_>]) -
 
 struct Work<'a> {
     topics: &'a [AssignedTopic],
-    /// Members by topic.
+    /// Indexes of the subscribed members, by topic.
     subscribers: Vec<Vec<usize>>,
-    /// Who has each partition, by topic.
+    /// The owner of each partition, by topic.
     owners: Vec<Vec<Option<usize>>>,
     assignments: Vec<Assignment>,
     /// Number of partitions of each member.
@@ -46,7 +47,7 @@ struct Work<'a> {
 }
 
 impl<'a> Work<'a> {
-    /// Begins with what the members have of the topics that they are subscribed to.
+    /// Starts from the members' previous partitions of the topics that they still subscribe to.
     fn new(topics: &'a [AssignedTopic], members: &[AssignedMember<'_>]) -> Self {
         let mut subscribers = vec![Vec::new(); topics.len()];
         let count = |topic: &AssignedTopic| usize::try_from(topic.partition_count).unwrap_or(0);
@@ -72,7 +73,7 @@ impl<'a> Work<'a> {
         Self { topics, subscribers, owners, assignments, loads }
     }
 
-    /// Topics in the order of how hard they are to place: many partitions for each subscriber first, then few
+    /// Returns the topics, hardest to balance first: by most partitions per subscriber, then by fewest
     /// subscribers.
     fn order(&self) -> Vec<usize> {
         let mut order: Vec<usize> = (0..self.topics.len()).collect();
@@ -83,7 +84,7 @@ impl<'a> Work<'a> {
     fn compare(&self, a: usize, b: usize) -> Ordering {
         let size = |topic: usize| (self.owners[topic].len(), self.subscribers[topic].len());
         let ((partitions_a, subscribers_a), (partitions_b, subscribers_b)) = (size(a), size(b));
-        // Partitions for each subscriber, without a division.
+        // Cross-multiplication compares partitions per subscriber without a division.
         (partitions_b * subscribers_a)
             .cmp(&(partitions_a * subscribers_b))
             .then(subscribers_a.cmp(&subscribers_b))
@@ -108,7 +109,8 @@ impl<'a> Work<'a> {
         }
     }
 
-    /// Moves partitions of a topic from the most to the least loaded; whether any moved.
+    /// Moves partitions of `topic` from its most to its least loaded subscribers. Returns `true` if any
+    /// moved.
     fn balance(&mut self, topic: usize) -> bool {
         let mut by_load = self.by_load(topic);
         let is_balanced = |by_load: &BTreeSet<(usize, usize)>| match (by_load.first(), by_load.last()) {
@@ -125,13 +127,13 @@ impl<'a> Work<'a> {
             }
         }
         let mut has_moved = false;
-        // Those that have something to give, or could get something.
+        // `by_load` holds the members that may still give or receive a partition.
         while let Some((most, giver)) = by_load.pop_last() {
             let Some(&(least, taker)) = by_load.first() else { break };
             if most - least <= 1 {
                 break;
             }
-            // Whoever has nothing of the topic can give nothing, and has too much to get anything.
+            // A member without a partition of this topic cannot give one, and is too loaded to receive one.
             let Some(partition) = held[giver].pop() else { continue };
             by_load.pop_first();
             self.give(topic, partition, taker);
