@@ -1,50 +1,36 @@
-//! Member ids that nobody guesses by accident, from one seed.
+//! Seeded generator of member ids.
 
-use ottla_protocol::types::Uuid;
+use ottla_protocol::random::Random;
 
-/// Makes member ids. The same seed makes the same ids.
+/// Generates member ids. The same seed yields the same ids.
 #[derive(Debug)]
 pub(super) struct MemberIds {
-    state: u64,
+    random: Random,
 }
 
 impl MemberIds {
     pub(super) fn new(seed: u64) -> Self {
-        Self { state: seed }
+        Self { random: Random::new(seed) }
     }
 
-    /// Makes the ids of this life of a coordinator differ from those of an earlier one that had the same seed.
-    pub(super) fn stir(&mut self, entropy: u64) {
-        self.state = self.next_u64() ^ entropy;
+    /// Mixes in `entropy`, so that the ids differ from those of an earlier coordinator with the same seed.
+    pub(super) fn reseed(&mut self, entropy: u64) {
+        self.random = Random::new(self.random.next_u64() ^ entropy);
     }
 
-    /// `<prefix>-<random uuid>`; the prefix is the member's instance id, or else the client id.
+    /// Returns `<prefix>-<random uuid>`. The prefix is the member's instance id, or else its client id.
     /// Source: Kafka `ClassicGroup.generateMemberId`.
     pub(super) fn next(&mut self, prefix: &str) -> String {
-        let bits = (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64());
-        // A version 4 uuid, as `java.util.UUID.randomUUID` makes.
+        let bits = (u128::from(self.random.next_u64()) << 64) | u128::from(self.random.next_u64());
+        // A version 4 UUID, like those of `java.util.UUID.randomUUID`.
         let id = (bits & !(0xf << 76) & !(0x3 << 62)) | (0x4 << 76) | (0x2 << 62);
         let hex = format!("{id:032x}");
         format!("{prefix}-{}-{}-{}-{}-{}", &hex[..8], &hex[8..12], &hex[12..16], &hex[16..20], &hex[20..])
     }
 
-    /// A random id in Kafka's own form of 22 characters. Source: Kafka `Uuid.randomUuid`.
+    /// Returns a random UUID in Kafka's 22-character format. Source: Kafka `Uuid.randomUuid`.
     pub(super) fn next_uuid(&mut self) -> String {
-        loop {
-            let bits = (u128::from(self.next_u64()) << 64) | u128::from(self.next_u64());
-            if let Some(id) = Uuid::from_random_bits(bits) {
-                return id.to_string();
-            }
-        }
-    }
-
-    /// SplitMix64: each output is a bijection of a counter, so no id comes twice in 2^63 calls.
-    fn next_u64(&mut self) -> u64 {
-        self.state = self.state.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let mut z = self.state;
-        z = (z ^ (z >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
+        self.random.uuid().to_string()
     }
 }
 
@@ -53,7 +39,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_is_the_prefix_and_a_version_4_uuid() {
+    fn member_id_is_prefix_and_version_4_uuid() {
         let mut ids = MemberIds::new(7);
         let id = ids.next("consumer-a-1");
         let uuid = id.strip_prefix("consumer-a-1-").unwrap();

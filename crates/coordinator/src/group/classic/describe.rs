@@ -1,16 +1,17 @@
-//! What DescribeGroups and ListGroups show of a group.
+//! DescribeGroups and ListGroups.
 
-use super::super::consumer::{CONSUMER_GROUP_TYPE, ConsumerGroup};
+use super::super::consumer::CONSUMER_GROUP_TYPE;
 use super::super::coordinator::GroupCoordinator;
-use super::super::share::{SHARE_GROUP_TYPE, ShareGroup};
-use super::super::streams::{STREAMS_GROUP_TYPE, StreamsGroup};
+use super::super::groups::Group;
+use super::super::share::SHARE_GROUP_TYPE;
+use super::super::streams::STREAMS_GROUP_TYPE;
 use super::{ClassicGroup, ClassicState};
 use crate::messages::{DescribedGroup, DescribedGroupMember, ErrorCode, ListGroupsRequest, ListedGroup};
 
-/// The name of this kind of group on the wire.
+/// The group type on the wire.
 const GROUP_TYPE: &str = "classic";
 
-/// From this version on, a group that does not exist is an error.
+/// First version of DescribeGroups that returns an error for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 6;
 
 /// The states and types that a listed group can have, in lower case.
@@ -20,8 +21,8 @@ const TYPES: [&str; 4] = [GROUP_TYPE, CONSUMER_GROUP_TYPE, STREAMS_GROUP_TYPE, S
 /// Estimated bytes of a listed group without its id and protocol type.
 const LISTED_SIZE: usize = 160;
 
-/// Returns a request that selects the same groups with a few short filters, to be copied for each coordinator and
-/// compared with each group.
+/// Returns a request that selects the same groups with a few short filters, to be copied for each coordinator
+/// and compared with each group.
 #[must_use]
 pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
     let reduce = |filter: &[String], known: &[&str], trim: fn(&str) -> &str| -> Vec<String> {
@@ -37,24 +38,23 @@ pub fn reduce_list_filters(request: &ListGroupsRequest) -> ListGroupsRequest {
 }
 
 impl GroupCoordinator {
-    /// Estimated bytes of a list of all groups.
+    /// Returns the estimated bytes of a ListGroups response with all groups.
     pub(in super::super) fn list_size(&self) -> usize {
-        let ids = self.groups.keys().chain(self.consumer_groups.keys());
-        let ids = ids.chain(self.streams_groups.keys()).chain(self.share.groups.keys());
-        let protocol_types = self.groups.values().filter_map(|group| group.protocol_type.as_ref());
-        ids.map(|id| LISTED_SIZE + id.len()).chain(protocol_types.map(String::len)).sum()
+        let protocol_types =
+            self.groups.values::<ClassicGroup>().filter_map(|group| group.protocol_type.as_ref());
+        self.groups
+            .iter()
+            .map(|group| LISTED_SIZE + group.id().len())
+            .chain(protocol_types.map(String::len))
+            .sum()
     }
 
     /// Describes one group. Source: Kafka `GroupMetadataManager.describeGroups`.
     pub(in super::super) fn describe_group(&self, group_id: &str, api_version: i16) -> DescribedGroup {
-        if let Some(group) = self.groups.get(group_id) {
+        if let Some(group) = self.groups.get::<ClassicGroup>(group_id) {
             return group.describe();
         }
-        let message = if self.has_group(group_id) {
-            format!("Group {group_id} is not a classic group.")
-        } else {
-            format!("Group {group_id} not found.")
-        };
+        let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         let dead = DescribedGroup {
             group_id: group_id.to_owned(),
             group_state: "Dead".to_owned(),
@@ -70,7 +70,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Lists the groups that pass the filters; an empty filter lets all pass. Source: Kafka
+    /// Lists the groups that match the filters; an empty filter matches all. Source: Kafka
     /// `GroupMetadataManager.listGroups`.
     pub(in super::super) fn list_groups(&self, request: &ListGroupsRequest) -> Vec<ListedGroup> {
         let states: Vec<_> = request.states_filter.iter().map(|state| state.to_lowercase()).collect();
@@ -81,24 +81,13 @@ impl GroupCoordinator {
         let types = &request.types_filter;
         let lists =
             |kind: &str| types.is_empty() || types.iter().any(|wanted| wanted.eq_ignore_ascii_case(kind));
-        let classic = self.groups.values().filter(|group| lists(GROUP_TYPE) && is_wanted(group.state.name()));
-        let consumer = self.consumer_groups.values();
-        let consumer = consumer.filter(|group| lists(CONSUMER_GROUP_TYPE) && is_wanted(group.state().name()));
-        let classic = classic.map(ClassicGroup::list);
-        let streams = self.streams_groups.values();
-        let streams = streams.filter(|group| lists(STREAMS_GROUP_TYPE) && is_wanted(group.state().name()));
-        let share = self.share.groups.values();
-        let share = share.filter(|group| lists(SHARE_GROUP_TYPE) && is_wanted(group.state_name()));
-        let modern = consumer.map(ConsumerGroup::list).chain(streams.map(StreamsGroup::list));
-        let modern = modern.chain(share.map(ShareGroup::list));
-        let mut listed: Vec<ListedGroup> = classic.chain(modern).collect();
-        listed.sort_by(|a, b| a.group_id.cmp(&b.group_id));
-        listed
+        let listed = self.groups.iter().map(Group::list);
+        listed.filter(|group| lists(&group.group_type) && is_wanted(&group.group_state)).collect()
     }
 }
 
 impl ClassicGroup {
-    /// Only a stable group shows its protocol and what its members said.
+    /// Describes the group. The protocol and the members' metadata are included only if the group is stable.
     fn describe(&self) -> DescribedGroup {
         let protocol = self.protocol_name.as_deref().filter(|_| self.state == ClassicState::Stable);
         let members = self.members.iter().map(|(id, member)| DescribedGroupMember {
@@ -119,7 +108,8 @@ impl ClassicGroup {
         }
     }
 
-    fn list(&self) -> ListedGroup {
+    /// Returns the group's entry in a ListGroups response.
+    pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),
             protocol_type: self.protocol_type.clone().unwrap_or_default(),

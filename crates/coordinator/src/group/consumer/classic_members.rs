@@ -1,11 +1,11 @@
-//! Members of the classic protocol in a consumer group: their requests, as the group's own protocol has it.
+//! Classic members of a consumer group: their requests, translated to the consumer protocol.
 //!
 //! ```text
-//!   JoinGroup   what a heartbeat with a new subscription and the owned partitions is; the generation is the member epoch
-//!   SyncGroup   what the assignment in a heartbeat's answer is
-//!   Heartbeat   REBALANCE_IN_PROGRESS where the member has to give up or can get partitions: it joins again then
+//!   JoinGroup   a heartbeat with subscription and owned partitions; the generation is the member epoch
+//!   SyncGroup   returns the assignment, like a heartbeat response
+//!   Heartbeat   REBALANCE_IN_PROGRESS makes the member rejoin when it must revoke or can get partitions
 //! ```
-//! Source: Kafka `classicGroupJoinToConsumerGroup` and its neighbours.
+//! Source: Kafka `classicGroupJoinToConsumerGroup` and related methods.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -17,16 +17,17 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use super::super::classic::CONSUMER_PROTOCOL_TYPE;
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
-use super::super::error::{join_error, sync_error};
+use super::super::error::{join_error, sync_error, unknown_member};
 use super::super::interface::{GroupResponse, RequestContext};
-use super::ConsumerGroup;
+use super::super::modern::{GroupMember, GroupUpdate, MemberTimer};
+use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
-use super::decision::{ClassicJoin, ConsumerDone, Decision, Undo, unknown_member};
+use super::config::MigrationPolicy;
 use super::heartbeat::sorted;
 use super::member::{HeldPartitions, Member, MemberState, without_epochs};
-use super::settings::MigrationPolicy;
-use super::topics::TopicsView;
+use super::{ConsumerGroup, Decision};
 use crate::host::RequestToken;
+use crate::journal::WriteResult;
 use crate::messages::{
     AssignedTopicPartition, ClassicMemberMetadata, ClassicProtocol, ConsumerProtocolAssignment,
     ConsumerProtocolSubscription, ErrorCode, HeartbeatRequest, HeartbeatResponse, HeartbeatTopicPartitions,
@@ -34,13 +35,14 @@ use crate::messages::{
     SyncGroupResponse,
 };
 
-/// From this version of JoinGroup on, a dynamic member joins with an id that it got by MEMBER_ID_REQUIRED.
+/// First version of JoinGroup in which a dynamic member must join with an id from a MEMBER_ID_REQUIRED
+/// response.
 const KNOWN_MEMBER_ID_FROM: i16 = 4;
-/// From this version of LeaveGroup on, a request names any number of members.
+/// First version of LeaveGroup with a list of members.
 const MANY_MEMBERS_FROM: i16 = 3;
 
 impl GroupCoordinator {
-    /// Answers a JoinGroup to a consumer group with members.
+    /// Handles a JoinGroup for a non-empty consumer group.
     pub(in super::super) fn join_consumer_group(
         &mut self,
         token: RequestToken,
@@ -59,12 +61,11 @@ impl GroupCoordinator {
         request: &JoinGroupRequest,
     ) -> Result<(), (String, ApiError)> {
         let api_version = context.api_version;
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let Some(group) = consumer_groups.get_mut(request.group_id.as_str()) else { return Ok(()) };
-        let group_id = Arc::clone(group.id());
-        let refuse = |error: ApiError| (request.member_id.clone(), error);
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return Ok(()) };
+        let reject = |error: ApiError| (request.member_id.clone(), error);
         let is_new = request.member_id.is_empty();
-        let subscription = check_join(group, shared, request).map_err(refuse)?;
+        let subscription = check_join(group, shared, request).map_err(reject)?;
         let member_id: Arc<str> =
             if is_new { shared.member_ids.next_uuid().into() } else { request.member_id.as_str().into() };
         if is_new && request.group_instance_id.is_none() && api_version >= KNOWN_MEMBER_ID_FROM {
@@ -77,89 +78,83 @@ impl GroupCoordinator {
         let mut decision = Decision::new(group);
         let join = Join { context, request, subscription: &subscription };
         let result = join.decide(&mut decision, shared, topics, member_id, replaces_last);
-        let Decision { records, undo: changes, .. } = decision;
-        let undo = Undo { changes, ..Undo::default() };
+        let mut update = decision.into_update(None);
         match result {
             Err(error) => {
-                self.undo_consumer(&group_id, undo, error.code);
-                Err(refuse(error))
+                self.roll_back(update, error.code);
+                Err(reject(error))
             }
             Ok((member_id, response)) => {
                 let response = GroupResponse::JoinGroup(response);
-                let reply = Some(Reply { token, api_version, response });
+                update.reply = Some(Reply { token, api_version, response });
                 if replaces_last {
-                    self.downgrade_replacing(&group_id, records, undo, reply);
+                    self.downgrade_replacing(update);
                     return Ok(());
                 }
-                let joined = Some(ClassicJoin {
+                update.follow_up = Some(ClassicJoin {
                     member_id,
                     session_timeout_ms: request.session_timeout_ms,
                     rebalance_timeout_ms: request.rebalance_timeout_ms,
                 });
-                self.write_consumer(records, ConsumerDone { group: group_id, reply, joined, undo });
+                self.write_update(update);
                 Ok(())
             }
         }
     }
 
-    /// Answers a SyncGroup of a member of a consumer group.
+    /// Handles a SyncGroup for a consumer group.
     pub(in super::super) fn sync_consumer_group(
         &mut self,
         token: RequestToken,
         api_version: i16,
         request: &SyncGroupRequest,
     ) {
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let Some(group) = consumer_groups.get_mut(request.group_id.as_str()) else { return };
+        let Self { groups, shared, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
         match group.sync(shared, topics, request) {
             Ok(response) => {
-                let group = Arc::clone(group.id());
                 let response = GroupResponse::SyncGroup(response);
                 let reply = Some(Reply { token, api_version, response });
-                self.write_consumer(
-                    Vec::new(),
-                    ConsumerDone { group, reply, joined: None, undo: Undo::default() },
-                );
+                let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
+                self.write_update(update);
             }
             Err(error) => shared.respond(token, GroupResponse::SyncGroup(sync_error(error.code))),
         }
     }
 
-    /// Answers a Heartbeat of a member of a consumer group.
+    /// Handles a Heartbeat for a consumer group.
     pub(in super::super) fn heartbeat_consumer_group(
         &mut self,
         token: RequestToken,
         api_version: i16,
         request: &HeartbeatRequest,
     ) {
-        let Self { consumer_groups, shared, .. } = self;
-        let Some(group) = consumer_groups.get_mut(request.group_id.as_str()) else { return };
-        let answer = |error: ErrorCode| {
+        let Self { groups, shared, .. } = self;
+        let Some(group) = groups.get_mut::<ConsumerGroup>(&request.group_id) else { return };
+        let response_with = |error: ErrorCode| {
             let error_code = error.into();
             GroupResponse::Heartbeat(HeartbeatResponse { error_code, ..HeartbeatResponse::default() })
         };
         match group.classic_heartbeat(shared, request) {
             Ok(error) => {
-                let group = Arc::clone(group.id());
-                let reply = Some(Reply { token, api_version, response: answer(error) });
-                self.write_consumer(
-                    Vec::new(),
-                    ConsumerDone { group, reply, joined: None, undo: Undo::default() },
-                );
+                let reply = Some(Reply { token, api_version, response: response_with(error) });
+                let update = GroupUpdate::<ConsumerGroup>::new(&group.id, reply);
+                self.write_update(update);
             }
-            Err(error) => shared.respond(token, answer(error.code)),
+            Err(error) => shared.respond(token, response_with(error.code)),
         }
     }
 
-    /// Answers a LeaveGroup to a consumer group: also an administrator may send members away by it, of either protocol.
+    /// Handles a LeaveGroup for a consumer group. An administrator may use it to remove members of either
+    /// protocol.
     pub(in super::super) fn leave_consumer_group_classic(
         &mut self,
         token: RequestToken,
         api_version: i16,
         request: LeaveGroupRequest,
     ) {
-        let Some(group) = self.consumer_groups.get(request.group_id.as_str()) else { return };
-        let group_id = Arc::clone(group.id());
+        let Some(group) = self.groups.get::<ConsumerGroup>(&request.group_id) else { return };
+        let group_id = Arc::clone(&group.id);
         let identities = if api_version >= MANY_MEMBERS_FROM {
             request.members
         } else {
@@ -181,9 +176,34 @@ impl GroupCoordinator {
         let reply = Some(Reply { token, api_version, response: GroupResponse::LeaveGroup(response) });
         self.fence_members(&group_id, &leaving, reply);
     }
+
+    /// Completes an update of a consumer group. A classic member whose join is committed must now send
+    /// SyncGroup.
+    pub(in super::super) fn finish_consumer(
+        &mut self,
+        update: &mut GroupUpdate<ConsumerGroup>,
+        result: WriteResult,
+    ) {
+        self.shared.finish_reply(&mut update.reply, result);
+        if result == WriteResult::Committed
+            && let Some(join) = update.follow_up.take()
+            && let Some(group) = self.groups.get_mut::<ConsumerGroup>(&update.group)
+        {
+            group.await_sync(&mut self.shared, &join);
+        }
+    }
 }
 
-/// What is checked of a JoinGroup before there is a member. Gives its subscription.
+/// A classic member that has joined a consumer group, with the timeouts that start when the join is
+/// committed.
+#[derive(Debug)]
+pub(in super::super) struct ClassicJoin {
+    pub(super) member_id: Arc<str>,
+    pub(super) session_timeout_ms: i32,
+    pub(super) rebalance_timeout_ms: i32,
+}
+
+/// Validates a JoinGroup against the group, and returns its decoded subscription.
 fn check_join(
     group: &ConsumerGroup,
     shared: &Shared,
@@ -200,11 +220,11 @@ fn check_join(
     let is_supported = request.protocol_type == CONSUMER_PROTOCOL_TYPE
         && request.protocols.iter().any(|protocol| is_offered_by_all(&protocol.name));
     let Some(first) = request.protocols.first().filter(|_| is_supported) else { return Err(inconsistent) };
-    // Kafka fails on metadata that it cannot read, with UNKNOWN_SERVER_ERROR.
+    // Kafka also returns UNKNOWN_SERVER_ERROR for metadata that it cannot decode.
     read_subscription(&first.metadata).ok_or_else(|| ErrorCode::UNKNOWN_SERVER_ERROR.into())
 }
 
-/// A consumer's subscription, as far as its version goes.
+/// Decodes a consumer's subscription. Returns `None` if it is malformed.
 pub(super) fn read_subscription(metadata: &[u8]) -> Option<ConsumerProtocolSubscription> {
     let mut reader = Reader::new(metadata);
     let version = reader.i16().ok()?;
@@ -239,8 +259,8 @@ impl Join<'_> {
         if !replaces_last {
             decision.update_target(shared, topics);
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
-        } else if decision.group.assignment_epoch >= decision.group.group_epoch {
-            // Else the classic group will rebalance anyway.
+        } else if decision.group.target.epoch >= decision.group.group_epoch {
+            // If the target is stale, the downgraded classic group rebalances anyway.
             decision.reconcile(shared, topics, &member_id, has_changed, Some(&owned))?;
         }
         let response = JoinGroupResponse {
@@ -302,7 +322,7 @@ impl Join<'_> {
         }
     }
 
-    /// What the member owns, by id.
+    /// Returns the member's owned partitions by topic id.
     fn owned(&self, topics: &TopicsView) -> Vec<HeartbeatTopicPartitions> {
         let owned = self.subscription.owned_partitions.iter().filter_map(|owned| {
             let topic_id = topics.topic(&owned.topic)?.id.0;
@@ -313,7 +333,7 @@ impl Join<'_> {
 }
 
 impl ConsumerGroup {
-    /// The member of a request of the classic protocol, in the generation that the request says.
+    /// Returns the member of a classic request, after checking its protocol and generation.
     fn classic_member(
         &self,
         member_id: &str,
@@ -344,21 +364,22 @@ impl ConsumerGroup {
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
         let classic = member.classic();
         let first = classic.and_then(|classic| classic.supported_protocols.first());
-        let differs =
-            |asked: &Option<String>, ours: &str| asked.as_deref().is_some_and(|asked| asked != ours);
+        let differs = |requested: &Option<String>, ours: &str| {
+            requested.as_deref().is_some_and(|requested| requested != ours)
+        };
         if differs(&request.protocol_type, CONSUMER_PROTOCOL_TYPE)
             || differs(&request.protocol_name, first.map_or("", |protocol| &protocol.name))
         {
             return Err(ErrorCode::INCONSISTENT_GROUP_PROTOCOL.into());
         }
-        // Who gives up partitions has joined already, and joins again when that is done.
+        // A member that is revoking partitions has already rejoined, and rejoins once more when it is done.
         let current = member.current();
-        if self.assignment_epoch > current.member_epoch && current.state != MemberState::UnrevokedPartitions {
-            self.watch_join(shared, &id, member.metadata().rebalance_timeout_ms);
+        if self.target.epoch > current.member_epoch && current.state != MemberState::UnrevokedPartitions {
+            self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
             return Err(ErrorCode::REBALANCE_IN_PROGRESS.into());
         }
-        self.unwatch_sync(shared, &id);
-        self.watch_session(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
+        self.timers.cancel(shared, MemberTimer::Sync, &id);
+        self.arm_session_timer(shared, &id, classic.map_or(0, |classic| classic.session_timeout_ms));
         let metadata = first.map_or_else(Bytes::new, |protocol| protocol.metadata.clone());
         Ok(SyncGroupResponse {
             protocol_type: request.protocol_type.clone(),
@@ -375,8 +396,8 @@ impl ConsumerGroup {
     ) -> Result<ErrorCode, ApiError> {
         let instance_id = request.group_instance_id.as_deref();
         let (id, member) = self.classic_member(&request.member_id, instance_id, request.generation_id)?;
-        self.watch_session(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
-        let must_join = member.epoch() < self.assignment_epoch
+        self.arm_session_timer(shared, &id, member.classic().map_or(0, |classic| classic.session_timeout_ms));
+        let must_join = member.epoch() < self.target.epoch
             // If all members are classic, only a JoinGroup computes the target that is due.
             || self.is_target_due(shared.now.wall)
             || match member.current().state {
@@ -387,14 +408,14 @@ impl ConsumerGroup {
         if !must_join {
             return Ok(ErrorCode::NONE);
         }
-        self.watch_join(shared, &id, member.metadata().rebalance_timeout_ms);
+        self.arm_join_timer(shared, &id, member.metadata().rebalance_timeout_ms);
         Ok(ErrorCode::REBALANCE_IN_PROGRESS)
     }
 
-    /// Whether a partition that the member is to have is still another's.
+    /// Returns `true` if another member still owns a partition of this member's target.
     fn waits_for_others(&self, member_id: &str, member: &Member) -> bool {
         let assigned = &member.current().assigned;
-        self.target(member_id).iter().any(|(topic, partitions)| {
+        self.target.get(member_id).iter().any(|(topic, partitions)| {
             let has = assigned.get(topic);
             partitions.iter().any(|partition| {
                 !has.is_some_and(|has| has.contains_key(partition))
@@ -403,7 +424,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// The member that a LeaveGroup names. An administrator knows a static member by its instance id alone.
+    /// Returns the id of the member that a LeaveGroup names. An administrator may identify a static member by
+    /// its instance id alone.
     fn find_leaving(&self, identity: &MemberIdentity) -> Result<Arc<str>, ApiError> {
         let (id, _) = match &identity.group_instance_id {
             None => self.member(&identity.member_id)?,
@@ -416,12 +438,12 @@ impl ConsumerGroup {
     }
 }
 
-/// An assignment as a consumer of the classic protocol reads it, in the version of its subscription.
+/// Encodes an assignment for a classic consumer, in the version of its subscription `metadata`.
 pub(super) fn classic_assignment(assigned: &HeldPartitions, metadata: &[u8], topics: &TopicsView) -> Bytes {
     encode_assignment(&without_epochs(assigned), metadata, topics)
 }
 
-/// As [`classic_assignment`], of a target.
+/// Like [`classic_assignment`], for a target assignment.
 pub(super) fn encode_assignment(
     partitions: &super::change::Partitions,
     metadata: &[u8],

@@ -1,34 +1,35 @@
-//! ConsumerGroupHeartbeat: a member joins, changes, goes on, or rejoins.
+//! ConsumerGroupHeartbeat for members that join, rejoin or stay in the group.
 
 use std::sync::Arc;
 
 use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::{GroupCoordinator, Reply, Shared};
-pub(super) use super::super::error::not_found;
+use super::super::error::not_found;
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::modern::{GroupUpdate, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH};
+use super::super::topics::TopicsView;
 use super::change::MemberMetadata;
-use super::decision::{ConsumerDone, Decision, Undo};
-use super::member::{
-    CurrentAssignment, HeldPartitions, JOIN_EPOCH, LEAVE_EPOCH, LEAVE_STATIC_EPOCH, Member, is_subset,
-};
+use super::describe::GROUP_TYPE;
+use super::member::{CurrentAssignment, HeldPartitions, Member, is_subset};
 use super::regexes::RegexUpdate;
-use super::topics::TopicsView;
-use super::{Change, ConsumerGroup};
-use crate::host::{Record, RequestToken};
+use super::{Change, ConsumerGroup, Decision};
+use crate::host::RequestToken;
 use crate::memory::Growth;
 use crate::messages::{
     ConsumerGroupHeartbeatRequest, ConsumerGroupHeartbeatResponse, ErrorCode, HeartbeatAssignment,
     HeartbeatResponseTopicPartitions, HeartbeatTopicPartitions,
 };
 
-/// From this version on, the client makes the member id.
+/// First version in which the client generates the member id.
 const MEMBER_ID_REQUIRED_FROM: i16 = 1;
-/// Maximum number of topic names in a subscription. More do not fit a record of the default `max.message.bytes`.
+/// Maximum number of topic names in a subscription. More do not fit a record of the default
+/// `max.message.bytes`.
 const SUBSCRIBED_TOPICS_MAX: usize = 250_000;
 
 impl GroupCoordinator {
-    /// Answers a ConsumerGroupHeartbeat when what it tells is committed.
+    /// Handles a ConsumerGroupHeartbeat. The response is sent when the state that it reflects is committed.
     /// Source: Kafka `GroupMetadataManager.consumerGroupHeartbeat`.
     pub(in super::super) fn consumer_group_heartbeat(
         &mut self,
@@ -41,7 +42,7 @@ impl GroupCoordinator {
             _ => self.heartbeat_of_member(token, context, request),
         };
         if let Err(error) = result {
-            self.shared.respond(token, GroupResponse::ConsumerGroupHeartbeat(refused(&error)));
+            self.shared.respond(token, GroupResponse::ConsumerGroupHeartbeat(error_response(&error)));
         }
     }
 
@@ -52,70 +53,47 @@ impl GroupCoordinator {
         request: &ConsumerGroupHeartbeatRequest,
     ) -> Result<(), ApiError> {
         let is_joining = request.member_epoch == JOIN_EPOCH;
-        let Opened { group: group_id, mut records, mut undo } =
-            self.open_consumer_group(&request.group_id, is_joining)?;
-        let Self { consumer_groups, shared, topics, .. } = self;
-        let group = consumer_groups.get_mut(&group_id).expect("it was there, or was just put there");
+        let mut update = self.open_consumer_group(&request.group_id, is_joining)?;
+        let Self { groups, shared, topics, .. } = self;
+        let group =
+            groups.get_mut::<ConsumerGroup>(&update.group).expect("the group exists or was just created");
         let mut decision = Decision::new(group);
         let result = Heartbeat { shared, topics, context, request }.decide(&mut decision);
-        records.append(&mut decision.records);
-        undo.changes.append(&mut decision.undo);
+        update.append(decision);
         match result {
             Ok(response) => {
                 let response = GroupResponse::ConsumerGroupHeartbeat(response);
-                let reply = Some(Reply { token, api_version: context.api_version, response });
-                self.write_consumer(records, ConsumerDone { group: group_id, reply, joined: None, undo });
+                update.reply = Some(Reply { token, api_version: context.api_version, response });
+                self.write_update(update);
                 Ok(())
             }
             Err(error) => {
-                self.undo_consumer(&group_id, undo, error.code);
+                self.roll_back(update, error.code);
                 Err(error)
             }
         }
     }
 
-    /// The group of a request. A member that joins makes it if there is none, also in place of a classic one.
+    /// Starts an update of the request's group. A joining member creates the group if needed, or upgrades a
+    /// classic group.
     /// Source: Kafka `getOrMaybeCreateConsumerGroup`.
-    fn open_consumer_group(&mut self, group_id: &str, is_joining: bool) -> Result<Opened, ApiError> {
-        if let Some(group) = self.consumer_groups.get(group_id) {
-            return Ok(Opened { group: Arc::clone(group.id()), records: Vec::new(), undo: Undo::default() });
+    fn open_consumer_group(
+        &mut self,
+        group_id: &str,
+        is_joining: bool,
+    ) -> Result<GroupUpdate<ConsumerGroup>, ApiError> {
+        match self.groups.get_any(group_id) {
+            Some(Group::Consumer(group)) => Ok(GroupUpdate::new(&group.id, None)),
+            Some(Group::Classic(_)) if is_joining => self.upgrade_group(group_id),
+            Some(_) => Err(self.groups.not_found(group_id, GROUP_TYPE)),
+            None if is_joining => Ok(self.create_group(&group_id.into())),
+            None => Err(not_found(format!("Consumer group {group_id} not found."))),
         }
-        if self.streams_groups.contains_key(group_id) {
-            return Err(not_found(format!("Group {group_id} is not a consumer group.")));
-        }
-        match self.groups.contains_key(group_id) {
-            true if is_joining => self.upgrade_group(group_id),
-            true => Err(not_found(format!("Group {group_id} is not a consumer group."))),
-            false if self.has_group(group_id) => {
-                Err(not_found(format!("Group {group_id} is not a consumer group.")))
-            }
-            false if is_joining => {
-                let group: Arc<str> = group_id.into();
-                self.create_consumer_group(&group);
-                let undo = Undo { is_created: true, ..Undo::default() };
-                Ok(Opened { group, records: Vec::new(), undo })
-            }
-            false => Err(not_found(format!("Consumer group {group_id} not found."))),
-        }
-    }
-
-    /// Puts an empty group in the map.
-    pub(super) fn create_consumer_group(&mut self, id: &Arc<str>) -> &mut ConsumerGroup {
-        let mut group = ConsumerGroup::new(Arc::clone(id), &self.shared.memory);
-        group.read_settings(&self.shared.config.consumer, self.topics.image());
-        self.consumer_groups.entry(Arc::clone(id)).or_insert(group)
     }
 }
 
-/// The group of a request, and what was done to have it.
-pub(super) struct Opened {
-    pub(super) group: Arc<str>,
-    pub(super) records: Vec<Record>,
-    pub(super) undo: Undo,
-}
-
-/// A response that says why.
-fn refused(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
+/// Builds an error response with the message of `error`.
+fn error_response(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     ConsumerGroupHeartbeatResponse {
         error_code: error.code.into(),
         error_message: Some(error.text().to_owned()),
@@ -123,14 +101,14 @@ fn refused(error: &ApiError) -> ConsumerGroupHeartbeatResponse {
     }
 }
 
-/// What is wrong with a request, whatever the groups are.
+/// Validates a request, independently of any group.
 /// Source: Kafka `GroupCoordinatorService.throwIfConsumerGroupHeartbeatRequestIsInvalid`.
 pub(in super::super) fn check_request(
     request: &ConsumerGroupHeartbeatRequest,
     api_version: i16,
     assignors: &[String],
 ) -> Result<(), ConsumerGroupHeartbeatResponse> {
-    check(request, api_version, assignors).map_err(|error| refused(&error))
+    check(request, api_version, assignors).map_err(|error| error_response(&error))
 }
 
 fn check(
@@ -184,7 +162,7 @@ fn check(
     Ok(())
 }
 
-/// A heartbeat of a member, or of one to be.
+/// The handler of one heartbeat that does not leave the group.
 struct Heartbeat<'a> {
     shared: &'a mut Shared,
     topics: &'a mut TopicsView,
@@ -215,25 +193,26 @@ impl Heartbeat<'_> {
             request.topic_partitions.as_deref(),
         )?;
         let group = &mut *decision.group;
-        group.watch_session(self.shared, &member_id, group.settings.session_timeout_ms);
+        group.arm_session_timer(self.shared, &member_id, group.times.session_timeout_ms);
         let current = group.members.get(&member_id).map(Member::current);
         let Some(CurrentAssignment { member_epoch, assigned, .. }) = current else {
-            unreachable!("a member that was just written is there")
+            unreachable!("the member was just written")
         };
         let is_full = request.rebalance_timeout_ms != -1
             && (request.subscribed_topic_names.is_some() || request.subscribed_topic_regex.is_some())
             && request.topic_partitions.is_some();
-        let tells = request.member_epoch == JOIN_EPOCH || is_full || *assigned != before.current().assigned;
+        let sends_assignment =
+            request.member_epoch == JOIN_EPOCH || is_full || *assigned != before.current().assigned;
         Ok(ConsumerGroupHeartbeatResponse {
             member_id: Some(member_id.to_string()),
             member_epoch: *member_epoch,
-            heartbeat_interval_ms: group.settings.heartbeat_interval_ms,
-            assignment: tells.then(|| assignment(assigned)),
+            heartbeat_interval_ms: group.times.heartbeat_interval_ms,
+            assignment: sends_assignment.then(|| assignment(assigned)),
             ..ConsumerGroupHeartbeatResponse::default()
         })
     }
 
-    /// The member of the request, as it was; a new one is nothing yet.
+    /// Returns the request's member as it was before the heartbeat. A new member has no records yet.
     fn find_member(
         &self,
         decision: &mut Decision<'_>,
@@ -263,7 +242,7 @@ impl Heartbeat<'_> {
 }
 
 impl RequestContext {
-    /// What a heartbeat changes of what a member said of itself; `None` if nothing.
+    /// Returns the member metadata after applying `request`, or `None` if it is unchanged.
     fn changes(
         &self,
         request: &ConsumerGroupHeartbeatRequest,
@@ -304,7 +283,7 @@ impl RequestContext {
     }
 }
 
-/// Names in order, each once.
+/// Returns `names` sorted and deduplicated.
 pub(super) fn sorted(names: &[String]) -> Vec<&str> {
     let mut names: Vec<&str> = names.iter().map(String::as_str).collect();
     names.sort_unstable();
@@ -312,13 +291,13 @@ pub(super) fn sorted(names: &[String]) -> Vec<&str> {
     names
 }
 
-/// Whether what a member is subscribed to is another than before.
+/// The effect of a heartbeat on the member's subscription.
 pub(super) struct SubscriptionChange {
     pub(super) has_changed: bool,
 }
 
 impl Decision<'_> {
-    /// Writes what a member says of itself if that changed, and what follows for the group's epoch.
+    /// Writes the member's metadata if it has changed, and bumps the group epoch if needed.
     pub(super) fn update_member(
         &mut self,
         shared: &mut Shared,
@@ -341,7 +320,7 @@ impl Decision<'_> {
         }
         let after = self.group.members.get(member_id).and_then(Member::regex).map(str::to_owned);
         let regex = self.update_regex(shared, topics, refreshed, before.regex(), after.as_deref())?;
-        // While a new expression is not resolved, a new epoch would be for nothing: there will be one when it is.
+        // An unresolved expression does not bump the epoch yet: its resolution will.
         let is_changed = have_names_changed || regex == RegexUpdate::Resolved;
         if is_changed || self.group.may_topics_have_changed(topics) {
             self.update_group_epoch(is_changed, topics);
@@ -351,16 +330,17 @@ impl Decision<'_> {
 }
 
 impl ConsumerGroup {
-    /// Checks that the group has room for a member, or that it is one already. A static member that comes back under another id takes its
-    /// own place. Source: KAFKA-20601.
+    /// Checks that the group has capacity for the member, or already contains it. A static member that
+    /// rejoins with a new id replaces itself and needs no capacity. Source: KAFKA-20601.
     pub(super) fn check_size(
         &self,
         member_id: &str,
         instance_id: Option<&str>,
         size_max: usize,
     ) -> Result<(), ApiError> {
-        let is_back = instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id));
-        if self.members.len() < size_max || self.members.contains_key(member_id) || is_back {
+        let is_rejoining =
+            instance_id.is_some_and(|instance_id| self.static_members.contains_key(instance_id));
+        if self.members.len() < size_max || self.members.contains_key(member_id) || is_rejoining {
             return Ok(());
         }
         Err(ApiError::new(
@@ -370,8 +350,8 @@ impl ConsumerGroup {
     }
 }
 
-/// Whether a member may speak for the epoch that it says. The epoch before is good if the answer that told of the
-/// present one may be lost. Source: Kafka `throwIfConsumerGroupMemberEpochIsInvalid`.
+/// Checks the member epoch of a request. The previous epoch is accepted if the member may have missed the
+/// response with the current one. Source: Kafka `throwIfConsumerGroupMemberEpochIsInvalid`.
 fn check_epoch(
     current: &CurrentAssignment,
     epoch: i32,

@@ -6,10 +6,11 @@ use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, TopicId};
 
 use super::super::classic::ClassicGroup;
-use super::super::consumer::Admission;
 use super::super::coordinator::{Done, GroupCoordinator, Replay, Reply};
 use super::super::error::{from_append, offset_commit_error, txn_offset_commit_error};
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
+use super::super::modern::Admission;
 use super::super::records;
 use super::{CommittedOffset, TRANSACTIONAL_SIZE};
 use crate::host::{Record, RequestToken};
@@ -21,7 +22,7 @@ use crate::messages::{
     TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
 
-/// From this version of OffsetCommit on, a group that does not exist has an error of its own.
+/// First version of OffsetCommit that returns GROUP_ID_NOT_FOUND for an unknown group.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
 /// Size of an offset's value without its metadata, in bytes.
 const VALUE_SIZE: usize = 42;
@@ -29,17 +30,18 @@ const VALUE_SIZE: usize = 42;
 /// One partition of a commit: topic name and id, partition, and the client's metadata.
 type Entry<'a> = (&'a str, TopicId, i32, Option<&'a str>);
 
-/// Who commits, as either request says it.
+/// The member identity in an OffsetCommit or TxnOffsetCommit request.
 pub(in super::super) struct Committer<'a> {
     pub(in super::super) member_id: &'a str,
     pub(in super::super) group_instance_id: Option<&'a str>,
-    /// Negative if it is no member.
+    /// The generation id or member epoch. Negative if the client is not a member.
     pub(in super::super) generation: i32,
     pub(in super::super) is_transactional: bool,
 }
 
 impl GroupCoordinator {
-    /// Writes offsets, and answers when they are committed. Source: Kafka `OffsetMetadataManager.commitOffset`.
+    /// Handles an OffsetCommit, and responds when its records are committed. Source: Kafka
+    /// `OffsetMetadataManager.commitOffset`.
     pub(in super::super) fn commit_offsets(
         &mut self,
         token: RequestToken,
@@ -58,7 +60,7 @@ impl GroupCoordinator {
             ErrorCode::ILLEGAL_GENERATION
         };
         let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
-        let places = || {
+        let entries = || {
             request.topics.iter().flat_map(|topic| {
                 let id = TopicId(topic.topic_id);
                 topic.partitions.iter().map(move |partition| {
@@ -67,7 +69,7 @@ impl GroupCoordinator {
             })
         };
         if let Err(error) =
-            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, places()))
+            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
         {
             let response = GroupResponse::OffsetCommit(offset_commit_error(request, error));
             return self.shared.respond(token, response);
@@ -75,7 +77,7 @@ impl GroupCoordinator {
         let now = self.shared.now.wall;
         let expire_timestamp = (request.retention_time_ms != -1)
             .then(|| Timestamp(now.0.saturating_add(request.retention_time_ms)));
-        let group = self.known_id(&request.group_id).unwrap_or_else(|| request.group_id.as_str().into());
+        let group = self.groups.intern(&request.group_id);
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -111,7 +113,7 @@ impl GroupCoordinator {
         self.write_commit(BatchKind::Plain, &group, records, reply);
     }
 
-    /// Writes offsets that count when the producer's transaction commits.
+    /// Handles a TxnOffsetCommit. Its offsets take effect when the producer's transaction commits.
     /// Source: Kafka `OffsetMetadataManager.commitTransactionalOffset`.
     pub(in super::super) fn commit_txn_offsets(
         &mut self,
@@ -127,9 +129,9 @@ impl GroupCoordinator {
         };
         let unknown_group = ErrorCode::ILLEGAL_GENERATION;
         let admission = self.admit_commit(&request.group_id, &committer, context.api_version, unknown_group);
-        let places = || {
+        let entries = || {
             request.topics.iter().flat_map(|topic| {
-                // Most versions do not say the id.
+                // Most versions have no topic id.
                 let id = self.topics.topic_id(&topic.name);
                 topic.partitions.iter().map(move |partition| {
                     (&*topic.name, id, partition.partition_index, partition.committed_metadata.as_deref())
@@ -137,13 +139,13 @@ impl GroupCoordinator {
             })
         };
         if let Err(error) =
-            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, places()))
+            admission.and_then(|admission| self.admit_partitions(&request.group_id, &admission, entries()))
         {
             let response = txn_offset_commit_error(request, error, context.api_version);
             return self.shared.respond(token, GroupResponse::TxnOffsetCommit(response));
         }
         let now = self.shared.now.wall;
-        let group = self.known_id(&request.group_id).unwrap_or_else(|| request.group_id.as_str().into());
+        let group = self.groups.intern(&request.group_id);
         let mut records = Vec::new();
         let mut topics = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
@@ -158,7 +160,7 @@ impl GroupCoordinator {
                         metadata: metadata.into(),
                         commit_timestamp: now,
                         expire_timestamp: None,
-                        // Only version 6 says.
+                        // Only version 6 has a topic id.
                         topic_id: TopicId(topic.topic_id),
                     };
                     records.push(self.offset_record(&group, &topic.name, partition.partition_index, offset));
@@ -179,7 +181,8 @@ impl GroupCoordinator {
         self.write_commit(kind, &group, records, reply);
     }
 
-    /// Whether the committer may commit; a member that does proves that it is alive.
+    /// Returns the partitions that `committer` may commit. A valid commit also renews a classic member's
+    /// session.
     fn admit_commit(
         &mut self,
         group_id: &str,
@@ -187,27 +190,22 @@ impl GroupCoordinator {
         api_version: i16,
         unknown_group: ErrorCode,
     ) -> Result<Admission, ErrorCode> {
-        if let Some(group) = self.consumer_groups.get(group_id) {
-            return group.admit_commit(committer, api_version);
-        }
-        if let Some(group) = self.streams_groups.get(group_id) {
-            return group.admit_commit(committer, api_version, &self.topics);
-        }
-        if self.share.groups.contains_key(group_id) {
-            // They have no offsets that a member could commit.
-            return Err(ErrorCode::GROUP_ID_NOT_FOUND);
-        }
-        let Self { groups, shared, .. } = self;
-        match groups.get_mut(group_id) {
-            Some(group) => group.admit_commit(shared, committer).map(|()| Admission::All),
-            // A client that manages its assignment itself, or a tool.
+        let Self { groups, shared, topics, .. } = self;
+        match groups.get_any_mut(group_id) {
+            Some(Group::Classic(group)) => group.admit_commit(shared, committer).map(|()| Admission::All),
+            Some(Group::Consumer(group)) => group.admit_commit(committer, api_version),
+            Some(Group::Streams(group)) => group.admit_commit(committer, api_version, topics),
+            // Share groups have no committed offsets.
+            Some(Group::Share(_)) => Err(ErrorCode::GROUP_ID_NOT_FOUND),
+            // An admin client, or a consumer with manual assignment.
             None if committer.generation < 0 => Ok(Admission::All),
             None => Err(unknown_group),
         }
     }
 
-    /// Checks that the committer may commit all partitions whose metadata is valid, and that their records can fit one
-    /// batch. Every record repeats the group id, so the size is checked before any record is built.
+    /// Checks that the committer may commit all partitions whose metadata is valid, and that their records
+    /// can fit one batch. Every record repeats the group id, so the size is checked before any record is
+    /// built.
     fn admit_partitions<'a>(
         &self,
         group_id: &str,
@@ -231,7 +229,7 @@ impl GroupCoordinator {
 
     fn check_metadata(&self, metadata: &str) -> Result<(), ErrorCode> {
         let size_max = self.shared.config.offset_metadata_size_max;
-        // A text has at most as many UTF-16 units as bytes.
+        // A string has at most as many UTF-16 code units as bytes.
         if metadata.len() > size_max && metadata.encode_utf16().count() > size_max {
             Err(ErrorCode::OFFSET_METADATA_TOO_LARGE)
         } else {
@@ -250,7 +248,7 @@ impl GroupCoordinator {
         (records::offset_commit(&key, Some(&offset)), Replay::Offset(key, Some(offset)))
     }
 
-    /// Writes the offsets. If there is no such group, this makes it: a simple one.
+    /// Writes the offsets, creating a simple group if the group does not exist.
     fn write_commit(
         &mut self,
         kind: BatchKind,
@@ -261,7 +259,7 @@ impl GroupCoordinator {
         if records.is_empty() {
             return self.shared.respond(reply.token, reply.response);
         }
-        let has_group = self.has_group(group_id);
+        let has_group = self.groups.contains_any(group_id);
         let sizes = records.iter().map(|(_, replay)| match replay {
             Replay::Offset(key, Some(offset)) if kind == BatchKind::Plain => self.offsets.growth(key, offset),
             Replay::Offset(_, Some(offset)) => TRANSACTIONAL_SIZE + offset.metadata.len(),
@@ -275,7 +273,7 @@ impl GroupCoordinator {
             return self.write(kind, records, Done::Respond(reply));
         }
         let group = ClassicGroup::new(Arc::clone(group_id), self.shared.now.wall, &self.shared.memory);
-        self.groups.insert(Arc::clone(group_id), group);
+        self.groups.insert(group);
         self.write(kind, records, Done::GroupCreated { group: Arc::clone(group_id), reply });
     }
 }

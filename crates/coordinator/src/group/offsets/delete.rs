@@ -1,8 +1,8 @@
 //! OffsetDelete, DeleteGroups, and the offsets of deleted topics.
 
 //!
-//! No deletion is atomic: its tombstones may fill any number of batches. A group's own tombstones follow those of its
-//! offsets, so an interrupted deletion leaves a group that can be deleted again.
+//! No deletion is atomic: its tombstones may fill any number of batches. A group's own tombstones follow
+//! those of its offsets, so an interrupted deletion leaves a group that can be deleted again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -10,13 +10,13 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
-use super::super::classic::ClassicState;
-use super::super::coordinator::{Done, GroupCoordinator, RemovedGroups, Replay, TimerKey};
+use super::super::coordinator::{Done, GroupCoordinator, Replay, TimerKey};
 use super::super::error::delete_result;
+use super::super::groups::Group;
 use super::super::interface::{GroupResponse, RequestContext};
 use super::super::records;
 use super::{OffsetKey, Slot};
-use crate::host::{Record, RequestToken};
+use crate::host::RequestToken;
 use crate::journal::BatchKind;
 use crate::messages::{
     ErrorCode, OffsetDeleteRequest, OffsetDeleteResponse, OffsetDeleteResponsePartition,
@@ -24,7 +24,7 @@ use crate::messages::{
 };
 use crate::timers::{Entry, Timer};
 
-/// Time after which rejected tombstones of deleted topics are written again, in milliseconds.
+/// Backoff before rejected tombstones of deleted topics are written again, in milliseconds.
 const RETRY_BACKOFF_MS: i64 = 1_000;
 
 /// Deleted topics by name: the id of each, and the time of its deletion if that is known.
@@ -37,11 +37,6 @@ pub(in super::super) struct DeletionRetry {
     timer: Timer,
 }
 
-/// The tombstone of a group.
-pub(super) fn group_tombstone(group: &str) -> (Record, Replay) {
-    (records::group_metadata(group, None), Replay::Group)
-}
-
 impl GroupCoordinator {
     /// Deletes offsets of one group. Source: Kafka `OffsetMetadataManager.deleteOffsets`.
     pub(in super::super) fn delete_offsets(
@@ -50,31 +45,23 @@ impl GroupCoordinator {
         context: &RequestContext,
         request: &OffsetDeleteRequest,
     ) {
-        let refusal = match self.groups.get(request.group_id.as_str()) {
-            Some(group) if group.state() != ClassicState::Empty && !group.is_consumer() => {
+        let group = self.groups.get_any(&request.group_id);
+        let rejection = match group {
+            Some(Group::Classic(group)) if !group.is_empty() && !group.is_consumer() => {
                 Some(ErrorCode::NON_EMPTY_GROUP)
             }
-            None if !self.consumer_groups.contains_key(request.group_id.as_str())
-                && !self.streams_groups.contains_key(request.group_id.as_str()) =>
-            {
-                Some(ErrorCode::GROUP_ID_NOT_FOUND)
-            }
-            Some(_) | None => None,
+            Some(Group::Share(_)) | None => Some(ErrorCode::GROUP_ID_NOT_FOUND),
+            Some(_) => None,
         };
-        if let Some(error) = refusal {
+        if let Some(error) = rejection {
             let response =
                 OffsetDeleteResponse { error_code: error.into(), ..OffsetDeleteResponse::default() };
             return self.shared.respond(token, GroupResponse::OffsetDelete(response));
         }
-        let group = self.groups.get(request.group_id.as_str());
-        let consumer_group = self.consumer_groups.get(request.group_id.as_str());
-        let streams_group = self.streams_groups.get(request.group_id.as_str());
         let known = self.offsets.groups.get(request.group_id.as_str());
         let mut deleted = BTreeSet::new();
         let topics = request.topics.iter().map(|topic| {
-            let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name))
-                || consumer_group.is_some_and(|group| group.is_subscribed_to(&topic.name))
-                || streams_group.is_some_and(|group| group.is_subscribed_to(&topic.name));
+            let is_subscribed = group.is_some_and(|group| group.is_subscribed_to(&topic.name));
             let error = if is_subscribed { ErrorCode::GROUP_SUBSCRIBED_TO_TOPIC } else { ErrorCode::NONE };
             let slots =
                 known.filter(|_| !is_subscribed).and_then(|known| known.get_key_value(topic.name.as_str()));
@@ -102,7 +89,8 @@ impl GroupCoordinator {
         self.respond_after_all(token, context, response);
     }
 
-    /// Deletes whole groups that are empty. Source: Kafka `GroupCoordinatorShard.deleteGroups`.
+    /// Handles a DeleteGroups. Only empty groups can be deleted. Source: Kafka
+    /// `GroupCoordinatorShard.deleteGroups`.
     pub(in super::super) fn delete_groups(
         &mut self,
         token: RequestToken,
@@ -114,18 +102,22 @@ impl GroupCoordinator {
         }
     }
 
-    /// Deletes groups that are empty, those in `refused` excepted: they have an error already.
+    /// Deletes the empty groups among `group_ids`, except those that already have an error in `errors`.
     pub(in super::super) fn delete_groups_now(
         &mut self,
         token: RequestToken,
         context: &RequestContext,
         group_ids: &[String],
-        refused: &BTreeMap<String, ErrorCode>,
+        errors: &BTreeMap<String, ErrorCode>,
     ) {
         let mut has_deleted = false;
         let results = group_ids.iter().map(|group_id| {
-            let refused = refused.get(group_id).copied().or_else(|| self.refuse_deletion(group_id));
-            let error = refused.unwrap_or(ErrorCode::NONE);
+            let error = match (errors.get(group_id), self.groups.get_any(group_id)) {
+                (Some(error), _) => *error,
+                (None, None) => ErrorCode::GROUP_ID_NOT_FOUND,
+                (None, Some(group)) if !group.is_empty() => ErrorCode::NON_EMPTY_GROUP,
+                (None, Some(_)) => ErrorCode::NONE,
+            };
             if error == ErrorCode::NONE {
                 self.write_tombstones(self.offsets.keys(group_id).collect());
                 self.delete_group(group_id);
@@ -141,47 +133,16 @@ impl GroupCoordinator {
         }
     }
 
-    fn refuse_deletion(&self, group_id: &str) -> Option<ErrorCode> {
-        let is_empty = if let Some(group) = self.groups.get(group_id) {
-            group.state() == ClassicState::Empty
-        } else if let Some(group) = self.consumer_groups.get(group_id) {
-            group.is_empty()
-        } else if let Some(group) = self.streams_groups.get(group_id) {
-            group.is_empty()
-        } else if let Some(group) = self.share.groups.get(group_id) {
-            group.is_empty()
-        } else {
-            return Some(ErrorCode::GROUP_ID_NOT_FOUND);
-        };
-        (!is_empty).then_some(ErrorCode::NON_EMPTY_GROUP)
-    }
-
-    /// Takes an empty group out of its map, and writes the tombstones of its own records. Its offsets stay.
+    /// Removes an empty group from the map and writes the tombstones of its own records. Its offsets stay.
     pub(in super::super) fn delete_group(&mut self, group_id: &str) {
-        let (mut tombstones, mut removed) = (Vec::new(), Box::<RemovedGroups>::default());
-        if let Some(group) = self.remove_group(group_id) {
-            tombstones.push(group_tombstone(group_id));
-            removed.classic.push(group);
-        }
-        if let Some(mut group) = self.consumer_groups.remove(group_id) {
-            group.cancel_timers(&mut self.shared);
-            tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
-            removed.consumer.push(group);
-        }
-        if let Some(mut group) = self.streams_groups.remove(group_id) {
-            group.cancel_timers(&mut self.shared);
-            tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
-            removed.streams.push(group);
-        }
-        if let Some(mut group) = self.share.groups.remove(group_id) {
-            group.cancel_timers(&mut self.shared);
-            tombstones.extend(group.tombstones().into_iter().map(|record| (record, Replay::Group)));
-            removed.share.push(group);
-        }
-        self.write(BatchKind::Plain, tombstones, Done::GroupsRemoved(removed));
+        let Some(mut group) = self.groups.remove_any(group_id) else { return };
+        group.cancel_timers(&mut self.shared);
+        let tombstones = group.tombstones().into_iter().map(|record| (record, Replay::Group)).collect();
+        self.write(BatchKind::Plain, tombstones, Done::GroupDeleted(Box::new(group)));
     }
 
-    /// Deletes the offsets of topics that are gone. An offset that is known to be of a later life of the name stays.
+    /// Deletes the offsets of deleted topics. An offset with the id of a recreated topic of the same name
+    /// stays.
     /// Source: Kafka `OffsetMetadataManager.onTopicsDeleted`.
     pub(in super::super) fn topics_deleted(&mut self, topics: &[(String, TopicId)]) {
         let mut deleted = DeletedTopics::new();
@@ -191,9 +152,9 @@ impl GroupCoordinator {
         self.delete_topic_offsets(deleted, |slot, id, _| slot.is_of(id));
     }
 
-    /// Forgets topics that were deleted while no coordinator was there to hear of it. Whatever the log speaks of was there when the
-    /// partition got its leader, and the cluster's state is newer than that.
-    pub(in super::super) fn forget_lost_topics(&mut self) {
+    /// Deletes the state of topics that were deleted while no coordinator was active. Every topic in the log
+    /// existed before the partition got its current leader, and the image is newer than that.
+    pub(in super::super) fn clean_up_missing_topics(&mut self) {
         if self.topics.version() == 0 {
             return;
         }
@@ -207,7 +168,7 @@ impl GroupCoordinator {
             }
         }
         self.delete_topic_offsets(lost, Slot::predates_deletion);
-        self.forget_share_topics(is_lost);
+        self.remove_share_topics(is_lost);
     }
 
     /// Writes tombstones for the offsets of `topics` that `is_stale` selects.
@@ -242,7 +203,8 @@ impl GroupCoordinator {
         }
     }
 
-    /// Schedules another attempt for `topics`. No client retries it, and a new topic must not inherit the offsets.
+    /// Schedules another attempt for `topics`. No client retries it, and a new topic must not inherit the
+    /// offsets.
     pub(in super::super) fn retry_deletion_later(&mut self, topics: DeletedTopics) {
         let Self { deletion_retry: retry, shared, .. } = self;
         for (name, ids) in topics {
@@ -255,7 +217,7 @@ impl GroupCoordinator {
         }
     }
 
-    /// Makes the next attempt if it is due.
+    /// Handles a popped entry of the retry timer, and retries the deletion if it is due.
     pub(in super::super) fn deletion_retry_timer(&mut self, entry: &Entry) {
         let Self { deletion_retry: retry, shared, .. } = self;
         if shared.timers.is_due(&mut retry.timer, entry, TimerKey::DeletionRetry, shared.now.mono) {
@@ -267,7 +229,7 @@ impl GroupCoordinator {
     /// Writes the tombstones of offsets, in as many batches as they need.
     pub(super) fn write_tombstones(&mut self, keys: Vec<OffsetKey>) {
         for key in keys {
-            self.offsets.decided(&key);
+            self.offsets.begin_write(&key);
             let size = records::offset_key_size(&key.group, &key.topic);
             self.shared.journal.push_tombstone(Replay::Offset(key, None), size, None, self.shared.now);
         }
@@ -275,16 +237,16 @@ impl GroupCoordinator {
 }
 
 impl Slot {
-    /// Returns `true` if the committed offset is known to belong to a topic that was deleted earlier. The name may belong
-    /// to a new topic by now, whose commits must stay.
+    /// Returns `true` if the committed offset is known to belong to a topic that was deleted earlier. The
+    /// name may belong to a new topic by now, whose commits must stay.
     fn predates_deletion(&self, topic_id: TopicId, deleted_at: Option<Timestamp>) -> bool {
         let Some(offset) = self.committed.as_ref().map(|logged| &logged.offset) else { return false };
         let is_older = deleted_at.is_some_and(|deleted_at| offset.commit_timestamp <= deleted_at);
         self.in_flight == 0 && (offset.topic_id == topic_id || (offset.topic_id == TopicId::ZERO && is_older))
     }
 
-    /// Whether something in it may be of this life of its topic. Transactional commits do not say, and what is in
-    /// flight was decided before the topic was deleted.
+    /// Returns `true` if an offset in the slot may belong to the topic with `topic_id`. Transactional commits
+    /// have no topic id, and in-flight records were decided before the topic was deleted.
     fn is_of(&self, topic_id: TopicId) -> bool {
         let may_be = |id: TopicId| id == TopicId::ZERO || id == topic_id;
         let is_committed = self.committed.as_ref().is_some_and(|logged| may_be(logged.offset.topic_id));

@@ -1,28 +1,24 @@
-//! What ShareGroupDescribe and ListGroups show of a group.
+//! ShareGroupDescribe, and the ListGroups entry of a share group.
 
-use super::super::consumer::TopicsView;
 use super::super::coordinator::GroupCoordinator;
+use super::super::topics::TopicsView;
 use super::assignor::SIMPLE;
-use super::{Member, Partitions, ShareGroup, no_group};
+use super::{Member, Partitions, ShareGroup};
 use crate::messages::{
     ListedGroup, ShareDescribeAssignment, ShareDescribeTopicPartitions, ShareDescribedGroup,
     ShareDescribedMember,
 };
 
-/// The name of this kind of group on the wire.
+/// The group type on the wire.
 pub(in super::super) const GROUP_TYPE: &str = "share";
 
 impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.shareGroupDescribe`.
     pub(in super::super) fn describe_share_group(&self, group_id: &str) -> ShareDescribedGroup {
-        if let Some(group) = self.share.groups.get(group_id) {
+        if let Some(group) = self.groups.get::<ShareGroup>(group_id) {
             return group.describe(&self.topics);
         }
-        let error = if self.has_group(group_id) {
-            no_group(group_id, true)
-        } else {
-            super::not_found(format!("Group {group_id} not found."))
-        };
+        let error = self.groups.not_found(group_id, GROUP_TYPE);
         ShareDescribedGroup {
             group_id: group_id.to_owned(),
             error_code: error.code.into(),
@@ -39,14 +35,14 @@ impl ShareGroup {
             group_id: self.id.to_string(),
             group_state: self.state_name().to_owned(),
             group_epoch: self.group_epoch,
-            assignment_epoch: self.assignment_epoch,
+            assignment_epoch: self.target.epoch,
             assignor_name: SIMPLE.to_owned(),
             members: members.collect(),
             ..ShareDescribedGroup::default()
         }
     }
 
-    /// The group in brief.
+    /// Returns the group's entry in a ListGroups response.
     pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),
@@ -71,7 +67,7 @@ fn describe_member(id: &str, member: &Member, topics: &TopicsView) -> ShareDescr
     }
 }
 
-/// Partitions with the names of their topics; topics that are gone are left out.
+/// Converts partitions for the response, with topic names. Deleted topics are omitted.
 fn assignment(partitions: &Partitions, topics: &TopicsView) -> ShareDescribeAssignment {
     let known = partitions.iter().filter_map(|(id, partitions)| {
         let topic = topics.image().topics.by_id(*id)?;

@@ -1,4 +1,4 @@
-//! AlterShareGroupOffsets and DeleteShareGroupOffsets: an operator moves a group that has no members.
+//! AlterShareGroupOffsets and DeleteShareGroupOffsets, which change the offsets of an empty share group.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,10 +8,11 @@ use ottla_protocol::types::{Offset, TopicId, Uuid};
 
 use super::super::coordinator::{GroupCoordinator, Reply};
 use super::super::interface::{GroupResponse, RequestContext};
-use super::change::{Change, StateTopic};
-use super::decision::{Decision, ShareDone, Undo};
-use super::jobs::{Follows, Outcomes};
-use super::{Partitions, ShareOperation, no_group};
+use super::super::modern::GroupUpdate;
+use super::change::StateTopic;
+use super::describe::GROUP_TYPE;
+use super::jobs::{JobCompletion, Outcomes};
+use super::{Decision, Partitions, ShareGroup, ShareOperation, no_group};
 use crate::host::RequestToken;
 use crate::memory::{self, Growth};
 use crate::messages::{
@@ -22,7 +23,7 @@ use crate::messages::{
 const NO_START_OFFSET: &str = "-1 is no offset. To have the group begin anew, delete its offsets.";
 
 impl GroupCoordinator {
-    /// Has partitions begin elsewhere. Source: Kafka `GroupMetadataManager.alterShareGroupOffsets`.
+    /// Resets the start offsets of partitions. Source: Kafka `GroupMetadataManager.alterShareGroupOffsets`.
     pub(in super::super) fn alter_share_offsets(
         &mut self,
         token: RequestToken,
@@ -30,10 +31,10 @@ impl GroupCoordinator {
         request: &AlterShareGroupOffsetsRequest,
     ) {
         let group_id = request.group_id.as_str();
-        let is_created = !self.share.groups.contains_key(group_id);
-        let error = match self.share.groups.get(group_id) {
+        let is_created = !self.groups.contains::<ShareGroup>(group_id);
+        let error = match self.groups.get::<ShareGroup>(group_id) {
             Some(group) if !group.is_empty() => Some(non_empty()),
-            None if self.has_group(group_id) => Some(no_group(group_id, true)),
+            None if self.groups.contains_any(group_id) => Some(no_group(group_id, true)),
             _ if self.shared.memory.is_full(if is_created { Growth::New } else { Growth::Existing }) => {
                 Some(ApiError::new(memory::EXHAUSTED, memory::EXHAUSTED_MESSAGE))
             }
@@ -47,18 +48,19 @@ impl GroupCoordinator {
             };
             return self.shared.respond(token, GroupResponse::AlterShareGroupOffsets(response));
         }
-        let id = self.open_share_group(group_id);
+        let mut update = self.open_share_group(group_id);
         let now_ms = self.shared.now.wall.0;
         let (mut responses, mut initializing, mut offsets) = (Vec::new(), BTreeMap::new(), BTreeMap::new());
-        for asked in &request.topics {
-            let topic = self.topics.topic(&asked.topic_name);
+        for requested in &request.topics {
+            let topic = self.topics.topic(&requested.topic_name);
             let mut starts = BTreeMap::new();
-            let partitions = asked.partitions.iter().map(|partition| {
+            let partitions = requested.partitions.iter().map(|partition| {
                 let index = partition.partition_index;
                 if !topic.is_some_and(|topic| topic.partitions.contains_key(&index)) {
                     return altered(index, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
                 }
-                // The share coordinator would take it for a late try to make the state, and change nothing (docs/decisions/0016).
+                // The share coordinator would treat -1 as a late retry of an initialization, and ignore it
+                // (docs/decisions/0016).
                 if Offset(partition.start_offset) == Offset::UNKNOWN {
                     let error_message = Some(NO_START_OFFSET.to_owned());
                     return AlteredSharePartition {
@@ -70,13 +72,13 @@ impl GroupCoordinator {
                 altered(index, ErrorCode::NONE)
             });
             responses.push(AlteredShareTopic {
-                topic_name: asked.topic_name.clone(),
+                topic_name: requested.topic_name.clone(),
                 partitions: partitions.collect(),
                 topic_id: topic.map_or(Uuid::ZERO, |topic| topic.id.0),
             });
             if let Some(topic) = topic.filter(|_| !starts.is_empty()) {
                 // A request may name a topic more than once.
-                let name = asked.topic_name.clone();
+                let name = requested.topic_name.clone();
                 let empty = StateTopic { name, partitions: BTreeSet::new(), since_ms: now_ms };
                 initializing.entry(topic.id).or_insert(empty).partitions.extend(starts.keys());
                 offsets.entry(topic.id).or_insert_with(BTreeMap::new).extend(starts);
@@ -86,28 +88,25 @@ impl GroupCoordinator {
             AlterShareGroupOffsetsResponse { responses, ..AlterShareGroupOffsetsResponse::default() };
         let response = GroupResponse::AlterShareGroupOffsets(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
-        let Some(group) = self.share.groups.get_mut(&id) else { return };
-        let mut decision = Decision::new(group);
-        let mut done =
-            ShareDone { undo: Undo { is_created, changes: Vec::new() }, ..ShareDone::quiet(&id, Vec::new()) };
         if offsets.is_empty() {
-            done.reply = reply;
+            let unchanged = GroupUpdate::<ShareGroup>::new(&update.group, reply);
             if is_created {
-                // Nothing is written of the group, so there is none.
-                self.undo_share(&id, std::mem::take(&mut done.undo));
+                // No record is written, so the group must not exist in memory either.
+                self.roll_back(update, ErrorCode::NONE);
             }
-            return self.write_share(Vec::new(), done);
+            return self.write_update(unchanged);
         }
+        let Some(group) = self.groups.get_mut::<ShareGroup>(&update.group) else { return };
+        let mut decision = Decision::new(group);
         decision.begin_initializing(initializing);
         let state_epoch = decision.group.group_epoch;
         let operation = ShareOperation::Initialize { state_epoch, partitions: offsets };
-        let Decision { records, undo, .. } = decision;
-        done.undo.changes = undo;
-        done.job = Some((operation, Follows::Altered(reply)));
-        self.write_share(records, done);
+        update.append(decision);
+        update.follow_up = Some((operation, JobCompletion::Altered(reply)));
+        self.write_update(update);
     }
 
-    /// Has the share coordinator forget topics. Source: Kafka `GroupCoordinatorShard.initiateDeleteShareGroupOffsets`.
+    /// Deletes the state of topics. Source: Kafka `GroupCoordinatorShard.initiateDeleteShareGroupOffsets`.
     pub(in super::super) fn delete_share_offsets(
         &mut self,
         token: RequestToken,
@@ -115,13 +114,11 @@ impl GroupCoordinator {
         request: &DeleteShareGroupOffsetsRequest,
     ) {
         let group_id = request.group_id.as_str();
-        let exists = self.has_group(group_id);
-        let Self { share, shared, topics, .. } = self;
-        let error = match share.groups.get(group_id) {
+        let Self { groups, shared, topics, .. } = self;
+        let error = match groups.get::<ShareGroup>(group_id) {
             Some(group) if !group.is_empty() => Some(non_empty()),
             Some(_) => None,
-            None if exists => Some(no_group(group_id, true)),
-            None => Some(super::not_found(format!("Group {group_id} not found."))),
+            None => Some(groups.not_found(group_id, GROUP_TYPE)),
         };
         let mut response = DeleteShareGroupOffsetsResponse::default();
         if let Some(error) = error {
@@ -129,45 +126,40 @@ impl GroupCoordinator {
             response.error_message = Some(error.text().to_owned());
             return shared.respond(token, GroupResponse::DeleteShareGroupOffsets(response));
         }
-        let Some(group) = share.groups.get_mut(group_id) else { return };
-        let group_id = Arc::clone(&group.id);
+        let Some(group) = groups.get_mut::<ShareGroup>(group_id) else { return };
         let is_known = group.state_partitions.is_some();
         let mut state = group.state_partitions();
         let mut partitions = Partitions::new();
-        for asked in request.topics.iter().filter(|_| is_known) {
-            let Some(topic) = topics.topic(&asked.topic_name) else {
+        for requested in request.topics.iter().filter(|_| is_known) {
+            let Some(topic) = topics.topic(&requested.topic_name) else {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
-                response.responses.push(not_deleted(&asked.topic_name, error, error.message()));
+                response.responses.push(not_deleted(&requested.topic_name, error, error.message()));
                 continue;
             };
             if let Some(initialized) = state.initialized.remove(&topic.id) {
-                state.deleting.insert(topic.id, asked.topic_name.clone());
+                state.deleting.insert(topic.id, requested.topic_name.clone());
                 partitions.insert(topic.id, initialized.partitions);
             } else if state.deleting.contains_key(&topic.id) {
                 partitions.entry(topic.id).or_insert_with(|| topic.partitions.keys().copied().collect());
             } else {
                 let error = ErrorCode::UNKNOWN_TOPIC_OR_PARTITION;
                 let message = "There is no offset information to delete.";
-                response.responses.push(not_deleted(&asked.topic_name, error, message));
+                response.responses.push(not_deleted(&requested.topic_name, error, message));
             }
         }
-        let mut decision = Decision::new(group);
-        if state != decision.group.state_partitions() {
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-        }
-        let Decision { records, undo, .. } = decision;
+        let mut update = group.update_state_partitions(state, None);
         let response = GroupResponse::DeleteShareGroupOffsets(response);
         let reply = Some(Reply { token, api_version: context.api_version, response });
-        let mut done = ShareDone::quiet(&group_id, undo);
         if partitions.is_empty() {
-            done.reply = reply;
+            update.reply = reply;
         } else {
-            done.job = Some((ShareOperation::Delete { partitions }, Follows::OffsetsDeleted(reply)));
+            update.follow_up =
+                Some((ShareOperation::Delete { partitions }, JobCompletion::OffsetsDeleted(reply)));
         }
-        self.write_share(records, done);
+        self.write_update(update);
     }
 
-    /// The share coordinator has forgotten topics, or not. Source: Kafka `completeDeleteShareGroupOffsets`.
+    /// Handles the result of deleting the state of topics. Source: Kafka `completeDeleteShareGroupOffsets`.
     pub(super) fn offsets_deleted(
         &mut self,
         group_id: &Arc<str>,
@@ -193,23 +185,20 @@ impl GroupCoordinator {
                 response.responses.push(result);
             }
         }
-        let mut done = ShareDone { reply, ..ShareDone::quiet(group_id, Vec::new()) };
-        let mut records = Vec::new();
-        if let Some(group) = self.share.groups.get_mut(group_id) {
-            let mut state = group.state_partitions();
-            state.deleting.retain(|id, _| errors.get(id) != Some(&ErrorCode::NONE));
-            let mut decision = Decision::new(group);
-            if state != decision.group.state_partitions() {
-                decision.apply(Change::StatePartitions(Some(Arc::new(state))));
+        let update = match self.groups.get_mut::<ShareGroup>(group_id) {
+            Some(group) => {
+                let mut state = group.state_partitions();
+                state.deleting.retain(|id, _| errors.get(id) != Some(&ErrorCode::NONE));
+                group.update_state_partitions(state, reply)
             }
-            (records, done.undo.changes) = (decision.records, decision.undo);
-        }
-        self.write_share(records, done);
+            None => GroupUpdate::new(group_id, reply),
+        };
+        self.write_update(update);
     }
 }
 
 impl Reply {
-    /// The answer to an AlterShareGroupOffsets, with what went wrong at the share coordinator.
+    /// Adds the share coordinator's errors to an AlterShareGroupOffsets response.
     pub(super) fn with_alter_errors(mut self, outcomes: &Outcomes) -> Self {
         if let GroupResponse::AlterShareGroupOffsets(response) = &mut self.response {
             for topic in &mut response.responses {

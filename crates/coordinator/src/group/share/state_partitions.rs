@@ -1,23 +1,37 @@
-//! Which partitions the share coordinator keeps a state of.
+//! Tracking of the partitions for which the share coordinator has state.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use ottla_protocol::types::{Offset, TopicId};
 
-use super::super::consumer::TopicsView;
 use super::super::coordinator::{GroupCoordinator, Reply};
+use super::super::modern::GroupUpdate;
+use super::super::topics::TopicsView;
 use super::change::{Change, StatePartitions, StateTopic};
-use super::decision::{Decision, ShareDone};
 use super::jobs::Outcomes;
-use super::{ShareGroup, ShareOperation};
+use super::{Decision, ShareGroup, ShareOperation};
 use crate::messages::ErrorCode;
 
-/// What is written for the name of a topic that is gone, as Kafka does.
+/// The name that is written for a deleted topic, as in Kafka.
 const UNKNOWN_TOPIC: &str = "<UNKNOWN>";
 
 impl ShareGroup {
-    /// Partitions of subscribed topics that have no state, and for which none is being made, or for too long.
+    /// Replaces the state partition metadata. The update has no record if `state` is unchanged.
+    pub(super) fn update_state_partitions(
+        &mut self,
+        state: StatePartitions,
+        reply: Option<Reply>,
+    ) -> GroupUpdate<Self> {
+        let mut decision = Decision::new(self);
+        if state != decision.group.state_partitions() {
+            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
+        }
+        decision.into_update(reply)
+    }
+
+    /// Returns the subscribed partitions that are neither initialized nor initializing. An initialization
+    /// older than `retry_interval_ms` does not count.
     /// Source: Kafka `GroupMetadataManager.subscribedTopicsChangeMap`.
     pub(super) fn without_state(
         &self,
@@ -30,7 +44,7 @@ impl ShareGroup {
         for name in self.subscribed_topics() {
             let Some(topic) = topics.topic(name) else { continue };
             let initializing = state.initializing.get(&topic.id);
-            // A time that is still to come says that the clock was set back: nobody waits for it.
+            // A start time in the future means that the clock was set back, so retry at once.
             let initializing =
                 initializing.filter(|topic| (0..retry_interval_ms).contains(&(now_ms - topic.since_ms)));
             let initialized = state.initialized.get(&topic.id);
@@ -50,7 +64,7 @@ impl ShareGroup {
 }
 
 impl Decision<'_> {
-    /// Notes that the state of partitions is being made. Source: Kafka `addInitializingTopicsRecords`.
+    /// Marks partitions as initializing. Source: Kafka `addInitializingTopicsRecords`.
     pub(super) fn begin_initializing(&mut self, topics: BTreeMap<TopicId, StateTopic>) {
         let mut state = self.group.state_partitions();
         for (id, topic) in topics {
@@ -66,7 +80,8 @@ impl Decision<'_> {
         self.apply(Change::StatePartitions(Some(Arc::new(state))));
     }
 
-    /// Has the state of partitions made that subscribed topics have and the share coordinator does not know.
+    /// Marks subscribed partitions without state as initializing, and returns the operation that initializes
+    /// them.
     pub(super) fn initialize_missing(
         &mut self,
         topics: &TopicsView,
@@ -87,20 +102,20 @@ impl Decision<'_> {
 }
 
 impl GroupCoordinator {
-    /// The state of partitions is made, or was not: those that have one may be assigned, the others are tried again later.
-    /// Source: Kafka `initializeShareGroupState`, `uninitializeShareGroupState`, which take all partitions of a request for
-    /// failed if one is.
+    /// Handles the result of an initialization. Successful partitions may be assigned, and failed ones are
+    /// retried later.
+    /// Source: Kafka `initializeShareGroupState`, `uninitializeShareGroupState`, which treat all partitions
+    /// of a request as failed if one has failed.
     pub(super) fn partitions_initialized(
         &mut self,
         group_id: &Arc<str>,
         outcomes: &Outcomes,
         reply: Option<Reply>,
     ) {
-        let Self { share, topics, .. } = self;
-        let Some(group) = share.groups.get_mut(group_id) else {
-            // It was deleted meanwhile.
-            let done = ShareDone { reply, ..ShareDone::quiet(group_id, Vec::new()) };
-            return self.write_share(Vec::new(), done);
+        let Self { groups, topics, .. } = self;
+        let Some(group) = groups.get_mut::<ShareGroup>(group_id) else {
+            // The group was deleted in the meantime.
+            return self.write_update(GroupUpdate::<ShareGroup>::new(group_id, reply));
         };
         let mut state = group.state_partitions();
         for ((topic_id, partition), error) in outcomes {
@@ -120,31 +135,26 @@ impl GroupCoordinator {
             }
         }
         state.initializing.retain(|_, topic| !topic.partitions.is_empty());
-        let mut decision = Decision::new(group);
-        if state != decision.group.state_partitions() {
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-        }
-        let Decision { records, undo, .. } = decision;
-        self.write_share(records, ShareDone { reply, ..ShareDone::quiet(group_id, undo) });
+        let update = group.update_state_partitions(state, reply);
+        self.write_update(update);
     }
 
-    /// Topics are gone: the share coordinator forgets them by itself.
+    /// Removes deleted topics from the state partition metadata. The share coordinator deletes their state by
+    /// itself.
     /// Source: Kafka `GroupMetadataManager.maybeCleanupShareGroupState`.
-    pub(in super::super) fn forget_share_topics(&mut self, is_gone: impl Fn(TopicId) -> bool) {
-        let groups = self.share.groups.values().filter(|group| {
+    pub(in super::super) fn remove_share_topics(&mut self, is_deleted: impl Fn(TopicId) -> bool) {
+        let groups = self.groups.values::<ShareGroup>().filter(|group| {
             let state = group.state_partitions.as_deref();
-            state.is_some_and(|state| state.topics().any(&is_gone))
+            state.is_some_and(|state| state.topics().any(&is_deleted))
         });
         for id in groups.map(|group| Arc::clone(&group.id)).collect::<Vec<_>>() {
-            let Some(group) = self.share.groups.get_mut(&id) else { continue };
+            let Some(group) = self.groups.get_mut::<ShareGroup>(&id) else { continue };
             let mut state = group.state_partitions();
-            state.initializing.retain(|id, _| !is_gone(*id));
-            state.initialized.retain(|id, _| !is_gone(*id));
-            state.deleting.retain(|id, _| !is_gone(*id));
-            let mut decision = Decision::new(group);
-            decision.apply(Change::StatePartitions(Some(Arc::new(state))));
-            let Decision { records, undo, .. } = decision;
-            self.write_share(records, ShareDone::quiet(&id, undo));
+            state.initializing.retain(|id, _| !is_deleted(*id));
+            state.initialized.retain(|id, _| !is_deleted(*id));
+            state.deleting.retain(|id, _| !is_deleted(*id));
+            let update = group.update_state_partitions(state, None);
+            self.write_update(update);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The target assignment: what each member is to have, and has at once.
+//! Computation of a share group's target assignment, which members receive without reconciliation.
 //! Source: Kafka `GroupMetadataManager.maybeUpdateTargetAssignment`, `ShareGroupAssignmentBuilder`.
 
 use std::collections::BTreeSet;
@@ -7,22 +7,21 @@ use std::sync::Arc;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::TopicId;
 
-use super::super::consumer::TopicsView;
-use super::super::settings::is_interval_over;
+use super::super::topics::TopicsView;
 use super::assignor::{AssignedMember, assign};
 use super::change::{Change, CurrentAssignment};
-use super::decision::Decision;
-use super::{Member, Partitions, ShareGroup};
+use super::{Decision, Member, Partitions, ShareGroup};
 use crate::memory::{Growth, MemoryBudget};
 
 impl ShareGroup {
-    /// Whether partitions of subscribed topics have a state, and nobody to read them; or have a reader and no state.
+    /// Returns `true` if the assigned partitions of a subscribed topic differ from its initialized
+    /// partitions.
     /// Source: Kafka `GroupMetadataManager.initializedAssignmentPending`.
     pub(super) fn has_unassigned(&self) -> bool {
         let Some(state) = self.state_partitions.as_deref().filter(|_| !self.is_empty()) else { return false };
         let subscribed = self.subscribed_topics();
         let mut assigned = Partitions::new();
-        for (topic, partitions) in self.targets.values().flat_map(|target| target.iter()) {
+        for (topic, partitions) in self.target.members.values().flat_map(|target| target.iter()) {
             assigned.entry(*topic).or_default().extend(partitions);
         }
         let initialized = state.initialized.iter().filter(|(_, topic)| subscribed.contains(&*topic.name));
@@ -31,14 +30,15 @@ impl ShareGroup {
 }
 
 impl Member {
-    /// The topics that it is subscribed to, those that exist.
+    /// Returns the ids of the existing topics that the member subscribes to.
     fn topic_ids(&self, topics: &TopicsView) -> BTreeSet<TopicId> {
         self.topics().iter().filter_map(|name| Some(topics.topic(name)?.id)).collect()
     }
 }
 
 impl Decision<'_> {
-    /// Writes a new group epoch if `is_changed`, or if the topics are not what they were. Returns whether it did.
+    /// Bumps the group epoch if `is_changed` is set or the metadata hash has changed. Returns `true` if it
+    /// did.
     pub(super) fn update_epoch(&mut self, is_changed: bool, topics: &mut TopicsView) -> bool {
         let subscribed = || self.group.subscribed_topics().into_iter();
         let may_have_changed =
@@ -57,24 +57,21 @@ impl Decision<'_> {
         is_changed
     }
 
-    /// Writes a new target assignment if the group's epoch asks for one, and the last is old enough.
+    /// Writes a new target assignment if the assignment epoch lags the group epoch and the assignment
+    /// interval has elapsed.
     pub(super) fn update_target(&mut self, now: Timestamp, topics: &TopicsView, budget: &MemoryBudget) {
         let group = &*self.group;
-        let interval_ms = i64::from(group.settings.assignment_interval_ms);
-        let is_due = is_interval_over(group.assignment_timestamp_ms, interval_ms, now.0);
-        if group.assignment_epoch >= group.group_epoch || !is_due {
+        let is_due = group.target.has_interval_elapsed(group.times.assignment_interval_ms, now);
+        if group.target.epoch >= group.group_epoch || !is_due {
             return;
         }
         let nothing = Partitions::new();
         let members = group.members.iter().map(|(id, member)| AssignedMember {
             topics: member.topic_ids(topics),
-            assigned: group.targets.get(id).map_or(&nothing, |target| target),
+            assigned: group.target.members.get(id).map_or(&nothing, |target| target),
         });
         let targets = assign(&group.initialized(), &members.collect::<Vec<_>>());
-        let targets = group.members.keys().cloned().zip(targets);
-        // A member without a target gets one, be it empty.
-        let changed = targets.filter(|(id, new)| group.targets.get(id).is_none_or(|old| **old != *new));
-        let (changed, epoch): (Vec<_>, _) = (changed.collect(), group.group_epoch);
+        let (changed, epoch) = (group.target.changed(group.members.keys(), targets), group.group_epoch);
         let targets = changed.into_iter().map(|(id, target)| Change::Target(id, Some(Arc::new(target))));
         // Without memory the members keep the previous target, and a later heartbeat tries again.
         if self.try_apply(targets, budget, Growth::Existing).is_ok() {
@@ -82,21 +79,22 @@ impl Decision<'_> {
         }
     }
 
-    /// Gives a member its target: others may read the same, so there is nothing to wait for.
-    pub(super) fn give_target(
+    /// Makes a member's target its current assignment. Partitions are shared, so no revocation is needed.
+    pub(super) fn apply_target(
         &mut self,
         member_id: &Arc<str>,
         has_subscription_changed: bool,
         topics: &TopicsView,
     ) {
         let Some(member) = self.group.members.get(member_id) else { return };
-        let (current, target_epoch) = (member.current(), self.group.assignment_epoch);
+        let (current, target_epoch) = (member.current(), self.group.target.epoch);
         let is_behind = current.member_epoch != target_epoch;
         if !is_behind && !has_subscription_changed {
             return;
         }
         let subscribed = member.topic_ids(topics);
-        let target = self.group.targets.get(member_id).map(|target| (**target).clone()).unwrap_or_default();
+        let target =
+            self.group.target.members.get(member_id).map(|target| (**target).clone()).unwrap_or_default();
         let assigned = target.into_iter().filter(|(topic, _)| subscribed.contains(topic)).collect();
         let next = if is_behind {
             CurrentAssignment {

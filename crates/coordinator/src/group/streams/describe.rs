@@ -1,4 +1,4 @@
-//! What StreamsGroupDescribe and ListGroups show of a group.
+//! StreamsGroupDescribe, and the ListGroups entry of a streams group.
 
 use std::sync::Arc;
 
@@ -12,23 +12,19 @@ use crate::messages::{
     StreamsDescribedTopic, StreamsDescribedTopology, StreamsSubtopology, StreamsTopicInfo,
 };
 
-/// The name of this kind of group on the wire; its members' protocol has the same.
+/// The group type on the wire, which is also the protocol type.
 pub(in super::super) const GROUP_TYPE: &str = "streams";
 
-/// The assignor of streams groups. There is no other.
+/// Name of the only assignor of streams groups.
 const ASSIGNOR: &str = "sticky";
 
 impl GroupCoordinator {
     /// Describes one group. Source: Kafka `GroupMetadataManager.streamsGroupDescribe`.
     pub(in super::super) fn describe_streams_group(&self, group_id: &str) -> StreamsDescribedGroup {
-        if let Some(group) = self.streams_groups.get(group_id) {
+        if let Some(group) = self.groups.get::<StreamsGroup>(group_id) {
             return group.describe();
         }
-        let message = if self.has_group(group_id) {
-            format!("Group {group_id} is not a streams group.")
-        } else {
-            format!("Group {group_id} not found.")
-        };
+        let message = self.groups.not_found(group_id, GROUP_TYPE).text().to_owned();
         StreamsDescribedGroup {
             group_id: group_id.to_owned(),
             error_code: ErrorCode::GROUP_ID_NOT_FOUND.into(),
@@ -44,7 +40,7 @@ impl StreamsGroup {
             group_id: self.id.to_string(),
             group_state: self.state().name().to_owned(),
             group_epoch: self.epoch(),
-            assignment_epoch: self.assignment_epoch,
+            assignment_epoch: self.target.epoch,
             topology: self.describe_topology(),
             members: self.members.iter().map(|(id, member)| self.describe_member(id, member)).collect(),
             assignor_name: Some(ASSIGNOR.to_owned()),
@@ -80,7 +76,7 @@ impl StreamsGroup {
         }
     }
 
-    /// An internal topic, with the number of partitions that was found for it, if the group is ready.
+    /// Describes an internal topic, with its computed partition count if the group is ready.
     fn describe_topic(&self, topic: &StreamsTopicInfo) -> StreamsDescribedTopic {
         let ready = self.configured.as_ref().filter(|configured| configured.is_ready());
         let found = ready.and_then(|configured| configured.partition_counts.get(&topic.name));
@@ -120,12 +116,12 @@ impl StreamsGroup {
                 .map(|tag| StreamsDescribedKeyValue { key: tag.key.clone(), value: tag.value.clone() })
                 .collect(),
             assignment: held_assignment(&current.assigned),
-            target_assignment: target_assignment(&self.target(id)),
+            target_assignment: target_assignment(&self.target.get(id)),
             ..StreamsDescribedMember::default()
         }
     }
 
-    /// The group in brief.
+    /// Returns the group's entry in a ListGroups response.
     pub(in super::super) fn list(&self) -> ListedGroup {
         ListedGroup {
             group_id: self.id.to_string(),

@@ -1,34 +1,28 @@
-//! One member: what it said of itself, and what it has.
+//! Members of a streams group and their current assignments.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
 
+use super::super::modern::{self, GroupMember, JOIN_EPOCH};
 use super::change::MemberMetadata;
 use super::tasks::{ByKind, HeldTasks};
 
-/// Epoch of a member that leaves.
-pub(super) const LEAVE_EPOCH: i32 = -1;
-/// Epoch of a static member that leaves for a while.
-pub(super) const LEAVE_STATIC_EPOCH: i32 = -2;
-/// Epoch of a member that joins.
-pub(super) const JOIN_EPOCH: i32 = 0;
-
-/// How far a member is on its way to the target assignment.
+/// The reconciliation state of a member.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) enum MemberState {
-    /// It has what it is to have.
+    /// The member has its target assignment.
     #[default]
     Stable,
-    /// It has to give up tasks first.
+    /// The member must revoke tasks first.
     UnrevokedTasks,
-    /// It waits for tasks that others have to give up.
+    /// The member waits for other members to revoke tasks.
     UnreleasedTasks,
-    /// A newer broker wrote a state that is not known here.
+    /// A state written by a newer broker.
     Unknown,
 }
 
 impl MemberState {
-    /// The value in records. Source: Kafka `streams.MemberState`; those of consumer groups begin at 0.
+    /// Returns the value in records. Source: Kafka `streams.MemberState`; the values of consumer groups begin
+    /// at 0.
     pub(super) fn value(self) -> i8 {
         match self {
             Self::Stable => 1,
@@ -38,7 +32,7 @@ impl MemberState {
         }
     }
 
-    /// The state with this value.
+    /// Returns the state for a value in a record.
     pub(super) fn from_value(value: i8) -> Self {
         match value {
             1 => Self::Stable,
@@ -49,19 +43,19 @@ impl MemberState {
     }
 }
 
-/// What a member has, and in which epoch.
+/// The current assignment and epoch of a member.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(in super::super) struct CurrentAssignment {
     pub(super) member_epoch: i32,
-    /// The epoch before: the answer that told the member of the present one may be lost.
+    /// The previous member epoch, kept because the member may have missed the response with the current one.
     pub(super) previous_member_epoch: i32,
     pub(super) state: MemberState,
     pub(super) assigned: ByKind<HeldTasks>,
-    /// What it must give up.
+    /// Tasks that the member must revoke.
     pub(super) pending_revocation: ByKind<HeldTasks>,
 }
 
-/// What a member has that just came.
+/// The current assignment of a new member.
 static NO_ASSIGNMENT: CurrentAssignment = CurrentAssignment {
     member_epoch: JOIN_EPOCH,
     previous_member_epoch: JOIN_EPOCH,
@@ -82,35 +76,37 @@ static NO_METADATA: MemberMetadata = MemberMetadata {
     client_tags: Vec::new(),
 };
 
-/// One member. It is there as long as one of its records is.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct Member {
-    pub(super) metadata: Option<Arc<MemberMetadata>>,
-    pub(super) current: Option<Arc<CurrentAssignment>>,
+/// A member of a streams group.
+pub(super) type Member = modern::Member<MemberMetadata, CurrentAssignment>;
+
+impl GroupMember for Member {
+    fn epoch(&self) -> i32 {
+        self.current().member_epoch
+    }
+
+    fn revocation_timeout_ms(&self) -> Option<i32> {
+        let is_revoking = self.current().state == MemberState::UnrevokedTasks;
+        is_revoking.then(|| self.metadata().rebalance_timeout_ms)
+    }
 }
 
 impl Member {
-    /// What it said of itself.
+    /// Returns the member's metadata, or defaults if it has no such record.
     pub(super) fn metadata(&self) -> &MemberMetadata {
         self.metadata.as_deref().unwrap_or(&NO_METADATA)
     }
 
-    /// What it has.
+    /// Returns the member's current assignment.
     pub(super) fn current(&self) -> &CurrentAssignment {
         self.current.as_deref().unwrap_or(&NO_ASSIGNMENT)
     }
 
-    /// Its epoch.
-    pub(super) fn epoch(&self) -> i32 {
-        self.current().member_epoch
-    }
-
-    /// The process that it runs in: members of one process share their state directory.
+    /// Returns the id of the member's process. Members of one process share a state directory.
     pub(super) fn process_id(&self) -> &str {
         &self.metadata().process_id
     }
 
-    /// Whether it has what the target assignment of this epoch gives it.
+    /// Returns `true` if the member is stable in `assignment_epoch`.
     pub(super) fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
         self.current().state == MemberState::Stable && self.epoch() == assignment_epoch
     }

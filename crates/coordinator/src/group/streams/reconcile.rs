@@ -1,7 +1,8 @@
-//! A member's way from what it has to what it is to have.
+//! Reconciliation of a member's current assignment with its target assignment.
 //!
-//! A task moves in two steps: whoever has it is told to give it up, and has it until its heartbeat says that it has not;
-//! then the next member gets it. Source: Kafka `CurrentAssignmentBuilder`, `GroupMetadataManager.maybeReconcile`.
+//! A task moves in two steps. Its owner must revoke it, and stays the owner until its heartbeat confirms
+//! that. Only then is it assigned to the next member. Source: Kafka `CurrentAssignmentBuilder`,
+//! `GroupMetadataManager.maybeReconcile`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -9,15 +10,15 @@ use std::sync::Arc;
 use ottla_metadata::api_error::ApiError;
 
 use super::super::coordinator::Shared;
-use super::decision::Decision;
+use super::Decision;
 use super::member::{CurrentAssignment, Member, MemberState};
 use super::tasks::{ByKind, HeldTasks, OwnedTasks, TaskKind, Tasks, owns_any};
 use super::{Change, Holders, StreamsGroup};
 use crate::messages::ErrorCode;
 
 impl Decision<'_> {
-    /// Moves a member on towards the target assignment, as far as it can go. `target` is `None` while nothing is
-    /// assigned yet; `owned` is what the member says that it has.
+    /// Advances a member towards its target assignment as far as possible. `target` is `None` during the
+    /// initial rebalance delay. `owned` are the tasks that the member reports.
     pub(super) fn reconcile(
         &mut self,
         shared: &mut Shared,
@@ -26,7 +27,7 @@ impl Decision<'_> {
         owned: Option<&OwnedTasks<'_>>,
     ) -> Result<(), ApiError> {
         let Some(member) = self.group.members.get(member_id) else { return Ok(()) };
-        if member.is_reconciled_to(self.group.assignment_epoch) {
+        if member.is_reconciled_to(self.group.target.epoch) {
             return Ok(());
         }
         let reconciliation = Reconciliation {
@@ -40,14 +41,8 @@ impl Decision<'_> {
         if next == *member.current() {
             return Ok(());
         }
-        let rebalance_timeout_ms = member.metadata().rebalance_timeout_ms;
-        let (state, epoch) = (next.state, next.member_epoch);
         self.apply(Change::Current(Arc::clone(member_id), Some(Arc::new(next))));
-        if state == MemberState::UnrevokedTasks {
-            self.group.watch_rebalance(shared, member_id, epoch, rebalance_timeout_ms);
-        } else {
-            self.group.unwatch_rebalance(shared, member_id);
-        }
+        self.group.timers.update_rebalance(shared, member_id, &self.group.members[member_id]);
         Ok(())
     }
 }
@@ -61,14 +56,14 @@ struct Reconciliation<'a> {
 }
 
 impl Reconciliation<'_> {
-    /// What the member has next; `None` for no change.
+    /// Returns the member's next assignment, or `None` for no change.
     fn next(&self) -> Result<Option<CurrentAssignment>, ApiError> {
         let CurrentAssignment { member_epoch, state, pending_revocation, .. } = self.current;
         Ok(match state {
             MemberState::Stable | MemberState::UnreleasedTasks => Some(self.towards_target(*member_epoch)),
             MemberState::UnrevokedTasks if owns_any(self.owned, pending_revocation) => None,
             MemberState::UnrevokedTasks => Some(self.towards_target(member_epoch.saturating_add(1))),
-            // A newer broker was the coordinator: what it meant is not known.
+            // A newer broker wrote this state, so the member must restart without tasks.
             MemberState::Unknown => {
                 let owns_nothing =
                     self.owned.is_some_and(|owned| owned.iter().all(|(_, tasks)| tasks.is_empty()));
@@ -79,12 +74,13 @@ impl Reconciliation<'_> {
                          rejoin.",
                     ));
                 }
-                Some(self.towards_target(self.group.assignment_epoch))
+                Some(self.towards_target(self.group.target.epoch))
             }
         })
     }
 
-    /// Gives up what the target does not have; or takes what of the target is free, in the target's epoch.
+    /// Revokes tasks that are not in the target. If there are none, assigns the target's free tasks and moves
+    /// to the target's epoch.
     fn towards_target(&self, member_epoch: i32) -> CurrentAssignment {
         let mut split = Split::default();
         let CurrentAssignment { assigned, .. } = self.current;
@@ -109,7 +105,7 @@ impl Reconciliation<'_> {
             }
         }
         CurrentAssignment {
-            member_epoch: self.group.assignment_epoch,
+            member_epoch: self.group.target.epoch,
             previous_member_epoch: self.current.member_epoch,
             state: if has_unreleased { MemberState::UnreleasedTasks } else { MemberState::Stable },
             assigned,
@@ -118,7 +114,7 @@ impl Reconciliation<'_> {
     }
 
     fn split(&self, kind: TaskKind, target: &Tasks, has: &HeldTasks, split: &mut Split) {
-        let epoch = if kind == TaskKind::Active { self.group.assignment_epoch } else { 0 };
+        let epoch = if kind == TaskKind::Active { self.group.target.epoch } else { 0 };
         let nothing = (BTreeSet::new(), BTreeMap::new());
         let subtopologies: BTreeSet<&String> = target.keys().chain(has.keys()).collect();
         for subtopology in subtopologies {
@@ -144,8 +140,8 @@ impl Reconciliation<'_> {
         }
     }
 
-    /// Whether the member may begin with the task: nobody works on it, and nobody of its own process has its state
-    /// directory.
+    /// Returns `true` if the member may start the task: no member of its process owns it, and an active task
+    /// has no active owner.
     fn is_free(&self, kind: TaskKind, holders: &Holders) -> bool {
         let process_id = self.member.process_id();
         let is_own = |id: &Arc<str>| {
@@ -156,15 +152,15 @@ impl Reconciliation<'_> {
     }
 }
 
-/// What a member has and is to have, task by task.
+/// The difference between a member's current and target assignments.
 #[derive(Default)]
 struct Split {
-    /// It has them, and is to have them.
+    /// Tasks in both assignments.
     kept: ByKind<HeldTasks>,
-    /// It has them, and is not to have them.
+    /// Tasks only in the current assignment.
     revoked: ByKind<HeldTasks>,
-    /// It is to have them, and may have them.
+    /// Tasks only in the target assignment that the member may start.
     free: ByKind<HeldTasks>,
-    /// It is to have some that it may not have yet.
+    /// The target assignment has tasks that the member may not start yet.
     has_unreleased: bool,
 }

@@ -1,23 +1,21 @@
-//! The target assignment: what each member is to have.
+//! Computation of a streams group's target assignment.
 //! Source: Kafka `TargetAssignmentBuilder`, `GroupMetadataManager.maybeUpdateStreamsTargetAssignment`.
 
 use std::sync::Arc;
 
 use super::super::coordinator::{GroupCoordinator, Shared};
-use super::super::settings::is_interval_over;
 use super::assignor::{self, AssignedMember, AssignedSubtopology};
-use super::decision::{Decision, StreamsDone, Undo};
-use super::settings::standby_replicas;
+use super::config::standby_replicas;
 use super::tasks::{ByKind, Tasks};
 use super::topology::{ConfiguredTopology, StatusCode};
-use super::{Change, StreamsGroup};
+use super::{Change, Decision, StreamsGroup};
 use crate::journal::DECISION_SIZE_MAX;
 use crate::memory::Growth;
 use crate::messages::StreamsStatus;
 
 impl Decision<'_> {
-    /// Writes a new target assignment if the group's epoch asks for one. If it has to wait, gives the status that says
-    /// why.
+    /// Writes a new target assignment if the assignment epoch lags the group epoch. If the assignment is
+    /// delayed, returns a status with the reason.
     pub(super) fn update_target(
         &mut self,
         shared: &Shared,
@@ -28,13 +26,11 @@ impl Decision<'_> {
             let detail = "Assignment delayed due to the configured initial rebalance delay.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
-        if group.assignment_epoch >= group.epoch() {
+        if group.target.epoch >= group.epoch() {
             return None;
         }
         let now_ms = shared.now.wall.0;
-        let interval_ms = i64::from(group.settings.assignment_interval_ms);
-        let is_due = is_interval_over(group.assignment_timestamp_ms, interval_ms, now_ms);
-        if !is_due {
+        if !group.target.has_interval_elapsed(group.config.times.assignment_interval_ms, shared.now.wall) {
             let detail = "Assignment delayed due to the configured assignment interval.";
             return Some(StatusCode::AssignmentDelayed.with(detail));
         }
@@ -54,7 +50,8 @@ impl Decision<'_> {
 }
 
 impl StreamsGroup {
-    /// Estimated bytes of the subtopology ids in a target assignment, which repeats an id for each member with a task.
+    /// Returns the estimated bytes of the subtopology ids in a target assignment, which repeats an id for
+    /// each member with a task.
     fn target_ids_size(&self, configured: &ConfiguredTopology) -> usize {
         let copies = 1 + standby_replicas(self.metadata.last_assignment_configs.as_deref());
         let sizes = configured.task_counts.iter().map(|(id, count)| {
@@ -63,7 +60,8 @@ impl StreamsGroup {
         sizes.sum()
     }
 
-    /// Runs the assignor; gives the members whose target is another than before. Without its topics nobody can work.
+    /// Runs the assignor, and returns the targets that have changed. All targets are empty if the topology is
+    /// not ready.
     fn compute_target(&self, configured: &ConfiguredTopology) -> Vec<(Arc<str>, ByKind<Tasks>)> {
         let assignments = if configured.is_ready() {
             let mut subtopologies: Vec<_> = self
@@ -80,34 +78,30 @@ impl StreamsGroup {
             let nothing = ByKind::default();
             let members = self.members.iter().map(|(id, member)| AssignedMember {
                 process_id: member.process_id(),
-                previous: self.targets.get(id).map_or(&nothing, |target| target),
+                previous: self.target.members.get(id).map_or(&nothing, |target| target),
             });
             let configs = self.metadata.last_assignment_configs.as_deref();
             assignor::assign(&subtopologies, &members.collect::<Vec<_>>(), standby_replicas(configs))
         } else {
             vec![ByKind::default(); self.members.len()]
         };
-        let assigned = self.members.keys().zip(assignments);
-        // A member without a target gets one, be it empty.
-        let changed = assigned.filter(|(id, new)| self.targets.get(*id).is_none_or(|old| **old != *new));
-        changed.map(|(id, new)| (Arc::clone(id), new)).collect()
+        self.target.changed(self.members.keys(), assignments)
     }
 }
 
 impl GroupCoordinator {
-    /// The first members had their time to come together: they get their tasks.
+    /// Computes the target assignment when the initial rebalance delay ends.
     /// Source: Kafka `GroupMetadataManager.computeDelayedTargetAssignment`.
     pub(super) fn assign_after_delay(&mut self, group_id: &Arc<str>) {
-        let Self { streams_groups, shared, .. } = self;
-        let Some(group) = streams_groups.get_mut(group_id) else { return };
+        let Self { groups, shared, .. } = self;
+        let Some(group) = groups.get_mut::<StreamsGroup>(group_id) else { return };
         let Some(configured) = group.configured.clone().filter(|_| !group.is_empty()) else { return };
         let mut decision = Decision::new(group);
-        // Whoever asks is told to wait; nobody does here.
+        // There is no request to return the status to.
         let _ = decision.update_target(shared, &configured);
-        let Decision { records, undo: changes, .. } = decision;
-        if !records.is_empty() {
-            let undo = Undo { changes, ..Undo::default() };
-            self.write_streams(records, StreamsDone { group: Arc::clone(group_id), reply: None, undo });
+        let update = decision.into_update(None);
+        if !update.records.is_empty() {
+            self.write_update(update);
         }
     }
 }

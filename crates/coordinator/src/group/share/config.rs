@@ -1,10 +1,10 @@
-//! The settings of share groups: the broker's, and those that a group has of its own.
+//! Configuration of share groups: broker configs and group-level overrides.
 
 use ottla_metadata::image::MetadataImage;
 
-use super::super::settings::{GroupTime, OwnSettings};
+use super::super::config::{ConfigOverrides, GroupTime, GroupTimes};
 
-/// The broker's settings of share groups; each is the broker config of the name given.
+/// The broker's configuration of share groups. Each field names its broker config.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ShareGroupConfig {
     /// `group.share.session.timeout.ms` with its `min` and `max`.
@@ -20,7 +20,7 @@ pub struct ShareGroupConfig {
 }
 
 impl Default for ShareGroupConfig {
-    /// The defaults of Kafka 4.3.1.
+    /// Returns the defaults of Kafka 4.3.1.
     fn default() -> Self {
         Self {
             session_timeout: GroupTime { default_ms: 45_000, min_ms: 45_000, max_ms: 60_000 },
@@ -32,22 +32,14 @@ impl Default for ShareGroupConfig {
     }
 }
 
-/// The settings of one group.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct GroupSettings {
-    pub(super) session_timeout_ms: i32,
-    pub(super) heartbeat_interval_ms: i32,
-    pub(super) assignment_interval_ms: i32,
-}
-
-impl GroupSettings {
-    /// What holds for the group of this id.
-    pub(super) fn of(group_id: &str, config: &ShareGroupConfig, image: &MetadataImage) -> Self {
-        let own = OwnSettings::of(group_id, image);
-        Self {
-            session_timeout_ms: own.time("share.session.timeout.ms", config.session_timeout),
-            heartbeat_interval_ms: own.time("share.heartbeat.interval.ms", config.heartbeat_interval),
-            assignment_interval_ms: own.time("share.assignment.interval.ms", config.assignment_interval),
+impl ShareGroupConfig {
+    /// Returns the effective timeouts and intervals of the group `group_id`.
+    pub(super) fn group_times(&self, group_id: &str, image: &MetadataImage) -> GroupTimes {
+        let overrides = ConfigOverrides::of(group_id, image);
+        GroupTimes {
+            session_timeout_ms: overrides.time("share.session.timeout.ms", self.session_timeout),
+            heartbeat_interval_ms: overrides.time("share.heartbeat.interval.ms", self.heartbeat_interval),
+            assignment_interval_ms: overrides.time("share.assignment.interval.ms", self.assignment_interval),
         }
     }
 }
