@@ -1,11 +1,14 @@
-//! `cargo xtask compat`: the second test tier. It runs real clients, Kafka's tools and Apache Kafka itself against Ottla.
+//! `cargo xtask compat`: the second test tier. It runs third-party clients, Kafka's tools and Apache Kafka
+//! against Ottla.
 //!
-//! The scripts are in `compat/`; its README describes them and lists the programs that they need.
+//! The suites are the pytest package in `compat/`. Its README describes them and lists the programs they
+//! need.
 
 use std::path::{self, PathBuf};
 use std::process::Command;
+use std::{env, fs};
 
-use anyhow::Context;
+use anyhow::{Context, ensure};
 
 use crate::optimised;
 use crate::suite::{self, Selection, Suite};
@@ -16,74 +19,109 @@ const SUITES: &[Suite] = &[
         "cluster",
         15,
         "three nodes: failover under load, expansion, rolling restart",
-        &["compat/cluster/failover --quick", "compat/cluster/expansion --quick"],
+        &["pytest compat/ottla_compat/cluster -m compat"],
     )
     .exclusive(),
     Suite::new(
         "mixed",
         15,
         "brokers of Ottla and Apache Kafka in one cluster",
-        &["compat/cluster/mixed --quick --case kafka-controller"],
+        &["pytest compat/ottla_compat/mixed -m compat"],
     ),
     Suite::new(
         "directories",
         15,
-        "log directories of Apache Kafka, taken over and handed back",
-        &["compat/directories/run --quick"],
+        "log directories of Apache Kafka, handed over in both directions",
+        &["pytest compat/ottla_compat/directories -m compat"],
     ),
     Suite::new(
         "groups",
         15,
         "consumer groups of both protocols",
-        &["compat/groups/run", "compat/groups/handover"],
+        &["pytest compat/ottla_compat/groups -m compat"],
     ),
     Suite::new(
         "transactions",
         15,
         "transactions of five clients; exactly once under kill -9",
-        &["compat/transactions/run", "compat/transactions/kill9 --kills 5 --records 20000"],
+        &["pytest compat/ottla_compat/transactions -m compat"],
     ),
     Suite::new(
         "streams",
         15,
         "Kafka Streams under kill -9, and its group tool",
-        &["compat/streams/run --protocol streams --kills 3 --lines 20000", "compat/streams/tool"],
+        &["pytest compat/ottla_compat/streams -m compat"],
     ),
-    Suite::new("share", 15, "share groups", &["compat/share/run", "compat/share/kill9 --kills 5"]),
-    Suite::new("text-matrix", 15, "seven clients with five codecs", &["compat/text-matrix --size 0.5"]),
-    Suite::new("tools", 15, "Kafka's command-line tools", &["compat/tools/run"]),
-    Suite::new("bad-input", 15, "malformed and hostile requests", &["compat/bad-input/suite"]),
+    Suite::new("share", 15, "share groups", &["pytest compat/ottla_compat/share -m compat"]),
+    Suite::new(
+        "text-matrix",
+        15,
+        "seven clients with five codecs",
+        &["pytest compat/ottla_compat/text_matrix -m compat"],
+    ),
+    Suite::new("tools", 15, "Kafka's command-line tools", &["pytest compat/ottla_compat/tools -m compat"]),
+    Suite::new(
+        "bad-input",
+        15,
+        "malformed and hostile requests",
+        &["pytest compat/ottla_compat/bad_input -m compat"],
+    ),
     Suite::new(
         "compaction",
         15,
         "the same logs compacted by Ottla and by Apache Kafka",
-        &["compat/storage/compaction --quick"],
+        &["pytest compat/ottla_compat/compaction -m compat"],
     ),
-    Suite::new("connect", 15, "Kafka Connect under kill -9", &["compat/connect/run --lines 5000"]),
+    Suite::new(
+        "connect",
+        15,
+        "Kafka Connect under kill -9",
+        &["pytest compat/ottla_compat/connect -m compat"],
+    ),
     Suite::new("oracle", 15, "the codec against Kafka's message classes", &["cargo xtask oracle"]),
-    Suite::new("limits", 10, "connection and memory limits", &["compat/limits"]),
-    Suite::new("metadata", 10, "one metadata log used by both in turn", &["compat/metadata/run"]),
-    Suite::new("kill9", 10, "kill -9 and torn writes under load", &["compat/kill9 --cycles 20 --dump"]),
-    Suite::new("disk-faults", 10, "full, read-only and failing disks (needs root)", &["compat/faults"]),
-    Suite::new("quorum", 10, "a controller quorum that loses voters", &["compat/quorum/run --quick"]),
-    Suite::new("acls", 10, "ACL requests", &["compat/cluster/acls --quick"]),
+    Suite::new(
+        "limits",
+        10,
+        "connection and memory limits",
+        &["pytest compat/ottla_compat/limits -m compat"],
+    ),
+    Suite::new(
+        "metadata",
+        10,
+        "one metadata log used alternately by both brokers",
+        &["pytest compat/ottla_compat/metadata -m compat"],
+    ),
+    Suite::new(
+        "kill9",
+        10,
+        "kill -9 and torn writes under load",
+        &["pytest compat/ottla_compat/kill9 -m compat"],
+    ),
+    Suite::new(
+        "disk-faults",
+        10,
+        "full, read-only and failing disks (needs root)",
+        &["pytest compat/ottla_compat/disk_faults -m compat"],
+    ),
+    Suite::new(
+        "quorum",
+        10,
+        "a controller quorum that loses voters",
+        &["pytest compat/ottla_compat/quorum -m compat"],
+    ),
+    Suite::new("acls", 10, "ACL requests", &["pytest compat/ottla_compat/acls -m compat"]),
     Suite::new(
         "checkers",
         5,
         "the history checkers find planted violations",
-        &["python3 -m unittest discover --start-directory compat/lib"],
+        &["pytest compat/ottla_compat/checkers -m compat"],
     ),
-];
-
-/// Scripts without a `--kind` option: they run both brokers, or only Ottla.
-const WITHOUT_KIND: [&str; 7] = [
-    "compat/metadata/run",
-    "compat/storage/compaction",
-    "compat/groups/handover",
-    "compat/directories/",
-    "compat/cluster/expansion",
-    "compat/quorum/run",
-    "compat/cluster/mixed",
+    Suite::new(
+        "ruff",
+        5,
+        "lint and format of the Python code",
+        &["ruff check compat", "ruff format --check compat"],
+    ),
 ];
 
 /// Options of `cargo xtask compat`.
@@ -98,10 +136,10 @@ pub struct Options {
     jobs: usize,
 }
 
-/// The broker that the scripts of `compat/` start.
+/// The broker that the suites of `compat/` start.
 #[derive(clap::Args)]
 pub struct BrokerOptions {
-    /// The broker under test. `kafka` checks the scripts themselves against Apache Kafka.
+    /// The broker under test. `kafka` validates the suites themselves against Apache Kafka.
     #[arg(long, default_value = "ottla", value_parser = ["ottla", "kafka"])]
     kind: String,
     /// Number of shards of every Ottla broker.
@@ -113,20 +151,47 @@ pub struct BrokerOptions {
 }
 
 impl BrokerOptions {
-    /// Builds the broker unless `--binary` names one, and runs `suites` against it. Errors: the build or a suite failed.
+    /// Builds the broker unless `--binary` names one, and runs `suites` against it.
+    ///
+    /// Errors: the build, the installation of the Python tools, or a suite failed.
     pub fn run(&self, suites: &[&Suite], jobs: usize) -> anyhow::Result<()> {
         let binary = match &self.binary {
             Some(path) => path::absolute(path).context("invalid --binary")?,
             None => optimised::build(optimised::BROKERS, &[])?.join("ottla"),
         };
+        let venv_bin = install_python_tools()?;
+        let inherited = env::var_os("PATH").unwrap_or_default();
+        let search_path = env::join_paths([venv_bin].into_iter().chain(env::split_paths(&inherited)))?;
         let configure = |line: &str, command: &mut Command| {
-            command.env("OTTLA_BIN", &binary).env("OTTLA_SHARDS", self.shards.to_string());
-            if line.starts_with("compat/") && !WITHOUT_KIND.iter().any(|script| line.starts_with(script)) {
-                command.args(["--kind", &self.kind]);
+            command.env("PATH", &search_path).env("OTTLA_BIN", &binary);
+            command.env("OTTLA_SHARDS", self.shards.to_string());
+            if line.starts_with("pytest ") {
+                command.args(["--kind", &self.kind, "--quiet", "--capture=no"]);
             }
         };
         suite::run(suites, jobs, &configure)
     }
+}
+
+/// Installs `compat/requirements.txt` into a virtual environment in the cache directory, unless it is up to
+/// date. Returns the environment's `bin` directory.
+fn install_python_tools() -> anyhow::Result<PathBuf> {
+    let cache = env::var_os("OTTLA_CACHE").map_or_else(|| crate::root().join("compat/.cache"), PathBuf::from);
+    let venv = path::absolute(cache.join("pytest"))?;
+    let requirements = crate::root().join("compat/requirements.txt");
+    let pinned = fs::read(&requirements).context("cannot read compat/requirements.txt")?;
+    let installed = venv.join("requirements.txt");
+    if !fs::read(&installed).is_ok_and(|installed| installed == pinned) {
+        let status = Command::new("python3").args(["-m", "venv", "--clear"]).arg(&venv).status();
+        ensure!(status.context("cannot run python3")?.success(), "cannot create {}", venv.display());
+        let status = Command::new(venv.join("bin/pip"))
+            .args(["install", "--quiet", "--disable-pip-version-check", "--requirement"])
+            .arg(&requirements)
+            .status();
+        ensure!(status.context("cannot run pip")?.success(), "cannot install compat/requirements.txt");
+        fs::write(installed, pinned)?;
+    }
+    Ok(venv.join("bin"))
 }
 
 /// Runs the selected suites. Errors: one of them failed.

@@ -16,7 +16,7 @@ const SUITES: &[Suite] = &[
         "simulator: 500 seeds of one node and 3,000 of three",
         &[
             "cargo xtask sim --seeds 0..500",
-            "cargo xtask sim --nodes 3 --leisure 50 --seeds 3000000..3003000",
+            "cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 3000000..3003000",
         ],
     ),
     long(
@@ -27,7 +27,7 @@ const SUITES: &[Suite] = &[
     long(
         "sim-long",
         "simulator: 15,000 seeds of three nodes",
-        &["cargo xtask sim --nodes 3 --leisure 50 --seeds 2000000..2015000"],
+        &["cargo xtask sim --nodes 3 --think-time-factor 50 --seeds 2000000..2015000"],
     ),
     long(
         "planted-bugs",
@@ -35,7 +35,7 @@ const SUITES: &[Suite] = &[
         &[
             "cargo xtask sim --plant all --seeds 0..200",
             "cargo xtask sim --plant all --nodes 3 --seeds 0..200",
-            "cargo xtask sim --plant AbandonElr --nodes 5 --leisure 50 --seeds 0..200",
+            "cargo xtask sim --plant AbandonElr --nodes 5 --think-time-factor 50 --seeds 0..200",
         ],
     ),
     long("crashes", "a million crashes of a log on a simulated disk", &["cargo xtask crashes"]),
@@ -43,41 +43,52 @@ const SUITES: &[Suite] = &[
     long(
         "text-matrix",
         "100 MB of text through seven clients",
-        &["compat/text-matrix --size 2", "compat/text-matrix --size 100 --consumers 2"],
+        &["pytest compat/ottla_compat/text_matrix -m full"],
     ),
-    long("bad-input", "hostile requests, including the largest", &["compat/bad-input/suite --heavy"]),
-    long("kill9", "500 kills with torn writes under load", &["compat/kill9 --cycles 500 --dump"]),
-    long("share", "share consumers under kill -9", &["compat/share/kill9"]),
-    long("transactions", "exactly once under kill -9", &["compat/transactions/kill9"]),
+    long(
+        "bad-input",
+        "hostile requests, including the largest",
+        &["pytest compat/ottla_compat/bad_input -m full"],
+    ),
+    long("kill9", "500 kills with torn writes under load", &["pytest compat/ottla_compat/kill9 -m full"]),
+    long("share", "share consumers under kill -9", &["pytest compat/ottla_compat/share -m full"]),
+    long("transactions", "exactly once under kill -9", &["pytest compat/ottla_compat/transactions -m full"]),
     long(
         "streams",
         "two Kafka Streams programs in both group protocols",
-        &[
-            "compat/streams/run",
-            "compat/streams/run --protocol streams",
-            "compat/streams/run --program join",
-            "compat/streams/run --program join --protocol streams",
-        ],
+        &["pytest compat/ottla_compat/streams -m full"],
     ),
-    long("connect", "Kafka Connect under kill -9", &["compat/connect/run"]),
-    long("compaction", "compaction against Apache Kafka's cleaner", &["compat/storage/compaction"]),
+    long("connect", "Kafka Connect under kill -9", &["pytest compat/ottla_compat/connect -m full"]),
+    long(
+        "compaction",
+        "compaction against Apache Kafka's cleaner",
+        &["pytest compat/ottla_compat/compaction -m full"],
+    ),
     long(
         "directories",
         "log directories of three Kafka versions; moves between directories",
-        &["compat/directories/run", "compat/directories/moves"],
+        &["pytest compat/ottla_compat/directories -m full"],
     ),
-    long("acls", "ACL requests in mixed clusters", &["compat/cluster/acls"]),
-    long("quorum", "controller quorums of Ottla and Apache Kafka", &["compat/quorum/run"]),
-    long("mixed", "brokers of both kinds under controllers of either", &["compat/cluster/mixed"]),
+    long("acls", "ACL requests in mixed clusters", &["pytest compat/ottla_compat/acls -m full"]),
+    long(
+        "quorum",
+        "controller quorums of Ottla and Apache Kafka",
+        &["pytest compat/ottla_compat/quorum -m full"],
+    ),
+    long(
+        "mixed",
+        "brokers of both kinds under controllers of either",
+        &["pytest compat/ottla_compat/mixed -m full"],
+    ),
     long(
         "cluster",
         "three nodes: admin tools, failover, expansion",
-        &["compat/cluster/admin", "compat/cluster/failover", "compat/cluster/expansion"],
+        &["pytest compat/ottla_compat/cluster -m full"],
     ),
     long(
         "cluster-faults",
         "30 minutes of kills, pauses, full disks and network partitions (needs root)",
-        &["compat/cluster/faults --minutes 30"],
+        &["pytest compat/ottla_compat/cluster_faults -m full"],
     ),
 ];
 

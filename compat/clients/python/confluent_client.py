@@ -1,18 +1,20 @@
 """The lines of a file to partition 0 of a topic and back, with confluent-kafka (librdkafka)."""
+
 import sys
 
-from confluent_kafka import Consumer, Producer, TopicPartition
-
 import line_arguments
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 
 def produce(options):
-    producer = Producer({
-        "bootstrap.servers": options.broker,
-        "compression.type": options.codec,
-        "acks": options.acks,
-        "enable.idempotence": options.idempotent,
-    })
+    producer = Producer(
+        {
+            "bootstrap.servers": options.broker,
+            "compression.type": options.codec,
+            "acks": options.acks,
+            "enable.idempotence": options.idempotent,
+        }
+    )
     failures = []
 
     def delivered(error, _):
@@ -32,12 +34,14 @@ def produce(options):
 
 
 def consume(options):
-    consumer = Consumer({
-        "bootstrap.servers": options.broker,
-        "group.id": "unused",
-        "enable.auto.commit": False,
-        "auto.offset.reset": "error",
-    })
+    consumer = Consumer(
+        {
+            "bootstrap.servers": options.broker,
+            "group.id": "unused",
+            "enable.auto.commit": False,
+            "auto.offset.reset": "error",
+        }
+    )
     consumer.assign([TopicPartition(options.topic, 0, 0)])
     due = 0
     with open(options.out, "wb") as out:

@@ -1,7 +1,8 @@
 """Sends, polls and commits offsets by confluent-kafka (librdkafka), and prints its history as compat/lib/anomalies.py reads it.
 
-  history_confluent.py BROKERS TOPIC PARTITIONS NAME plain|transactional      ends when its standard input does
+history_confluent.py BROKERS TOPIC PARTITIONS NAME plain|transactional      ends when its standard input does
 """
+
 import itertools
 import os
 import random
@@ -13,14 +14,18 @@ import urllib.parse
 
 from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
 
-sys.path.insert(0, os.path.join(os.path.dirname(os.path.abspath(__file__)), "..", "..", "lib"))
-import anomalies
+from ottla_compat.lib import anomalies
 
 BROKERS, TOPIC, PARTITIONS, NAME, ROLE = sys.argv[1:]
 PARTITIONS = range(int(PARTITIONS))
 IS_TRANSACTIONAL = ROLE == "transactional"
 POLL_S, PAUSE_S, PATIENCE_S, STUCK_S = 0.1, 0.4, 10, 20
-SETTINGS = {"bootstrap.servers": BROKERS, "socket.timeout.ms": 5000, "reconnect.backoff.max.ms": 1000, "log_level": 3}
+SETTINGS = {
+    "bootstrap.servers": BROKERS,
+    "socket.timeout.ms": 5000,
+    "reconnect.backoff.max.ms": 1000,
+    "log_level": 3,
+}
 
 
 def note(*event):
@@ -40,12 +45,23 @@ class Client:
         isolation = "read_committed" if IS_TRANSACTIONAL else "read_uncommitted"
         note("client", ROLE, isolation)
         self.numbers, self.producer, self.generation, self.next_offsets = itertools.count(), None, None, {}
-        self.consumer = Consumer({
-            **SETTINGS, "client.id": "member", "group.id": ROLE, "isolation.level": isolation, "enable.auto.commit": False,
-            "auto.offset.reset": "earliest", "check.crcs": True, "session.timeout.ms": 6000, "heartbeat.interval.ms": 1000,
-            "max.poll.interval.ms": 15000,
-        })
-        self.consumer.subscribe([TOPIC], on_assign=self.assigned, on_revoke=lambda *_: self.next_offsets.clear())
+        self.consumer = Consumer(
+            {
+                **SETTINGS,
+                "client.id": "member",
+                "group.id": ROLE,
+                "isolation.level": isolation,
+                "enable.auto.commit": False,
+                "auto.offset.reset": "earliest",
+                "check.crcs": True,
+                "session.timeout.ms": 6000,
+                "heartbeat.interval.ms": 1000,
+                "max.poll.interval.ms": 15000,
+            }
+        )
+        self.consumer.subscribe(
+            [TOPIC], on_assign=self.assigned, on_revoke=lambda *_: self.next_offsets.clear()
+        )
 
     def assigned(self, consumer, _partitions):
         note("assigned")
@@ -61,7 +77,9 @@ class Client:
             self.send()
             self.offer(self.poll())
         note("ask")
-        for told in self.consumer.committed([TopicPartition(TOPIC, partition) for partition in PARTITIONS], PATIENCE_S):
+        for told in self.consumer.committed(
+            [TopicPartition(TOPIC, partition) for partition in PARTITIONS], PATIENCE_S
+        ):
             if not told.error:
                 note("told", told.partition, max(told.offset, -1))
 
@@ -93,7 +111,10 @@ class Client:
                 note("acked", message.partition(), message.offset(), message.value().decode())
 
         for _ in range(random.randint(1, 4)):
-            partition, value = random.choice(PARTITIONS), f"{NAME}-{next(self.numbers)}-{random.getrandbits(64):x}"
+            partition, value = (
+                random.choice(PARTITIONS),
+                f"{NAME}-{next(self.numbers)}-{random.getrandbits(64):x}",
+            )
             note("send", partition, value)
             self.producer.produce(TOPIC, value, partition=partition, on_delivery=delivered)
         self.producer.flush()

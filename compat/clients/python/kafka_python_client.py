@@ -1,9 +1,10 @@
 """The lines of a file to partition 0 of a topic and back, with kafka-python."""
+
 import sys
 
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
-
 import line_arguments
+
+from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 
 def produce(options):

@@ -1,4 +1,5 @@
 """The command line that every client program here has in common."""
+
 import argparse
 
 

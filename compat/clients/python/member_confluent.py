@@ -1,17 +1,25 @@
 """One confluent-kafka consumer as a program: `member_confluent.py BROKER GROUP PROTOCOL TOPIC…` (see `membership`)."""
+
 import sys
 
-from confluent_kafka import Consumer
-
 import membership
+from confluent_kafka import Consumer
 
 broker, group, protocol, *topics = sys.argv[1:]
 settings = {
-    "bootstrap.servers": broker, "group.id": group, "group.protocol": protocol, "auto.offset.reset": "earliest",
+    "bootstrap.servers": broker,
+    "group.id": group,
+    "group.protocol": protocol,
+    "auto.offset.reset": "earliest",
 }
 if protocol == "classic":
-    settings.update({"partition.assignment.strategy": "cooperative-sticky", "heartbeat.interval.ms": 500,
-                     "session.timeout.ms": 10_000})
+    settings.update(
+        {
+            "partition.assignment.strategy": "cooperative-sticky",
+            "heartbeat.interval.ms": 500,
+            "session.timeout.ms": 10_000,
+        }
+    )
 consumer = Consumer(settings)
 consumer.subscribe(topics)
 

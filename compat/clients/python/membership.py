@@ -1,4 +1,5 @@
 """What a consumer of any library does as a member of a group, until its standard input ends."""
+
 import json
 import select
 import sys

@@ -1,7 +1,8 @@
 """What confluent-kafka (librdkafka) sees of transactions, one line for each thing seen.
 
-  transactions_confluent.py HOST:PORT
+transactions_confluent.py HOST:PORT
 """
+
 import sys
 import time
 
@@ -34,8 +35,16 @@ def topic(name):
 
 
 def producer(name, **more):
-    made = Producer({"bootstrap.servers": ADDRESS, "transactional.id": f"confluent-{name}", "linger.ms": 0,
-                     "transaction.timeout.ms": 30000, "log_level": 0, **more})
+    made = Producer(
+        {
+            "bootstrap.servers": ADDRESS,
+            "transactional.id": f"confluent-{name}",
+            "linger.ms": 0,
+            "transaction.timeout.ms": 30000,
+            "log_level": 0,
+            **more,
+        }
+    )
     made.init_transactions(30)
     return made
 
@@ -47,8 +56,16 @@ def send(producer, to, *values, partition=0):
 
 
 def consumer(isolation, group="confluent-reader"):
-    return Consumer({"bootstrap.servers": ADDRESS, "group.id": group, "isolation.level": isolation,
-                     "auto.offset.reset": "earliest", "enable.auto.commit": False, "enable.partition.eof": True})
+    return Consumer(
+        {
+            "bootstrap.servers": ADDRESS,
+            "group.id": group,
+            "isolation.level": isolation,
+            "auto.offset.reset": "earliest",
+            "enable.auto.commit": False,
+            "enable.partition.eof": True,
+        }
+    )
 
 
 def read(name, isolation="read_committed"):
@@ -110,7 +127,9 @@ def offsets():
                 message = reader.poll(1)
             taken.append(message.value().decode())
             it.produce(to, message.value() * 2, partition=0)
-        it.send_offsets_to_transaction(reader.position(reader.assignment()), reader.consumer_group_metadata(), 30)
+        it.send_offsets_to_transaction(
+            reader.position(reader.assignment()), reader.consumer_group_metadata(), 30
+        )
         getattr(it, f"{end}_transaction")(30)
         committed = reader.committed([TopicPartition(source, 0)], 30)[0].offset
         say("offsets", end, f"taken {taken} committed {committed}")

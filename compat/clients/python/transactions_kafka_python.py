@@ -1,12 +1,14 @@
 """What kafka-python sees of transactions, one line for each thing seen.
 
-  transactions_kafka_python.py HOST:PORT SOURCE TARGET        (topics of one partition; six numbers are in the source)
+transactions_kafka_python.py HOST:PORT SOURCE TARGET        (topics of one partition; six numbers are in the source)
 """
+
 import sys
 
-from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 from kafka.errors import KafkaError
 from kafka.structs import OffsetAndMetadata
+
+from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 
 ADDRESS, SOURCE, TARGET = sys.argv[1:]
 
@@ -16,7 +18,9 @@ def say(what, seen):
 
 
 def producer(name):
-    made = KafkaProducer(bootstrap_servers=ADDRESS, transactional_id=f"kafka-python-{name}", transaction_timeout_ms=30000)
+    made = KafkaProducer(
+        bootstrap_servers=ADDRESS, transactional_id=f"kafka-python-{name}", transaction_timeout_ms=30000
+    )
     made.init_transactions()
     return made
 
@@ -27,8 +31,13 @@ def send(it, *values):
 
 
 def read(isolation):
-    reader = KafkaConsumer(TARGET, bootstrap_servers=ADDRESS, auto_offset_reset="earliest", isolation_level=isolation,
-                           consumer_timeout_ms=2000)
+    reader = KafkaConsumer(
+        TARGET,
+        bootstrap_servers=ADDRESS,
+        auto_offset_reset="earliest",
+        isolation_level=isolation,
+        consumer_timeout_ms=2000,
+    )
     values = [message.value.decode() for message in reader]
     reader.close()
     return values
@@ -63,15 +72,22 @@ def fencing():
 
 def offsets():
     partition = TopicPartition(SOURCE, 0)
-    reader = KafkaConsumer(bootstrap_servers=ADDRESS, group_id="kafka-python-offsets", enable_auto_commit=False,
-                           auto_offset_reset="earliest", isolation_level="read_committed")
+    reader = KafkaConsumer(
+        bootstrap_servers=ADDRESS,
+        group_id="kafka-python-offsets",
+        enable_auto_commit=False,
+        auto_offset_reset="earliest",
+        isolation_level="read_committed",
+    )
     reader.assign([partition])
     it = producer("offsets")
     for end in ("commit", "abort", "commit"):
         message = next(reader)
         it.begin_transaction()
         send(it, message.value.decode() * 2)
-        it.send_offsets_to_transaction({partition: OffsetAndMetadata(message.offset + 1, "", -1)}, reader.group_metadata())
+        it.send_offsets_to_transaction(
+            {partition: OffsetAndMetadata(message.offset + 1, "", -1)}, reader.group_metadata()
+        )
         getattr(it, f"{end}_transaction")()
         committed = reader.committed(partition)
         say(end, f"taken {message.value.decode()} committed {committed}")

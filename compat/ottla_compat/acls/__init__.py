@@ -1,0 +1,1 @@
+"""Suite `acls`: the ACL APIs."""

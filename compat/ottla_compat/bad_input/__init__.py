@@ -1,0 +1,1 @@
+"""Suite `bad-input`: malformed and hostile requests."""

@@ -1,0 +1,1 @@
+"""Suite `checkers`: unit tests of the history checkers."""

@@ -1,0 +1,1 @@
+"""Suite `cluster`: administration, failover and expansion of a three-node cluster."""

@@ -1,0 +1,1 @@
+"""Suite `cluster-faults`: process, network and disk faults in a cluster."""

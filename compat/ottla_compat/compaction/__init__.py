@@ -1,0 +1,1 @@
+"""Suite `compaction`: the log cleaner compared with Apache Kafka's."""

@@ -1,0 +1,1 @@
+"""Suite `connect`: Kafka Connect."""

@@ -1,0 +1,283 @@
+"""Distributed Kafka Connect: a file goes through a topic into another file, while workers and the broker are killed.
+
+  compat/connect/run                 Ottla
+  compat/connect/run --kind kafka    the real Apache Kafka
+
+One worker of Kafka Connect 4.3.1 reads a growing file into a topic, exactly once, and writes the topic into another file.
+It is killed and comes back; a second worker joins and takes over when the first stops; the broker is killed too. So the
+topic has every line once and in order, and the other file has every line (Connect's sinks write at least once).
+Ends with `N passed, N failed`: what was to be seen.
+"""
+
+import json
+import os
+import subprocess
+import time
+import urllib.error
+import urllib.request
+
+import pytest
+
+from ottla_compat.lib import broker, clients, paths, wire
+from ottla_compat.tiers import compat_tier, full_tier
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+PHASES = 5
+SETTINGS = {
+    "offsets.topic.num.partitions": "4",
+    "transaction.state.log.num.partitions": "4",
+    "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
+}
+# Connect's own words for itself; what is not said here is its default.
+WORKER = {
+    "group.id": "connect",
+    "config.storage.topic": "connect-configs",
+    "offset.storage.topic": "connect-offsets",
+    "status.storage.topic": "connect-status",
+    "config.storage.replication.factor": "1",
+    "offset.storage.replication.factor": "1",
+    "status.storage.replication.factor": "1",
+    "offset.storage.partitions": "2",
+    "status.storage.partitions": "2",
+    "key.converter": "org.apache.kafka.connect.storage.StringConverter",
+    "value.converter": "org.apache.kafka.connect.storage.StringConverter",
+    "offset.flush.interval.ms": "500",
+    "exactly.once.source.support": "enabled",
+    "scheduled.rebalance.max.delay.ms": "1000",
+    "session.timeout.ms": "6000",
+    "heartbeat.interval.ms": "1000",
+    "plugin.discovery": "service_load",
+    "producer.transaction.timeout.ms": "10000",
+}
+
+
+def libs():
+    """The folder of Connect's jars."""
+    source = os.path.join(HERE, "pom.xml")
+    return clients.once(
+        "connect",
+        [source],
+        lambda folder: clients.run(
+            paths.need("mvn"),
+            "--quiet",
+            "--batch-mode",
+            "--no-transfer-progress",
+            "--file",
+            source,
+            "dependency:copy-dependencies",
+            "-DincludeScope=runtime",
+            f"-DoutputDirectory={folder}",
+        ),
+    )
+
+
+class Worker:
+    """A process of Connect, reached by its REST interface."""
+
+    def __init__(self, name, address, folder, port):
+        self.url = f"http://127.0.0.1:{port}"
+        self.log = os.path.join(folder, f"{name}.log")
+        self.properties = os.path.join(folder, f"{name}.properties")
+        values = {
+            **WORKER,
+            "bootstrap.servers": address,
+            "listeners": self.url,
+            "client.id": name,
+            "plugin.path": libs(),
+        }
+        with open(self.properties, "w") as file:
+            file.writelines(f"{key}={value}\n" for key, value in values.items())
+        self.process = None
+
+    def start(self):
+        line = [
+            paths.java(),
+            "-Xmx384m",
+            "-XX:TieredStopAtLevel=1",
+            "-XX:+UseSerialGC",
+            f"-Dlog4j2.configurationFile={paths.COMPAT}/kafka/log4j2-tools.properties",
+            "-cp",
+            f"{libs()}/*",
+            "org.apache.kafka.connect.cli.ConnectDistributed",
+            self.properties,
+        ]
+        with open(self.log, "ab") as log:
+            self.process = subprocess.Popen(line, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+
+    def end(self, kill=False):
+        if self.process is not None:
+            self.process.kill() if kill else self.process.terminate()
+            self.process.wait(90)
+            self.process = None
+
+    def ask(self, method, path, body=None, patience=120):
+        """The answer as JSON. A worker that begins, or rebalances, is asked again."""
+        deadline, last = time.monotonic() + patience, None
+        while time.monotonic() < deadline:
+            data = None if body is None else json.dumps(body).encode()
+            request = urllib.request.Request(
+                self.url + path, data, {"Content-Type": "application/json"}, method=method
+            )
+            try:
+                with urllib.request.urlopen(request, timeout=30) as answer:
+                    return json.loads(answer.read() or "null")
+            except (urllib.error.URLError, OSError) as error:
+                last = error
+                time.sleep(0.3)
+        raise TimeoutError(f"{method} {path}: {last}")
+
+    def running(self, patience=120):
+        """Waits until both connectors and their tasks run; where the tasks run."""
+        deadline, status = time.monotonic() + patience, None
+        while time.monotonic() < deadline:
+            status = [self.ask("GET", f"/connectors/{name}/status") for name in ("source", "sink")]
+            parts = [part for one in status for part in [one["connector"], *one["tasks"]]]
+            if len(parts) == 4 and all(part["state"] == "RUNNING" for part in parts):
+                return {part["worker_id"] for one in status for part in one["tasks"]}
+            time.sleep(0.3)
+        raise TimeoutError(f"not everything runs: {json.dumps(status)[:600]}")
+
+    def takes_over(self, patience=120):
+        """Whether all tasks come to run here. A status is the last record that was read from a topic: it may still say that a task
+        runs on a worker that has ended, until the next one has started the task and says so."""
+        deadline = time.monotonic() + patience
+        while self.running() != {self.url.removeprefix("http://")}:
+            if time.monotonic() > deadline:
+                return False
+            time.sleep(0.3)
+        return True
+
+
+class Files:
+    """The file that is read, and the one that is written."""
+
+    def __init__(self, folder, lines):
+        self.source, self.sink = os.path.join(folder, "in.txt"), os.path.join(folder, "out.txt")
+        self.lines, self.written = lines, 0
+        open(self.source, "w").close()
+
+    def grow(self):
+        """The next part of the lines."""
+        count = self.lines // PHASES
+        with open(self.source, "a") as file:
+            file.writelines(f"line {number}\n" for number in range(self.written, self.written + count))
+        self.written += count
+
+    def arrived(self):
+        try:
+            with open(self.sink) as file:
+                return file.read().splitlines()
+        except FileNotFoundError:
+            return []
+
+    def wait(self, count, patience=180):
+        deadline = time.monotonic() + patience
+        while time.monotonic() < deadline:
+            if len(set(self.arrived())) >= count:
+                return True
+            time.sleep(0.3)
+        return False
+
+
+def committed(address, topic):
+    """The values of the records of partition 0, without the marks of transactions and what was aborted."""
+    line = [
+        os.path.join(paths.COMPAT, "kafka", "run"),
+        "org.apache.kafka.tools.consumer.ConsoleConsumer",
+        "--bootstrap-server",
+        address,
+        "--topic",
+        topic,
+        "--from-beginning",
+        "--isolation-level",
+        "read_committed",
+        "--timeout-ms",
+        "8000",
+    ]
+    return subprocess.run(line, capture_output=True, text=True, timeout=180).stdout.splitlines()
+
+
+def scenario(it, first, second, files, check):
+    with wire.Connection(it.address, timeout=60) as connection:
+        wire.create_topic(connection, "lines", 1)
+    first.start()
+    configs = {
+        "source": {
+            "connector.class": "org.apache.kafka.connect.file.FileStreamSourceConnector",
+            "tasks.max": "1",
+            "file": files.source,
+            "topic": "lines",
+            "exactly.once.support": "required",
+        },
+        "sink": {
+            "connector.class": "org.apache.kafka.connect.file.FileStreamSinkConnector",
+            "tasks.max": "1",
+            "file": files.sink,
+            "topics": "lines",
+        },
+    }
+    for name, config in configs.items():
+        first.ask("PUT", f"/connectors/{name}/config", config)
+    check("both connectors run", len(first.running()) == 1)
+    files.grow()
+    check("lines arrive", files.wait(files.written))
+    files.grow()
+    time.sleep(0.5)
+    first.end(kill=True)
+    first.start()
+    check("lines arrive after the worker was killed", files.wait(files.written))
+    second.start()
+    second.running()
+    files.grow()
+    time.sleep(0.5)
+    first.end()
+    check("another worker takes over", second.takes_over())
+    check("lines arrive through it", files.wait(files.written))
+    files.grow()
+    time.sleep(0.5)
+    it.kill()
+    it.start()
+    check("lines arrive after the broker was killed", files.wait(files.written))
+    second.ask("PUT", "/connectors/source/pause")
+    second.ask("PUT", "/connectors/source/resume")
+    files.grow()
+    check("lines arrive after a pause", files.wait(files.written))
+    offsets = second.ask("GET", "/connectors/source/offsets")["offsets"]
+    check(
+        "the source's offset is the size of the file",
+        [o["offset"]["position"] for o in offsets] == [os.path.getsize(files.source)],
+    )
+    wanted = [f"line {number}" for number in range(files.written)]
+    check("the topic has every line once, in order", committed(it.address, "lines") == wanted)
+    arrived = files.arrived()
+    check("the sink has every line, in order", list(dict.fromkeys(arrived)) == wanted)
+    check(
+        "deleted connectors are gone",
+        all(second.ask("DELETE", f"/connectors/{n}") is None for n in configs)
+        and second.ask("GET", "/connectors") == [],
+    )
+    return len(arrived)
+
+
+@pytest.mark.parametrize("lines", [compat_tier(5000), full_tier(50_000)])
+def test_file_is_copied_despite_kills(lines, options, checks):
+    libs()
+    folder = os.path.join(paths.CACHE, "run", f"connect-{options.kind}-{os.getpid()}")
+    port = options.port or broker.free_port()
+    it = broker.Broker(options.kind, folder, port, SETTINGS)
+    it.start()
+    rest = broker.free_port()
+    first, second = (
+        Worker(name, it.address, folder, rest + number) for number, name in enumerate(("first", "second"))
+    )
+    try:
+        arrived = scenario(it, first, second, Files(folder, lines), checks.expect)
+    finally:
+        first.end(kill=True)
+        second.end(kill=True)
+        if it.pid is not None:
+            it.kill()
+        print(f"the files are in {folder}")
+    print(f"{lines} lines, {arrived} in the sink")
+    if not (options.keep or checks.failures):
+        it.remove()

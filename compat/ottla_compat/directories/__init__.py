@@ -1,0 +1,1 @@
+"""Suite `directories`: log directory handover and replica moves."""

@@ -1,0 +1,1 @@
+"""Suite `groups`: consumer groups."""

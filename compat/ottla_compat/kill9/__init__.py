@@ -1,0 +1,1 @@
+"""Suite `kill9`: crash recovery under load."""

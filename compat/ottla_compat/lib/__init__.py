@@ -1,0 +1,1 @@
+"""Shared library: broker processes, clusters, clients, the wire protocol and history checkers."""

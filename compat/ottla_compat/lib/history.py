@@ -1,0 +1,267 @@
+"""What producers did to a cluster, and whether the cluster kept it.
+
+Kafka's Java producer with its default settings, and librdkafka's, write numbered records at a steady rate; every answer is
+noted with its time. In the end all is read: every acknowledged record must be where it was acknowledged, once and in order. How
+long nothing was acknowledged around an event is in the notes, too.
+"""
+
+import contextlib
+import os
+import signal
+import subprocess
+
+from ottla_compat.lib import broker, clients, cluster, javatools, numbered, paths, wire
+
+SOURCES = [os.path.join(paths.LIB, "java", name) for name in ("SteadyProducer.java", "HistoryClient.java")]
+
+
+def classes():
+    """The compiled Java clients."""
+    libs = paths.kafka_libs()
+    return clients.once(
+        "cluster-clients",
+        SOURCES,
+        lambda folder: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, *SOURCES),
+    )
+
+
+def java(main):
+    """The command line of one of them, up to its arguments."""
+    return [
+        paths.java(),
+        "-Xmx256m",
+        "-XX:+UseSerialGC",
+        "-XX:TieredStopAtLevel=1",
+        f"-Dlog4j2.configurationFile={paths.COMPAT}/kafka/log4j2-tools.properties",
+        "-cp",
+        f"{classes()}:{paths.kafka_libs()}/*",
+        main,
+    ]
+
+
+class Answer:
+    """How one record fared. `offset` is -1 if it was lost, and its producer knows."""
+
+    __slots__ = ("partition", "offset", "number", "due", "answered", "error")
+
+    def __init__(self, line):
+        fields = line.split(maxsplit=5)
+        self.partition, self.offset, self.number = map(int, fields[:3])
+        self.due, self.answered = (int(ms) / 1000 for ms in fields[3:5])
+        self.error = fields[5] if len(fields) > 5 else None
+
+
+class JavaProducer:
+    """Kafka's producer: default settings, unless others are given. All times are those of time.time()."""
+
+    def __init__(self, addresses, topic, partitions, rate, folder, name="java", settings=()):
+        self.name, self.partitions, self.path = name, partitions, os.path.join(folder, f"answers-{name}")
+        open(self.path, "w").close()
+        line = [
+            *java("SteadyProducer"),
+            addresses,
+            topic,
+            str(partitions),
+            name,
+            str(rate),
+            self.path,
+            *settings,
+        ]
+        self.errors = open(os.path.join(folder, f"{name}.log"), "ab")
+        self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stderr=self.errors)
+
+    def answers(self):
+        with open(self.path, "rb") as file:
+            data = file.read()
+        return [Answer(line) for line in data[: data.rfind(b"\n") + 1].decode().splitlines()]
+
+    def wait_for_first(self, timeout=30.0):
+        if cluster.wait(lambda: os.path.getsize(self.path) > 0, timeout) is None:
+            raise TimeoutError(f"{self.name}: nothing acknowledged in {timeout:.0f} s")
+
+    def end(self, timeout=150.0):
+        """Waits until all that was sent is answered. What went wrong, or None."""
+        with contextlib.suppress(OSError):
+            self.process.stdin.close()
+        try:
+            code = self.process.wait(timeout)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+            return f"{self.name}: not all was answered in {timeout:.0f} s"
+        finally:
+            self.errors.close()
+        return f"{self.name} ended with {code}: see {self.errors.name}" if code else None
+
+    def acknowledged(self):
+        """{name of the partition's records: lines as `numbered.Reader.acknowledged` takes them}."""
+        found = {f"{self.name}-{partition}": [] for partition in range(self.partitions)}
+        for answer in self.answers():
+            if answer.offset >= 0:
+                line = f"{answer.partition} {answer.offset} {answer.number} 1"
+                found[f"{self.name}-{answer.partition}"].append(line)
+        return found
+
+    def lost(self):
+        """Records that the producer gave up."""
+        return [answer for answer in self.answers() if answer.offset < 0]
+
+
+class LibrdkafkaProducer:
+    """confluent-kafka, to one partition."""
+
+    def __init__(self, addresses, topic, partition, folder, name="librdkafka"):
+        self.name, self.path = name, os.path.join(folder, f"answers-{name}")
+        open(self.path, "w").close()
+        program = os.path.join(clients.SOURCES, "python", "numbered_confluent.py")
+        self.process = subprocess.Popen(
+            [clients.python(), program, addresses, topic, str(partition), name, self.path],
+            env=clients.python_environment(),
+        )
+
+    def end(self, timeout=150.0):
+        self.process.send_signal(signal.SIGTERM)
+        try:
+            code = self.process.wait(timeout)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+            return f"{self.name}: not all was answered in {timeout:.0f} s"
+        return f"{self.name} ended with {code}" if code else None
+
+    def acknowledged(self):
+        with open(self.path) as file:
+            return {self.name: file.read().splitlines()}
+
+
+class Doubler:
+    """Kafka's Java client takes numbers from one topic and writes their doubles to another, exactly once, in transactions."""
+
+    SOURCE, TARGET, PARTITIONS = "numbers", "doubles", 2
+
+    def __init__(self, nodes, count, folder):
+        self.name, self.count, address = "the transactional client", count, nodes[1].address
+        for topic in (self.SOURCE, self.TARGET):
+            create_topic(address, topic, self.PARTITIONS, 3)
+            wire.wait_for_leaders(address, topic)
+        for partition in range(self.PARTITIONS):
+            leader = nodes[cluster.partitions(address, self.SOURCE)[partition][0]].address
+            numbers = range(partition, count, self.PARTITIONS)
+            with wire.Connection(leader, timeout=60) as connection:
+                for at in range(0, len(numbers), 1000):
+                    values = [str(number).encode() for number in numbers[at : at + 1000]]
+                    error, _ = wire.produce(connection, self.SOURCE, partition, wire.batch(values))
+                    if error:
+                        raise broker.StartFailed(f"{self.SOURCE} cannot be filled: error {error}")
+        self.addresses = ",".join(node.address for node in nodes.values())
+        self.log = os.path.join(folder, "doubler.log")
+        line = [
+            *javatools.jvm(),
+            "TransactionClient",
+            self.addresses,
+            "transform",
+            self.SOURCE,
+            self.TARGET,
+            "doubling",
+            "doubler",
+            str(count),
+        ]
+        with open(self.log, "ab") as log:
+            self.process = subprocess.Popen(line, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
+
+    def end(self, timeout=300.0):
+        """Waits until it is through. What went wrong, or None."""
+        try:
+            code = self.process.wait(timeout)
+        except subprocess.TimeoutExpired:
+            self.process.kill()
+            self.process.wait()
+            return f"it is not through in {timeout:.0f} s: see {self.log}"
+        return f"it ended with {code}: see {self.log}" if code else None
+
+    def problems(self):
+        """Every double must be there once, and in order."""
+        line = [
+            *javatools.jvm(),
+            "TransactionClient",
+            self.addresses,
+            "read",
+            self.TARGET,
+            str(self.PARTITIONS),
+        ]
+        done = subprocess.run(line, capture_output=True, text=True, timeout=300, check=True)
+        found = {partition: [] for partition in range(self.PARTITIONS)}
+        for partition, value in map(str.split, done.stdout.splitlines()):
+            found[int(partition)].append(int(value))
+        expected = {p: [2 * number for number in range(p, self.count, self.PARTITIONS)] for p in found}
+        return [
+            f"partition {p}: {len(found[p])} instead of {len(expected[p])}, {len(set(expected[p]) - set(found[p]))} missing, "
+            f"{len(found[p]) - len(set(found[p]))} twice"
+            for p in found
+            if found[p] != expected[p]
+        ]
+
+
+class Reader(numbered.Reader):
+    """Reads each partition from its leader."""
+
+    def __init__(self, nodes, topic, partitions):
+        """`nodes`: {id: node}, as a cluster has them."""
+        super().__init__(None, topic, partitions)
+        self.nodes = nodes
+
+    def read_all(self):
+        for partition in self.offsets:
+            self.address = self.leader(partition)
+            self.read(partition)
+        return self
+
+    def leader(self, partition):
+        found = []
+
+        def is_led():
+            nodes = self.nodes.values()
+            known = next(
+                cluster.partitions(node.address, self.topic) for node in nodes if node.pid is not None
+            )
+            found[:] = [self.nodes[known[partition][0]].address] if known[partition][0] in self.nodes else []
+            return found
+
+        if cluster.wait(is_led, 60) is None:
+            raise TimeoutError(f"nobody leads partition {partition}")
+        return found[0]
+
+
+def check(nodes, topic, partitions, producers):
+    """Reads the topic and compares it with what the producers were told: (records acknowledged, problems)."""
+    reader = Reader(nodes, topic, partitions).read_all()
+    total = sum(
+        reader.acknowledged(name, lines)
+        for producer in producers
+        for name, lines in producer.acknowledged().items()
+    )
+    return total, reader.problems
+
+
+def gap(answers, begin, end):
+    """(seconds, beginning) of the longest time without any acknowledgement between two moments."""
+    times = sorted(a.answered for a in answers if a.offset >= 0 and begin <= a.answered <= end)
+    times = [begin, *times, end]
+    return max((after - before, before) for before, after in zip(times, times[1:]))
+
+
+def waits(answers, begin, end):
+    """How long each record took that was due between two moments, in ascending order, seconds."""
+    return sorted(a.answered - a.due for a in answers if a.offset >= 0 and begin <= a.due <= end)
+
+
+def percentile(ascending, share):
+    return ascending[min(len(ascending) - 1, int(len(ascending) * share))] if ascending else float("nan")
+
+
+def create_topic(address, topic, partitions, replication):
+    with wire.Connection(address, timeout=30) as connection:
+        error, message = wire.create_topic(connection, topic, partitions=partitions, replication=replication)
+    if error:
+        raise broker.StartFailed(f"{topic} was not created: error {error}, {message}")
+    return topic

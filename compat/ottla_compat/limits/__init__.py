@@ -1,0 +1,1 @@
+"""Suite `limits`: connection and memory limits."""

@@ -1,0 +1,1 @@
+"""Suite `metadata`: metadata log compatibility."""

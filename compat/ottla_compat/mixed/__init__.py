@@ -1,0 +1,1 @@
+"""Suite `mixed`: Ottla and Apache Kafka nodes in one cluster."""

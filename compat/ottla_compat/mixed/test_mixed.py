@@ -1,0 +1,318 @@
+"""Brokers and controllers apart, and Ottla's and the real Apache Kafka's in one cluster.
+
+  compat/cluster/mixed                            every case
+  compat/cluster/mixed --case kafka-controller    brokers of both kinds under a controller of the real Kafka's
+  compat/cluster/mixed --case ottla-controllers   brokers of both kinds under three controllers of Ottla's
+  compat/cluster/mixed --quick                    only one broker is killed; without --case, Ottla's nodes alone
+
+Topics have three replicas, on brokers of both kinds. Each broker in turn is killed (kill -9) while Kafka's
+VerifiableProducer writes with acks=all; it comes back, follows, and leads again when kafka-leader-election says so. A
+group of consumers reads on meanwhile: every acknowledged record once, whichever kind keeps its offsets. Transactions
+commit over both kinds. A broker of each kind hands its directory to the other kind and gets it back, under load.
+kafka-reassign-partitions moves partitions between the brokers, and in the end all replicas of a partition hold the same
+bytes. Ends with `N passed, N failed`.
+"""
+
+import collections
+import json
+import os
+import subprocess
+import time
+
+import pytest
+
+from ottla_compat.lib import cluster, javatools
+from ottla_compat.tiers import compat_tier, full_tier
+
+TOOLS = {
+    "topics": "org.apache.kafka.tools.TopicCommand",
+    "elect": "org.apache.kafka.tools.LeaderElectionCommand",
+    "reassign": "org.apache.kafka.tools.reassign.ReassignPartitionsCommand",
+    "groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
+    "quorum": "org.apache.kafka.tools.MetadataQuorumCommand",
+    "produce": "org.apache.kafka.tools.ProducerPerformance",
+    "consume": "org.apache.kafka.tools.consumer.ConsoleConsumer",
+}
+CASES = {
+    "ottla": [("ottla", "controller")] * 3 + [("ottla", "broker")] * 3,
+    "kafka-controller": [
+        ("kafka", "controller"),
+        ("ottla", "broker"),
+        ("kafka", "broker"),
+        ("ottla", "broker"),
+    ],
+    "ottla-controllers": [("ottla", "controller")] * 3
+    + [("kafka", "broker"), ("ottla", "broker"), ("kafka", "broker")],
+}
+SETTINGS = {
+    "default.replication.factor": "3",
+    "min.insync.replicas": "2",
+    "offsets.topic.num.partitions": "3",
+    "transaction.state.log.num.partitions": "3",
+    "group.initial.rebalance.delay.ms": "0",
+    "broker.session.timeout.ms": "4000",
+    "broker.heartbeat.interval.ms": "500",
+    # Who was away for a while finds the metadata log cut, and fetches a snapshot.
+    "metadata.log.max.record.bytes.between.snapshots": "3000",
+    "metadata.max.retention.bytes": "6000",
+}
+LOAD, MOVED, TRANSACTIONS = "load", "moved", "transactions"
+GROUP = "readers"
+# Number of records that are produced while each broker is killed.
+LOAD_RECORDS = 3000
+
+
+class Case:
+    def __init__(self, tools, checks, members, load, is_quick):
+        self.tools, self.check, self.members, self.load = tools, checks.expect, members, load
+        self.brokers = members.brokers
+        self.is_quick = is_quick
+        self.ids = [node.node_id for node in self.brokers]
+        self.sent, self.read, self.loads = set(), [], 0
+
+    def tool(self, name, *arguments, at=None, timeout=60):
+        """What a tool says, through one broker or all."""
+        server = ["--bootstrap-server", at.address if at else self.members.addresses]
+        outcome = self.tools.call(TOOLS[name], *server, *arguments, timeout_ms=timeout * 1000)
+        return outcome["stdout"] + outcome["stderr"]
+
+    def partitions(self, topic, at=None):
+        running = [node for node in self.brokers if node.pid is not None]
+        return cluster.partitions((at or running[0]).address, topic)
+
+    def is_in_sync(self, topic):
+        """Whether every broker says that every replica is in sync."""
+        found = [self.partitions(topic, node).values() for node in self.brokers]
+        return all(
+            seen and all(sorted(isr) == sorted(replicas) for _, replicas, isr in seen) for seen in found
+        )
+
+    def run(self):
+        together = self.members.start()
+        self.check("every broker knows all others", together, [node.node_id for node in self.members.running])
+        if together is None:
+            return
+        said = self.tool("quorum", "describe", "--replication")
+        seen = all(
+            any(line.split()[:1] == [str(i)] for line in said.splitlines()) for i in self.members.nodes
+        )
+        self.check("kafka-metadata-quorum sees every node follow the metadata log", seen, said)
+        self.create()
+        self.transactions()
+        for node in self.brokers[:1] if self.is_quick else self.brokers:
+            self.lose(node)
+        if {node.kind for node in self.brokers} == {"ottla", "kafka"}:
+            # The first two are one of each.
+            for node in self.brokers[:2]:
+                self.exchange(node)
+        self.move()
+        self.compare()
+
+    def create(self):
+        for topic, node in zip((LOAD, MOVED, TRANSACTIONS), self.brokers):
+            said = self.tool(
+                "topics", "--create", "--topic", topic, "--partitions", 6, "--replication-factor", 3, at=node
+            )
+            self.check(
+                f"kafka-topics creates {topic} through {node.kind} {node.node_id}",
+                "Created topic" in said,
+                said,
+            )
+            self.check("all replicas are in sync", cluster.wait(lambda: self.is_in_sync(topic), 60))
+
+    def transactions(self):
+        """Their coordinators lie on brokers of both kinds, and so do the partitions that they write to."""
+        for number in range(3):
+            said = self.tool(
+                "produce",
+                "--topic",
+                TRANSACTIONS,
+                "--num-records",
+                500,
+                "--record-size",
+                100,
+                "--throughput",
+                2000,
+                "--transactional-id",
+                f"t-{number}",
+                "--transaction-duration-ms",
+                50,
+            )
+            self.check(f"transactions of t-{number} commit", "500 records sent" in said, said)
+        said = self.consume(TRANSACTIONS, "--from-beginning", "--isolation-level", "read_committed")
+        self.check("their records are there once", len(said) == 1500, len(said))
+
+    def consume(self, topic, *arguments):
+        """The lines that a consumer prints until nothing comes for a while."""
+        line = [
+            "--bootstrap-server",
+            self.members.addresses,
+            "--topic",
+            topic,
+            "--timeout-ms",
+            6000,
+            *arguments,
+        ]
+        return self.tools.call(TOOLS["consume"], *line, timeout_ms=90_000)["stdout"].split()
+
+    def under_load(self, what, act):
+        """Acts while a producer writes with acks=all: everything must be acknowledged."""
+        self.loads += 1
+        retries = os.path.join(self.members.folder, "producer.properties")
+        with open(retries, "w") as file:
+            # The tool would give up at the first failure.
+            file.write("retries=2147483647\n")
+        producer = subprocess.Popen(
+            [
+                *javatools.jvm("-Xmx128m"),
+                "org.apache.kafka.tools.VerifiableProducer",
+                "--bootstrap-server",
+                self.members.addresses,
+                "--topic",
+                LOAD,
+                "--acks",
+                "-1",
+                "--throughput",
+                "400",
+                "--max-messages",
+                str(self.load),
+                "--value-prefix",
+                str(self.loads),
+                "--command-config",
+                retries,
+            ],
+            stdout=subprocess.PIPE,
+            stderr=subprocess.DEVNULL,
+            text=True,
+        )
+        lines = []
+        for line in producer.stdout:
+            lines.append(line)
+            if "producer_send_success" in line:
+                break
+        time.sleep(self.load / 400 / 3)
+        act()
+        lines += producer.stdout
+        producer.wait(30)
+        sent = [json.loads(line) for line in lines if "producer_send_success" in line]
+        failed = [line for line in lines if "producer_send_error" in line]
+        times = [line["timestamp"] for line in sent]
+        gap = max((after - before for before, after in zip(times, times[1:])), default=0)
+        self.sent |= {line["value"] for line in sent}
+        self.check(
+            f"{what}: every record is acknowledged, after {gap} ms at most",
+            len(sent) == self.load,
+            f"{len(sent)} were, {len(failed)} not, such as {failed[:1]}",
+        )
+
+    def lose(self, node):
+        """Kills a broker under load, and lets it come back."""
+        self.under_load(f"{node.kind} {node.node_id} is killed", node.kill)
+        others = cluster.wait(
+            lambda: not {node.node_id, -1} & {leader for leader, *_ in self.partitions(LOAD).values()}
+        )
+        self.check("others lead", others, self.partitions(LOAD))
+        self.follow_group()
+        node.launch()
+        self.leads_again()
+
+    def leads_again(self):
+        self.check("it comes back into sync", cluster.wait(lambda: self.is_in_sync(LOAD), 90))
+        said = self.tool("elect", "--election-type", "preferred", "--all-topic-partitions")
+
+        def preferred():
+            return all(leader == replicas[0] for leader, replicas, _ in self.partitions(LOAD).values())
+
+        self.check("kafka-leader-election lets it lead again", cluster.wait(preferred), said)
+
+    def exchange(self, node):
+        """The other kind carries on a broker's directory, under its id, in the running cluster; and gives it back."""
+        own, other = node.kind, "ottla" if node.kind == "kafka" else "kafka"
+        for former, kind in ((own, other), (other, own)):
+
+            def act():
+                node.stop()
+                node.kind = kind
+                node.launch()
+
+            self.under_load(f"{former} {node.node_id} stops, and {kind} carries on its directory", act)
+            self.leads_again()
+            self.follow_group()
+
+    def follow_group(self):
+        """The group goes on from where it was, whoever coordinates it."""
+        self.read += self.consume(LOAD, "--group", GROUP, "--command-property", "auto.offset.reset=earliest")
+        missing, doubled = len(self.sent - set(self.read)), len(self.read) - len(set(self.read))
+        self.check(
+            "the group has read every acknowledged record once",
+            not missing and not doubled,
+            f"{missing} missing, {doubled} doubled of {len(self.sent)}, such as "
+            f"{[value for value, count in collections.Counter(self.read).items() if count > 1][:40]}",
+        )
+        said = self.tool("groups", "--describe", "--group", GROUP)
+        rows = [line.split() for line in said.splitlines() if line.startswith(GROUP)]
+        self.check(
+            "kafka-consumer-groups sees no lag", len(rows) == 6 and all(row[5] == "0" for row in rows), said
+        )
+
+    def move(self):
+        """Partitions with one replica go round, so that each leaves one kind for the other or its next node."""
+        following = dict(zip(self.ids, self.ids[1:] + self.ids[:1]))
+        said = self.tool(
+            "produce", "--topic", MOVED, "--num-records", 3000, "--record-size", 100, "--throughput", -1
+        )
+        self.check("records are written", "3000 records sent" in said, said)
+        plan = os.path.join(self.members.folder, "plan.json")
+        for target in (
+            {p: [self.ids[p % 3]] for p in range(6)},
+            {p: [following[self.ids[p % 3]]] for p in range(6)},
+        ):
+            moves = [{"topic": MOVED, "partition": p, "replicas": replicas} for p, replicas in target.items()]
+            with open(plan, "w") as file:
+                json.dump({"version": 1, "partitions": moves}, file)
+            said = self.tool("reassign", "--reassignment-json-file", plan, "--execute")
+
+            def arrived():
+                return {p: list(found[1]) for p, found in self.partitions(MOVED).items()} == target
+
+            self.check(
+                f"kafka-reassign-partitions moves to {list(target.values())}", cluster.wait(arrived, 60), said
+            )
+        said = self.tool("reassign", "--reassignment-json-file", plan, "--verify")
+        self.check("it finds every move complete", said.count("is completed") == 6, said)
+        read = self.consume(MOVED, "--from-beginning")
+        self.check("nothing was lost on the way", len(read) == 3000, len(read))
+
+    def compare(self):
+        """Every replica of a partition is the same, byte by byte."""
+        for node in self.brokers:
+            node.stop()
+        for topic in (LOAD, TRANSACTIONS):
+            differ = []
+            total = 0
+            for partition in range(6):
+                logs = {node.node_id: log_of(node, f"{topic}-{partition}") for node in self.brokers}
+                total += len(logs[self.ids[0]])
+                if len(set(logs.values())) != 1:
+                    differ.append((partition, {i: len(log) for i, log in logs.items()}))
+            self.check(f"the replicas of {topic} are equal", total and not differ, differ)
+
+
+def log_of(node, partition):
+    """The records of a replica. Zeros behind the last batch are room for the next."""
+    folder = os.path.join(node.data, partition)
+    segments = sorted(name for name in os.listdir(folder) if name.endswith(".log"))
+    content = b""
+    for name in segments:
+        with open(os.path.join(folder, name), "rb") as file:
+            content += file.read().rstrip(b"\0")
+    return content
+
+
+@pytest.mark.parametrize(
+    ("name", "quick"),
+    [compat_tier("kafka-controller", True, id="quick"), *(full_tier(name, False, id=name) for name in CASES)],
+)
+def test_mixed_cluster_loses_no_record(name, quick, options, tools, checks, work_dir):
+    with cluster.Cluster(work_dir, CASES[name], SETTINGS, options.port) as members:
+        Case(tools, checks, members, LOAD_RECORDS, quick).run()

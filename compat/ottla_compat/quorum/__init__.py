@@ -1,0 +1,1 @@
+"""Suite `quorum`: the controller quorum."""

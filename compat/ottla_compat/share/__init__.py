@@ -1,0 +1,1 @@
+"""Suite `share`: share groups."""

@@ -1,0 +1,182 @@
+"""The broker under test as the cases see it: share consumers in a JVM, Kafka's tools, and a few short words for both."""
+
+import contextlib
+import json
+import os
+import re
+import subprocess
+import tempfile
+import time
+
+from ottla_compat.lib import clients, javatools, paths
+
+HERE = os.path.dirname(os.path.abspath(__file__))
+TOOLS = {
+    "topics": "org.apache.kafka.tools.TopicCommand",
+    "share-groups": "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
+    "groups": "org.apache.kafka.tools.GroupsCommand",
+    "configs": "kafka.admin.ConfigCommand",
+}
+# Frequent heartbeats and short locks, so that nothing takes long.
+SETTINGS = {
+    "group.share.heartbeat.interval.ms": "500",
+    "group.share.min.heartbeat.interval.ms": "500",
+    "group.share.min.session.timeout.ms": "2000",
+    "group.share.min.record.lock.duration.ms": "1000",
+    "group.share.assignment.interval.ms": "0",
+    "share.coordinator.state.topic.num.partitions": "3",
+    "offsets.topic.num.partitions": "3",
+}
+
+
+def driver_classes():
+    source = os.path.join(HERE, "java", "ShareDriver.java")
+    libs = paths.kafka_libs()
+    return clients.once(
+        "share-driver",
+        [source],
+        lambda folder: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, source),
+    )
+
+
+@contextlib.contextmanager
+def consumers(address, name):
+    """The JVM of the consumers. What they complain of goes to a file: it is of use only when a case fails."""
+    os.makedirs(os.path.join(paths.CACHE, "run"), exist_ok=True)
+    command = javatools.jvm()
+    command[command.index("-cp") + 1] += f":{driver_classes()}"
+    with open(os.path.join(paths.CACHE, "run", f"share-{name}.log"), "w") as log:
+        driver = subprocess.Popen(
+            [*command, "ShareDriver", address],
+            stdin=subprocess.PIPE,
+            stdout=subprocess.PIPE,
+            stderr=log,
+            text=True,
+            encoding="utf-8",
+        )
+        try:
+            yield driver
+        finally:
+            driver.stdin.close()
+            driver.wait(60)
+
+
+def ranges(records):
+    """[[partition, offset, deliveries], …] as short text: `0:0-9 x1`."""
+    shown = []
+    for partition, offset, count in sorted(map(tuple, records)):
+        if shown and shown[-1][0] == partition and shown[-1][2] == offset - 1 and shown[-1][3] == count:
+            shown[-1][2] = offset
+        else:
+            shown.append([partition, offset, offset, count])
+    return [f"{partition}:{first}-{last} x{count}" for partition, first, last, count in shown]
+
+
+class World:
+    def __init__(self, address, driver, tools):
+        self.address, self.driver, self.tools = address, driver, tools
+        self.topics, self.prefix = 0, ""
+
+    def begin(self, name):
+        """Groups, consumers and topics of this case are its own."""
+        self.prefix, self.topics = name, 0
+
+    def ask(self, **job):
+        self.driver.stdin.write(json.dumps(job) + "\n")
+        self.driver.stdin.flush()
+        line = self.driver.stdout.readline()
+        if not line:
+            raise RuntimeError(f"the consumers' JVM ended with {self.driver.wait()}")
+        return json.loads(line)
+
+    def must(self, **job):
+        outcome = self.ask(**job)
+        if "error" in outcome:
+            raise RuntimeError(f"{job}: {outcome['error']}")
+        return outcome
+
+    def topic(self, partitions=1):
+        self.topics += 1
+        name = f"{self.prefix}-{self.topics}"
+        self.tools.call(
+            TOOLS["topics"],
+            "--bootstrap-server",
+            self.address,
+            "--create",
+            "--topic",
+            name,
+            "--partitions",
+            partitions,
+            "--replication-factor",
+            1,
+        )
+        return name
+
+    def produce(self, topic, *counts, partition=0, end=""):
+        """A batch for each count."""
+        for count in counts:
+            self.must(op="produce", topic=topic, partition=partition, count=count, end=end)
+
+    def group(self, name="g", **settings):
+        """A group that begins with the first record, unless its settings say otherwise."""
+        group = f"{self.prefix}-{name}"
+        settings = {"share_auto_offset_reset": "earliest", **settings}
+        settings = {key.replace("_", "."): value for key, value in settings.items()}
+        self.must(op="config", group=group, settings=settings)
+        return group
+
+    def start(self, name, group, *topics, **settings):
+        settings = {key.replace("_", "."): value for key, value in settings.items()}
+        self.must(
+            op="start", name=f"{self.prefix}/{name}", group=group, topics=list(topics), settings=settings
+        )
+
+    def poll(self, name, count=1, seconds=20):
+        return ranges(
+            self.must(op="poll", name=f"{self.prefix}/{name}", ms=int(seconds * 1000), count=count)["records"]
+        )
+
+    def say(self, name, kind, first, last):
+        self.must(op="say", name=f"{self.prefix}/{name}", type=kind, **{"from": first, "to": last})
+
+    def commit(self, name):
+        return sorted(self.must(op="commit", name=f"{self.prefix}/{name}")["results"])
+
+    def close(self, name):
+        self.must(op="close", name=f"{self.prefix}/{name}")
+
+    def offsets(self, group, lag=None, seconds=5):
+        """Where the group is by partition; waits until it has so much left of each."""
+        deadline = time.monotonic() + seconds
+        while True:
+            found = self.must(op="offsets", group=group)["partitions"]
+            if (
+                lag is None
+                or all(one.endswith(f" lag {lag}") for one in found.values())
+                or time.monotonic() > deadline
+            ):
+                return found
+            time.sleep(0.1)
+
+    def tool(self, name, *arguments):
+        outcome = self.tools.call(TOOLS[name], "--bootstrap-server", self.address, *arguments)
+        return self.plain(outcome["stdout"] + outcome["stderr"])
+
+    def program(self, main, *arguments, timeout=60):
+        """A tool in a JVM of its own."""
+        with tempfile.TemporaryDirectory():
+            outcome = javatools.alone(main, "--bootstrap-server", self.address, *arguments, timeout=timeout)
+        return outcome
+
+    def plain(self, text):
+        """Without what differs from run to run, in order of lines."""
+        text = text.replace(self.address, "<broker>").replace("/127.0.0.1", "<host>")
+        text = re.sub(r"127\.0\.0\.1:\d+", "<broker>", text)
+        text = re.sub(r"(?<![\w-])[\w-]{22}(?![\w-])", "<member>", text)
+        # The client numbers its consumers.
+        text = re.sub(r"(consumer-[\w-]+)-\d+", r"\1-N", text)
+        text = re.sub(r"\[\d{4}-\d\d-\d\d [\d:,]+\] ", "", text)
+        lines = [" ".join(line.split()) for line in text.splitlines()]
+        return sorted(
+            line for line in lines if line and not line.startswith(("WARN", "INFO", "at ", "Caused by"))
+        )

@@ -1,0 +1,1 @@
+"""Suite `streams`: Kafka Streams."""

@@ -1,0 +1,1 @@
+"""Suite `text-matrix`: every client with every codec."""

@@ -1,0 +1,1 @@
+"""Suite `tools`: Kafka's command-line tools."""

@@ -1,0 +1,1 @@
+"""Suite `transactions`: transactions and exactly-once processing."""
