@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the jars of the real Apache Kafka that Ottla is compared with: broker, controller, command line tools and
+<!-- Names the jars of Apache Kafka that Ottla is compared with: broker, controller, command line tools and
      Java clients. `compat/kafka/install` copies them into the cache. Nothing of it is built into or shipped with Ottla. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0"
          xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"

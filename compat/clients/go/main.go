@@ -1,4 +1,4 @@
-// The lines of a file to partition 0 of a topic and back, with franz-go.
+// Produces the lines of a file to partition 0 of a topic, or consumes them, with franz-go.
 package main
 
 import (
@@ -15,7 +15,7 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-const silenceMax = 30 * time.Second
+const pollTimeout = 30 * time.Second
 
 func main() {
 	if len(os.Args) < 2 {
@@ -116,8 +116,8 @@ func consume(broker, topic string, count int64, out string) error {
 	}
 	writer := bufio.NewWriterSize(file, 1<<16)
 	for due := int64(0); due < count; {
-		patience, cancel := context.WithTimeout(context.Background(), silenceMax)
-		fetches := client.PollFetches(patience)
+		ctx, cancel := context.WithTimeout(context.Background(), pollTimeout)
+		fetches := client.PollFetches(ctx)
 		cancel()
 		if err := fetches.Err(); err != nil {
 			return fmt.Errorf("at offset %d: %w", due, err)

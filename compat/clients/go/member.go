@@ -12,10 +12,11 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// One consumer of a group: says what partitions it has, as JSON, whenever that changes; leaves when its standard input ends.
+// member runs a group member until standard input is closed, and prints its assignment as JSON whenever it
+// changes.
 func member(broker, group, protocol string, topics []string) error {
 	var mutex sync.Mutex
-	has := map[string]bool{}
+	assigned := map[string]bool{}
 	changed := func(is bool) func(context.Context, *kgo.Client, map[string][]int32) {
 		return func(_ context.Context, _ *kgo.Client, partitions map[string][]int32) {
 			mutex.Lock()
@@ -23,18 +24,18 @@ func member(broker, group, protocol string, topics []string) error {
 			for topic, numbers := range partitions {
 				for _, number := range numbers {
 					if name := fmt.Sprintf("%s-%d", topic, number); is {
-						has[name] = true
+						assigned[name] = true
 					} else {
-						delete(has, name)
+						delete(assigned, name)
 					}
 				}
 			}
 			all := []string{}
-			for name := range has {
+			for name := range assigned {
 				all = append(all, name)
 			}
 			sort.Strings(all)
-			say(all)
+			printJSON(all)
 		}
 	}
 	revoked := func(ctx context.Context, client *kgo.Client, partitions map[string][]int32) {
@@ -65,11 +66,11 @@ func member(broker, group, protocol string, topics []string) error {
 		read += client.PollFetches(ctx).NumRecords()
 	}
 	client.Close()
-	say(map[string]int{"read": read})
+	printJSON(map[string]int{"read": read})
 	return nil
 }
 
-func say(what any) {
+func printJSON(what any) {
 	line, err := json.Marshal(what)
 	fail(err)
 	fmt.Println(string(line))

@@ -11,9 +11,9 @@ import (
 	"github.com/twmb/franz-go/pkg/kgo"
 )
 
-// What franz-go sees of transactions, one line for each thing seen. The topics exist.
+// transactions runs the transaction scenarios on existing topics, and prints one line per observation.
 func transactions(broker, source, target string) error {
-	say := func(what string, seen any) { fmt.Printf("franz-go %s: %v\n", what, seen) }
+	report := func(what string, seen any) { fmt.Printf("franz-go %s: %v\n", what, seen) }
 	id := kgo.TransactionalID("franz-go-" + target)
 	options := []kgo.Opt{
 		kgo.SeedBrokers(broker), id, kgo.TransactionTimeout(30 * time.Second),
@@ -25,25 +25,25 @@ func transactions(broker, source, target string) error {
 	if err != nil {
 		return err
 	}
-	for turn, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort, kgo.TryCommit} {
+	for round, end := range []kgo.TransactionEndTry{kgo.TryCommit, kgo.TryAbort, kgo.TryCommit} {
 		if err := writer.BeginTransaction(); err != nil {
 			return err
 		}
 		for value := range 3 {
-			record := kgo.StringRecord(fmt.Sprintf("%d-%d", turn, value))
+			record := kgo.StringRecord(fmt.Sprintf("%d-%d", round, value))
 			if err := writer.ProduceSync(ctx, record).FirstErr(); err != nil {
 				return err
 			}
 		}
-		say(fmt.Sprintf("end %d", turn), writer.EndTransaction(ctx, end))
+		report(fmt.Sprintf("end %d", round), writer.EndTransaction(ctx, end))
 	}
 	seen, err := values(ctx, broker, target, 6)
 	if err != nil {
 		return err
 	}
-	say("committed", seen)
+	report("committed", seen)
 
-	// A second client of the same id fences the first.
+	// A second client with the same transactional ID fences the first.
 	if err := writer.BeginTransaction(); err != nil {
 		return err
 	}
@@ -60,15 +60,15 @@ func transactions(broker, source, target string) error {
 	if err := second.ProduceSync(ctx, kgo.StringRecord("second")).FirstErr(); err != nil {
 		return err
 	}
-	say("end of the second", second.EndTransaction(ctx, kgo.TryCommit))
+	report("end of the second", second.EndTransaction(ctx, kgo.TryCommit))
 	var fenced *kerr.Error
 	if errors.As(writer.EndTransaction(ctx, kgo.TryCommit), &fenced) {
-		say("end of the first", fenced.Message)
+		report("end of the first", fenced.Message)
 	}
 	writer.Close()
 	second.Close()
 
-	// Consume, transform, produce: exactly once in a session of franz-go's own.
+	// Exactly-once consume-transform-produce with franz-go's GroupTransactSession.
 	session, err := kgo.NewGroupTransactSession(
 		kgo.SeedBrokers(broker), kgo.TransactionalID("franz-go-session-"+target), kgo.ConsumerGroup("franz-go-"+target),
 		kgo.ConsumeTopics(source), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.DefaultProduceTopic(target),
@@ -104,11 +104,11 @@ func transactions(broker, source, target string) error {
 	if err != nil {
 		return err
 	}
-	say("committed", seen)
+	report("committed", seen)
 	return nil
 }
 
-// The first `count` committed values of a topic, sorted.
+// values returns the first `count` committed values of a topic, sorted.
 func values(ctx context.Context, broker, topic string, count int) ([]string, error) {
 	client, err := kgo.NewClient(
 		kgo.SeedBrokers(broker), kgo.FetchIsolationLevel(kgo.ReadCommitted()), kgo.ConsumeTopics(topic),

@@ -28,12 +28,12 @@ import org.apache.kafka.common.header.Header;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** Everything that a data directory can hold, written through a broker, and what a broker shows of it. */
+/** Writes every kind of state that a log directory can hold, and prints the state that a broker serves. */
 public final class DirectoryClient {
     private static final List<String> CODECS = List.of("none", "gzip", "snappy", "lz4", "zstd");
     private static final String GROUP = "readers";
 
-    /** write BROKER LIFE COUNT, or read BROKER. */
+    /** Usage: write BROKER INCARNATION COUNT, or read BROKER. */
     public static void main(String[] args) throws Exception {
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", args[1]))) {
             if (args[0].equals("write")) {
@@ -44,7 +44,7 @@ public final class DirectoryClient {
         }
     }
 
-    private static void write(Admin admin, String broker, int life, int count) throws Exception {
+    private static void write(Admin admin, String broker, int incarnation, int count) throws Exception {
         Map<String, String> small = Map.of("segment.bytes", "1048576");
         for (String codec : CODECS) {
             create(admin, "codec-" + codec, 2, small);
@@ -53,17 +53,17 @@ public final class DirectoryClient {
         create(admin, "deleted", 1, Map.of("segment.bytes", "1048576", "retention.ms", "-1"));
         create(admin, "compacted", 1, Map.of("cleanup.policy", "compact", "segment.bytes", "1048576",
             "min.cleanable.dirty.ratio", "0.01", "segment.ms", "1000"));
-        create(admin, "life-" + life, 1 + life, Map.of("max.message.bytes", String.valueOf(100_000 + life)));
+        create(admin, "incarnation-" + incarnation, 1 + incarnation, Map.of("max.message.bytes", String.valueOf(100_000 + incarnation)));
         for (String codec : CODECS) {
-            produce(broker, Map.of("compression.type", codec, "linger.ms", "5"), "codec-" + codec, life, count, -1);
+            produce(broker, Map.of("compression.type", codec, "linger.ms", "5"), "codec-" + codec, incarnation, count, -1);
         }
-        produce(broker, Map.of(), "deleted", life, count, -1);
-        produce(broker, Map.of("batch.size", "2000"), "compacted", life, count, 50);
-        transactions(broker, life);
+        produce(broker, Map.of(), "deleted", incarnation, count, -1);
+        produce(broker, Map.of("batch.size", "2000"), "compacted", incarnation, count, 50);
+        transactions(broker, incarnation);
         deleteRecords(admin, count);
-        commit(broker, life);
+        commit(broker, incarnation);
         var resource = new ConfigResource(ConfigResource.Type.TOPIC, "codec-none");
-        var entry = new ConfigEntry("retention.ms", String.valueOf(1_000_000_000L + life));
+        var entry = new ConfigEntry("retention.ms", String.valueOf(1_000_000_000L + incarnation));
         admin.incrementalAlterConfigs(Map.of(resource, List.of(new AlterConfigOp(entry, AlterConfigOp.OpType.SET)))).all().get();
     }
 
@@ -77,17 +77,17 @@ public final class DirectoryClient {
         }
     }
 
-    /** Records with headers now and then, a null value now and then where there are keys. */
-    private static void produce(String broker, Map<String, String> more, String topic, int life, int count, int keys)
+    /** Produces records, some with headers and, if there are keys, some tombstones. */
+    private static void produce(String broker, Map<String, String> more, String topic, int incarnation, int count, int keys)
         throws Exception {
         try (var producer = producer(broker, more)) {
             for (int at = 0; at < count; at++) {
-                String text = topic + " of life " + life + ", record " + at + " " + "x".repeat(at % 300);
+                String text = topic + " of incarnation " + incarnation + ", record " + at + " " + "x".repeat(at % 300);
                 byte[] key = keys > 0 ? ("key-" + at % keys).getBytes() : null;
                 byte[] value = keys > 0 && at % 97 == 0 ? null : text.getBytes();
                 var record = new ProducerRecord<>(topic, (Integer) null, key, value);
                 if (at % 10 == 0) {
-                    record.headers().add("life", new byte[] {(byte) life}).add("empty", null);
+                    record.headers().add("incarnation", new byte[] {(byte) incarnation}).add("empty", null);
                 }
                 producer.send(record);
             }
@@ -102,14 +102,14 @@ public final class DirectoryClient {
         return new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer());
     }
 
-    /** One that commits, one that aborts, in turn; the last one is aborted. */
-    private static void transactions(String broker, int life) {
+    /** Alternates committed and aborted transactions. The last one is aborted. */
+    private static void transactions(String broker, int incarnation) {
         try (var producer = producer(broker, Map.of("transactional.id", "directory"))) {
             producer.initTransactions();
             for (int at = 0; at < 6; at++) {
                 producer.beginTransaction();
                 for (int record = 0; record < 20; record++) {
-                    String text = (at % 2 == 0 ? "committed " : "aborted ") + life + "/" + at + "/" + record;
+                    String text = (at % 2 == 0 ? "committed " : "aborted ") + incarnation + "/" + at + "/" + record;
                     producer.send(new ProducerRecord<>("transactions", text.getBytes()));
                 }
                 producer.flush();
@@ -128,11 +128,11 @@ public final class DirectoryClient {
         admin.deleteRecords(Map.of(partition, RecordsToDelete.beforeOffset(start + count / 3))).all().get();
     }
 
-    private static void commit(String broker, int life) {
+    private static void commit(String broker, int incarnation) {
         try (var consumer = consumer(broker, "read_uncommitted")) {
             Map<TopicPartition, OffsetAndMetadata> offsets = new TreeMap<>(DirectoryClient::compare);
             for (String codec : CODECS) {
-                offsets.put(new TopicPartition("codec-" + codec, 0), new OffsetAndMetadata(100L + life, "life " + life));
+                offsets.put(new TopicPartition("codec-" + codec, 0), new OffsetAndMetadata(100L + incarnation, "incarnation " + incarnation));
             }
             consumer.assign(offsets.keySet());
             consumer.commitSync(offsets);
@@ -154,7 +154,7 @@ public final class DirectoryClient {
         return byTopic != 0 ? byTopic : Integer.compare(one.partition(), other.partition());
     }
 
-    /** One line for each fact, the same from every broker that reads the directory. */
+    /** Prints the state, one item per line. Every broker must print the same for the same directory. */
     private static void read(Admin admin, String broker) throws Exception {
         Set<String> topics = new TreeSet<>(admin.listTopics().names().get());
         Map<TopicPartition, OffsetSpec> partitions = new TreeMap<>(DirectoryClient::compare);
@@ -183,7 +183,7 @@ public final class DirectoryClient {
 
     private static void show(KafkaConsumer<byte[], byte[]> consumer, TopicPartition partition, long end, String isolation)
         throws Exception {
-        // Coordinators write to theirs in every life.
+        // Skip internal topics, because every broker's coordinators append to them.
         if (partition.topic().startsWith("__")) {
             return;
         }
@@ -205,7 +205,7 @@ public final class DirectoryClient {
                 throw new IllegalStateException(partition + " does not end: " + consumer.position(partition) + " of " + end);
             }
         }
-        // How far it is compacted is another matter: the newest value of every key is what counts.
+        // Compaction progress varies, so compare only the latest value of each key.
         newest.values().removeIf(String::isEmpty);
         String content = isCompacted ? newest.toString() : all.toString();
         String from = isCompacted ? "" : start + " ";

@@ -20,9 +20,9 @@ import org.apache.kafka.common.TopicPartition;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
-/** The lines of a file to partition 0 of a topic and back, with the Java client library. */
+/** Produces the lines of a file to partition 0 of a topic, or consumes them, with the Java client. */
 public final class LineClient {
-    private static final Duration SILENCE_MAX = Duration.ofSeconds(30);
+    private static final Duration POLL_TIMEOUT = Duration.ofSeconds(30);
 
     public static void main(String[] args) throws Exception {
         Map<String, String> options = new HashMap<>();
@@ -84,9 +84,9 @@ public final class LineClient {
             consumer.seek(partition, 0);
             long next = 0;
             while (next < count) {
-                var records = consumer.poll(SILENCE_MAX);
+                var records = consumer.poll(POLL_TIMEOUT);
                 if (records.isEmpty()) {
-                    throw new IllegalStateException("no record for " + SILENCE_MAX + " at offset " + next);
+                    throw new IllegalStateException("no record for " + POLL_TIMEOUT + " at offset " + next);
                 }
                 for (ConsumerRecord<byte[], byte[]> record : records) {
                     if (record.offset() != next) {

@@ -29,15 +29,15 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * What Kafka's Java client sees of transactions, one line for each thing seen: the same lines come from every broker that
- * does as the real one does.
+ * Transaction scenarios for Kafka's Java client. Prints one line per observation, and every compatible broker
+ * must produce the same lines.
  *
- * TransactionClient BROKER scenarios          every scenario in every version of the transaction protocol
- * TransactionClient BROKER transform IN OUT GROUP ID COUNT
- *                                             consume-transform-produce, exactly once, until COUNT records are through;
- *                                             may be killed and started again, and so may the broker
- * TransactionClient BROKER read TOPIC PARTITIONS
- *                                             what is committed, one line for each record: partition, value
+ *   TransactionClient BROKER scenarios
+ *       runs every scenario in every transaction version
+ *   TransactionClient BROKER transform IN OUT GROUP ID COUNT
+ *       transforms COUNT records exactly once; the client and the broker may be killed and restarted
+ *   TransactionClient BROKER read TOPIC PARTITIONS
+ *       prints the partition and value of each committed record
  */
 public final class TransactionClient {
     private static final Duration POLL = Duration.ofMillis(200);
@@ -81,7 +81,7 @@ public final class TransactionClient {
             run("empty", this::empty);
             run("many", this::many);
             run("large", this::large);
-            run("refused", this::refused);
+            run("rejected", this::rejected);
             run("admin", this::admin);
         }
     }
@@ -90,12 +90,12 @@ public final class TransactionClient {
         try {
             scenario.run(name);
         } catch (Throwable problem) {
-            say(name, "ended by", of(problem));
+            report(name, "ended by", of(problem));
         }
         System.out.flush();
     }
 
-    private void say(String scenario, String what, Object seen) {
+    private void report(String scenario, String what, Object seen) {
         System.out.println(version + " " + scenario + ": " + what + ": " + seen);
     }
 
@@ -108,7 +108,7 @@ public final class TransactionClient {
         Object run() throws Exception;
     }
 
-    /** What an action gives, or the name of its exception. */
+    /** Returns the result of an action, or the name of its exception. */
     private static Object attempt(Action action) {
         try {
             Object result = action.run();
@@ -127,10 +127,10 @@ public final class TransactionClient {
         try {
             admin.updateFeatures(Map.of("transaction.version", new FeatureUpdate((short) level, type)), new UpdateFeaturesOptions()).all().get();
             System.out.println("transaction.version " + current + " -> " + level);
-        } catch (ExecutionException refused) {
-            System.out.println("transaction.version " + current + " -> " + level + ": " + of(refused));
+        } catch (ExecutionException rejected) {
+            System.out.println("transaction.version " + current + " -> " + level + ": " + of(rejected));
         }
-        // Brokers learn of it a moment after the controller.
+        // Brokers apply the change shortly after the controller.
         Thread.sleep(500);
     }
 
@@ -176,7 +176,7 @@ public final class TransactionClient {
         return all;
     }
 
-    /** The values of each partition in order, and where it ends for this reader. */
+    /** Returns the values of each partition in order, and its end offset at this isolation level. */
     private String read(String topic, int count, String isolation) {
         try (KafkaConsumer<String, String> consumer = consumer(isolation, null)) {
             List<TopicPartition> all = partitions(topic, count);
@@ -193,15 +193,15 @@ public final class TransactionClient {
                     values.computeIfAbsent(record.partition(), it -> new ArrayList<>()).add(record.value());
                 }
             }
-            Map<Integer, Long> places = new TreeMap<>();
-            ends.forEach((partition, end) -> places.put(partition.partition(), end));
-            return values + " of " + places;
+            Map<Integer, Long> endOffsets = new TreeMap<>();
+            ends.forEach((partition, end) -> endOffsets.put(partition.partition(), end));
+            return values + " of " + endOffsets;
         }
     }
 
     private void see(String scenario, String topic, int partitions) {
-        say(scenario, "committed", read(topic, partitions, "read_committed"));
-        say(scenario, "uncommitted", read(topic, partitions, "read_uncommitted"));
+        report(scenario, "committed", read(topic, partitions, "read_committed"));
+        report(scenario, "uncommitted", read(topic, partitions, "read_uncommitted"));
     }
 
     private static void send(KafkaProducer<String, String> producer, String topic, int partition, String... values) throws Exception {
@@ -282,11 +282,11 @@ public final class TransactionClient {
             first.beginTransaction();
             send(first, topic, 0, "a");
             second.initTransactions();
-            say(name, "send of the first", attempt(() -> {
+            report(name, "send of the first", attempt(() -> {
                 send(first, topic, 0, "b");
                 return null;
             }));
-            say(name, "commit of the first", attempt(() -> {
+            report(name, "commit of the first", attempt(() -> {
                 first.commitTransaction();
                 return null;
             }));
@@ -300,7 +300,7 @@ public final class TransactionClient {
             first.beginTransaction();
             send(first, topic, 0, "d");
             second.initTransactions();
-            say(name, "commit of the fenced", attempt(() -> {
+            report(name, "commit of the fenced", attempt(() -> {
                 first.commitTransaction();
                 return null;
             }));
@@ -346,12 +346,12 @@ public final class TransactionClient {
                     consumer.seek(partition, consumer.committed(Collections.singleton(partition)).get(partition).offset());
                 }
                 OffsetAndMetadata committed = consumer.committed(Collections.singleton(partition)).get(partition);
-                say(name, end, "offset " + (committed == null ? "none" : committed.offset()));
+                report(name, end, "offset " + (committed == null ? "none" : committed.offset()));
             }
-            ConsumerGroupMetadata stranger = new ConsumerGroupMetadata(group, 77, "nobody", Optional.empty());
+            ConsumerGroupMetadata unknownMember = new ConsumerGroupMetadata(group, 77, "absent", Optional.empty());
             producer.beginTransaction();
-            say(name, "as a stranger", attempt(() -> {
-                producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(1)), stranger);
+            report(name, "as an unknown member", attempt(() -> {
+                producer.sendOffsetsToTransaction(Map.of(partition, new OffsetAndMetadata(1)), unknownMember);
                 producer.commitTransaction();
                 return null;
             }));
@@ -359,7 +359,7 @@ public final class TransactionClient {
                 producer.abortTransaction();
                 return null;
             });
-            say(name, "after the stranger", consumer.committed(Collections.singleton(partition)).get(partition).offset());
+            report(name, "after the unknown member", consumer.committed(Collections.singleton(partition)).get(partition).offset());
         }
         see(name, to, 1);
     }
@@ -374,19 +374,19 @@ public final class TransactionClient {
             while (read(topic, 1, "read_committed").endsWith("{0=0}") && System.currentTimeMillis() < deadline) {
                 Thread.sleep(200);
             }
-            say(name, "send", attempt(() -> {
+            report(name, "send", attempt(() -> {
                 send(producer, topic, 0, "b");
                 return null;
             }));
-            say(name, "commit", attempt(() -> {
+            report(name, "commit", attempt(() -> {
                 producer.commitTransaction();
                 return null;
             }));
-            say(name, "abort", attempt(() -> {
+            report(name, "abort", attempt(() -> {
                 producer.abortTransaction();
                 return null;
             }));
-            say(name, "again", attempt(() -> {
+            report(name, "again", attempt(() -> {
                 producer.beginTransaction();
                 send(producer, topic, 0, "c");
                 producer.commitTransaction();
@@ -400,7 +400,7 @@ public final class TransactionClient {
         String topic = topic(name, 1);
         try (KafkaProducer<String, String> producer = producer(name)) {
             producer.initTransactions();
-            for (int turn = 0; turn < 3; turn++) {
+            for (int round = 0; round < 3; round++) {
                 producer.beginTransaction();
                 producer.commitTransaction();
                 producer.beginTransaction();
@@ -417,13 +417,13 @@ public final class TransactionClient {
         String topic = topic(name, 3);
         try (KafkaProducer<String, String> producer = producer(name)) {
             producer.initTransactions();
-            for (int turn = 0; turn < 60; turn++) {
+            for (int round = 0; round < 60; round++) {
                 producer.beginTransaction();
                 for (int index = 0; index < 3; index++) {
-                    producer.send(new ProducerRecord<>(topic, index, null, Integer.toString(turn)));
+                    producer.send(new ProducerRecord<>(topic, index, null, Integer.toString(round)));
                 }
                 producer.flush();
-                if (turn % 3 == 2) {
+                if (round % 3 == 2) {
                     producer.abortTransaction();
                 } else {
                     producer.commitTransaction();
@@ -451,13 +451,13 @@ public final class TransactionClient {
             }
         }
         String seen = read(topic, 3, "read_committed");
-        say(name, "committed", seen.length() + " characters, hash " + seen.hashCode() + seen.substring(seen.lastIndexOf(" of ")));
+        report(name, "committed", seen.length() + " characters, hash " + seen.hashCode() + seen.substring(seen.lastIndexOf(" of ")));
     }
 
-    private void refused(String name) throws Exception {
+    private void rejected(String name) throws Exception {
         String topic = topic(name, 1);
         try (KafkaProducer<String, String> producer = producer(name, "transaction.timeout.ms", "900001")) {
-            say(name, "timeout above the broker's", attempt(() -> {
+            report(name, "timeout above the broker's", attempt(() -> {
                 producer.initTransactions();
                 return null;
             }));
@@ -465,11 +465,11 @@ public final class TransactionClient {
         try (KafkaProducer<String, String> producer = producer(name, "max.block.ms", "3000")) {
             producer.initTransactions();
             producer.beginTransaction();
-            say(name, "unknown topic", attempt(() -> {
+            report(name, "unknown topic", attempt(() -> {
                 send(producer, topic, 7, "a");
                 return null;
             }));
-            say(name, "too large", attempt(() -> {
+            report(name, "too large", attempt(() -> {
                 producer.send(new ProducerRecord<>(topic, 0, null, "x".repeat(900_000))).get();
                 return null;
             }));
@@ -482,7 +482,7 @@ public final class TransactionClient {
             producer.commitTransaction();
         }
         String seen = read(topic, 1, "read_committed");
-        say(name, "committed", seen);
+        report(name, "committed", seen);
     }
 
     private void admin(String name) throws Exception {
@@ -490,40 +490,40 @@ public final class TransactionClient {
         String id = version + "-" + name;
         try (KafkaProducer<String, String> producer = producer(name)) {
             producer.initTransactions();
-            say(name, "at first", describe(id));
+            report(name, "at first", describe(id));
             producer.beginTransaction();
             send(producer, topic, 0, "a", "b");
             send(producer, topic, 1, "c");
-            say(name, "open", describe(id));
-            say(name, "listed", listed(id));
-            say(name, "producers", producers(topic));
+            report(name, "open", describe(id));
+            report(name, "listed", listed(id));
+            report(name, "producers", producers(topic));
             producer.commitTransaction();
-            say(name, "committed", describe(id));
-            say(name, "producers", producers(topic));
+            report(name, "committed", describe(id));
+            report(name, "producers", producers(topic));
             producer.beginTransaction();
             send(producer, topic, 0, "d");
             ProducerState state = admin.describeProducers(List.of(new TopicPartition(topic, 0))).partitionResult(new TopicPartition(topic, 0)).get().activeProducers().get(0);
             AbortTransactionSpec hanging = new AbortTransactionSpec(
                 new TopicPartition(topic, 0), state.producerId(), (short) state.producerEpoch(), state.coordinatorEpoch().orElse(0));
-            say(name, "abort by hand", attempt(() -> {
+            report(name, "abort by hand", attempt(() -> {
                 admin.abortTransaction(hanging).all().get();
                 return null;
             }));
-            say(name, "seen", read(topic, 2, "read_committed"));
-            say(name, "fence", attempt(() -> {
+            report(name, "seen", read(topic, 2, "read_committed"));
+            report(name, "fence", attempt(() -> {
                 admin.fenceProducers(List.of(id)).all().get();
                 return null;
             }));
-            say(name, "commit of the fenced", attempt(() -> {
+            report(name, "commit of the fenced", attempt(() -> {
                 producer.commitTransaction();
                 return null;
             }));
         }
-        say(name, "unknown id", attempt(() -> admin.describeTransactions(List.of("nobody")).description("nobody").get()));
+        report(name, "unknown id", attempt(() -> admin.describeTransactions(List.of("absent")).description("absent").get()));
         see(name, topic, 2);
     }
 
-    /** State, timeout and partitions; what differs from run to run is left out. */
+    /** Returns the state, timeout and partitions of a transaction, without values that vary between runs. */
     private String describe(String id) throws Exception {
         long deadline = System.currentTimeMillis() + 5_000;
         while (true) {
@@ -578,7 +578,7 @@ public final class TransactionClient {
         }
     }
 
-    /** Doubles numbers from one topic to another until `count` have been taken, with the offsets in the transactions. */
+    /** Doubles `count` numbers from one topic to another, committing the offsets in the transactions. */
     private void transform(String from, String to, String group, String id, long count) throws Exception {
         long transactions = 0;
         while (true) {
@@ -614,8 +614,8 @@ public final class TransactionClient {
                     transactions++;
                 }
             } catch (Exception problem) {
-                // A new producer fences the old one and begins where the last transaction ended.
-                System.err.println("begins anew: " + problem);
+                // A new producer fences the old one and resumes after the last committed transaction.
+                System.err.println("restarting the producer: " + problem);
             }
         }
     }

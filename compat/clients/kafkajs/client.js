@@ -1,4 +1,4 @@
-// The lines of a file to partition 0 of a topic and back, with kafkajs.
+// Produces the lines of a file to partition 0 of a topic, or consumes them, with kafkajs.
 const fs = require('fs')
 const { once } = require('events')
 const { parseArgs } = require('util')
@@ -8,7 +8,7 @@ const lz4 = require('lz4-napi')
 const zstd = require('@bokuweb/zstd-wasm')
 
 const BATCH_BYTES_MAX = 200 * 1024
-const SILENCE_MAX_MS = 30000
+const POLL_TIMEOUT_MS = 30000
 
 CompressionCodecs[CompressionTypes.Snappy] = snappy
 CompressionCodecs[CompressionTypes.LZ4] = () => ({
@@ -48,7 +48,7 @@ async function produce(kafka, options) {
   await producer.disconnect()
 }
 
-// Each line as bytes: no decoding on the way.
+// Yields each line as bytes, without decoding.
 async function* lines(path) {
   let rest = Buffer.alloc(0)
   for await (const chunk of fs.createReadStream(path, { highWaterMark: 1 << 20 })) {
@@ -71,8 +71,8 @@ async function consume(kafka, options) {
   await consumer.subscribe({ topic: options.topic, fromBeginning: true })
   let due = 0
   await new Promise((resolve, reject) => {
-    const overdue = () => reject(new Error(`no record for ${SILENCE_MAX_MS / 1000} s at offset ${due}`))
-    let patience = setTimeout(overdue, SILENCE_MAX_MS)
+    const overdue = () => reject(new Error(`no record for ${POLL_TIMEOUT_MS / 1000} s at offset ${due}`))
+    let timer = setTimeout(overdue, POLL_TIMEOUT_MS)
     consumer.on(consumer.events.CRASH, event => reject(event.payload.error))
     consumer.run({
       autoCommit: false,
@@ -86,9 +86,9 @@ async function consume(kafka, options) {
           due++
         }
         if (out.writableNeedDrain) await once(out, 'drain')
-        clearTimeout(patience)
+        clearTimeout(timer)
         if (due === count) resolve()
-        else patience = setTimeout(overdue, SILENCE_MAX_MS)
+        else timer = setTimeout(overdue, POLL_TIMEOUT_MS)
       },
     }).catch(reject)
   })

@@ -1,5 +1,5 @@
-// One consumer of a group: `member.js BROKER GROUP classic TOPIC…`. Prints what it has, as JSON, whenever that changes; leaves when
-// its standard input ends.
+// A group member: `member.js BROKER GROUP classic TOPIC...`. Prints its assignment as JSON whenever it
+// changes, and leaves the group when standard input is closed.
 const { Kafka, logLevel } = require('kafkajs')
 
 const [broker, groupId, , ...topics] = process.argv.slice(2)

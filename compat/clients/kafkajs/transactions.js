@@ -1,11 +1,11 @@
-// What kafkajs sees of transactions, one line for each thing seen: `transactions.js HOST:PORT SOURCE TARGET` (topics of one partition;
-// six numbers are in the source).
+// Transaction scenarios for kafkajs: `transactions.js HOST:PORT SOURCE TARGET`. Prints one line per
+// observation. Both topics have one partition, and SOURCE holds six numbers.
 const { Kafka, logLevel } = require('kafkajs')
 
 const [broker, source, target] = process.argv.slice(2)
 const kafka = new Kafka({ clientId: 'compat', brokers: [broker], logLevel: logLevel.NOTHING, retry: { retries: 3 } })
 
-const say = (what, seen) => console.log(`kafkajs ${what}: ${seen}`)
+const report = (what, seen) => console.log(`kafkajs ${what}: ${seen}`)
 
 async function producer(name) {
   const made = kafka.producer({ transactionalId: `kafkajs-${name}`, idempotent: true, maxInFlightRequests: 1, transactionTimeout: 30000 })
@@ -15,7 +15,7 @@ async function producer(name) {
 
 const messages = values => values.map(value => ({ value, partition: 0 }))
 
-// So many committed values of a topic, from the beginning.
+// Returns the first `count` committed values of a topic.
 async function read(topic, count) {
   const consumer = kafka.consumer({ groupId: `kafkajs-reader-${count}`, maxWaitTimeInMs: 200 })
   const values = []
@@ -42,7 +42,7 @@ async function main() {
     await transaction[end]()
   }
   await ends.disconnect()
-  say('committed', await read(target, 3))
+  report('committed', await read(target, 3))
 
   const first = await producer('fencing')
   const lost = await first.transaction()
@@ -51,13 +51,13 @@ async function main() {
   const kept = await second.transaction()
   await kept.send({ topic: target, messages: messages(['f']) })
   await kept.commit()
-  say('commit of the first', await lost.commit().then(() => 'done', error => error.type || error.name))
-  say('committed', await read(target, 4))
+  report('commit of the first', await lost.commit().then(() => 'done', error => error.type || error.name))
+  report('committed', await read(target, 4))
 
   const offsets = await producer('offsets')
   const admin = kafka.admin()
   await admin.connect()
-  // The transaction is over for the producer when it is decided, and for others a moment later.
+  // The commit returns once the outcome is decided, but the offsets become visible slightly later.
   const committed = async expected => {
     for (let tries = 0; ; tries++) {
       const [topic] = await admin.fetchOffsets({ groupId: 'kafkajs-offsets', topics: [source] })
@@ -74,9 +74,9 @@ async function main() {
       consumerGroupId: 'kafkajs-offsets', topics: [{ topic: source, partitions: [{ partition: 0, offset: String(at + 1) }] }],
     })
     await transaction[end]()
-    say(end, `committed ${await committed(expected)}`)
+    report(end, `committed ${await committed(expected)}`)
   }
-  say('committed', await read(target, 6))
+  report('committed', await read(target, 6))
 }
 
 main().then(() => process.exit(0), error => {

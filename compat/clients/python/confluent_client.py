@@ -1,4 +1,4 @@
-"""The lines of a file to partition 0 of a topic and back, with confluent-kafka (librdkafka)."""
+"""Produces the lines of a file to partition 0 of a topic, or consumes them, with confluent-kafka."""
 
 import sys
 
@@ -53,7 +53,7 @@ def consume(options):
                 if message.error():
                     sys.exit(str(message.error()))
                 if message.offset() != due:
-                    sys.exit(f"offset {message.offset()} where {due} is due")
+                    sys.exit(f"offset {message.offset()}, expected {due}")
                 out.write(message.value() + b"\n")
                 due += 1
     consumer.close()

@@ -1,6 +1,8 @@
-"""Sends, polls and commits offsets by confluent-kafka (librdkafka), and prints its history as compat/lib/anomalies.py reads it.
+"""Workload client for confluent-kafka (librdkafka). Prints its history in the format of `lib/anomalies.py`.
 
-history_confluent.py BROKERS TOPIC PARTITIONS NAME plain|transactional      ends when its standard input does
+  history_confluent.py BROKERS TOPIC PARTITIONS NAME plain|transactional
+
+It sends, polls and commits offsets until its standard input is closed.
 """
 
 import itertools
@@ -19,7 +21,7 @@ from ottla_compat.lib import anomalies
 BROKERS, TOPIC, PARTITIONS, NAME, ROLE = sys.argv[1:]
 PARTITIONS = range(int(PARTITIONS))
 IS_TRANSACTIONAL = ROLE == "transactional"
-POLL_S, PAUSE_S, PATIENCE_S, STUCK_S = 0.1, 0.4, 10, 20
+POLL_S, PAUSE_S, TIMEOUT_S, STUCK_S = 0.1, 0.4, 10, 20
 SETTINGS = {
     "bootstrap.servers": BROKERS,
     "socket.timeout.ms": 5000,
@@ -28,13 +30,17 @@ SETTINGS = {
 }
 
 
-def note(*event):
-    """In one write: a new start leaves no half of a line."""
+def log_event(*event):
+    """Prints one event with a single write, so that a restart cannot leave a partial line."""
     os.write(sys.stdout.fileno(), " ".join(map(str, [time.monotonic_ns(), *event])).encode() + b"\n")
 
 
-def start_again_when_stuck(stepped):
-    """librdkafka may wait for ever for a coordinator that has gone, whatever the timeout (its issues 5456 and 5511)."""
+def restart_when_stuck(stepped):
+    """Restarts this process if it makes no progress.
+
+    librdkafka can wait forever for a coordinator that is gone, regardless of the timeout (librdkafka issues
+    5456 and 5511).
+    """
     while stepped.wait(STUCK_S):
         stepped.clear()
     os.execv(sys.executable, [sys.executable, *sys.argv])
@@ -43,7 +49,7 @@ def start_again_when_stuck(stepped):
 class Client:
     def __init__(self):
         isolation = "read_committed" if IS_TRANSACTIONAL else "read_uncommitted"
-        note("client", ROLE, isolation)
+        log_event("client", ROLE, isolation)
         self.numbers, self.producer, self.generation, self.next_offsets = itertools.count(), None, None, {}
         self.consumer = Consumer(
             {
@@ -64,8 +70,9 @@ class Client:
         )
 
     def assigned(self, consumer, _partitions):
-        note("assigned")
-        # Asked for later, it may be that of no member at all, whose offsets a transaction may always commit.
+        log_event("assigned")
+        # Read the group metadata now. Later it may have no member ID, and the broker accepts every
+        # transactional offset commit without one.
         self.generation = consumer.consumer_group_metadata()
 
     def step(self):
@@ -76,83 +83,86 @@ class Client:
         else:
             self.send()
             self.offer(self.poll())
-        note("ask")
-        for told in self.consumer.committed(
-            [TopicPartition(TOPIC, partition) for partition in PARTITIONS], PATIENCE_S
+        log_event("fetch")
+        for fetched in self.consumer.committed(
+            [TopicPartition(TOPIC, partition) for partition in PARTITIONS], TIMEOUT_S
         ):
-            if not told.error:
-                note("told", told.partition, max(told.offset, -1))
+            if not fetched.error:
+                log_event("fetched", fetched.partition, max(fetched.offset, -1))
 
     def start_producer(self):
         more = {"transactional.id": NAME, "transaction.timeout.ms": 10000} if IS_TRANSACTIONAL else {}
         self.producer = Producer({**SETTINGS, "enable.idempotence": True, **more})
         if IS_TRANSACTIONAL:
-            self.producer.init_transactions(PATIENCE_S)
+            self.producer.init_transactions(TIMEOUT_S)
 
     def transact(self):
-        note("begin")
+        log_event("begin")
         self.producer.begin_transaction()
         self.send()
         self.offer(self.poll())
         began = time.monotonic_ns()
         if random.randrange(4) == 0:
-            self.producer.abort_transaction(PATIENCE_S)
+            self.producer.abort_transaction(TIMEOUT_S)
         else:
-            note("commit")
-            self.producer.commit_transaction(PATIENCE_S)
-            note("committed")
-        # Without a new epoch no broker can tell a late copy of this EndTxn from the end of the next transaction (KAFKA-17754).
+            log_event("commit")
+            self.producer.commit_transaction(TIMEOUT_S)
+            log_event("committed")
+        # Without an epoch bump, the broker cannot distinguish a delayed duplicate of this EndTxn from the end
+        # of the next transaction (KAFKA-17754).
         if time.monotonic_ns() - began > anomalies.RESENT_AFTER_NS:
             self.producer = None
 
     def send(self):
         def delivered(error, message):
             if not error and message.offset() is not None and message.offset() >= 0:
-                note("acked", message.partition(), message.offset(), message.value().decode())
+                log_event("acked", message.partition(), message.offset(), message.value().decode())
 
         for _ in range(random.randint(1, 4)):
             partition, value = (
                 random.choice(PARTITIONS),
                 f"{NAME}-{next(self.numbers)}-{random.getrandbits(64):x}",
             )
-            note("send", partition, value)
+            log_event("send", partition, value)
             self.producer.produce(TOPIC, value, partition=partition, on_delivery=delivered)
         self.producer.flush()
 
     def poll(self):
-        """The offsets behind what was polled."""
+        """Polls records. Returns the next offset of each partition that had any."""
         self.next_offsets.clear()
         deadline = time.monotonic() + POLL_S
         while (message := self.consumer.poll(max(0, deadline - time.monotonic()))) is not None:
             if message.error():
                 print(message.error(), file=sys.stderr)
                 continue
-            note("polled", message.partition(), message.offset(), urllib.parse.quote(message.value() or "?"))
+            log_event(
+                "polled", message.partition(), message.offset(), urllib.parse.quote(message.value() or "?")
+            )
             self.next_offsets[message.partition()] = message.offset() + 1
-        return [TopicPartition(TOPIC, *place) for place in self.next_offsets.items()]
+        return [TopicPartition(TOPIC, *position) for position in self.next_offsets.items()]
 
     def offer(self, offsets):
         if not offsets:
             return
-        for it in offsets:
-            note("offer", it.partition, it.offset)
+        for item in offsets:
+            log_event("offer", item.partition, item.offset)
         if IS_TRANSACTIONAL:
-            self.producer.send_offsets_to_transaction(offsets, self.generation, PATIENCE_S)
-        elif any(it.error for it in self.consumer.commit(offsets=offsets, asynchronous=False)):
+            self.producer.send_offsets_to_transaction(offsets, self.generation, TIMEOUT_S)
+        elif any(item.error for item in self.consumer.commit(offsets=offsets, asynchronous=False)):
             return
-        note("accepted")
+        log_event("accepted")
 
 
 def main():
     client, stepped = Client(), threading.Event()
-    threading.Thread(target=start_again_when_stuck, args=[stepped], daemon=True).start()
+    threading.Thread(target=restart_when_stuck, args=[stepped], daemon=True).start()
     while not select.select([sys.stdin], [], [], PAUSE_S)[0]:
         try:
             client.step()
             stepped.set()
         except KafkaException as problem:
-            # The next producer fences this one, and ends the transaction that it leaves open.
-            print(f"begins anew: {problem}", file=sys.stderr)
+            # The next producer fences this one and aborts its open transaction.
+            print(f"restarting the producer: {problem}", file=sys.stderr)
             client.producer = None
     client.consumer.close()
 

@@ -1,4 +1,4 @@
-"""The lines of a file to partition 0 of a topic and back, with kafka-python."""
+"""Produces the lines of a file to partition 0 of a topic, or consumes them, with kafka-python."""
 
 import sys
 
@@ -41,7 +41,7 @@ def consume(options):
     with open(options.out, "wb") as out:
         for message in consumer:
             if message.offset != due:
-                sys.exit(f"offset {message.offset} where {due} is due")
+                sys.exit(f"offset {message.offset}, expected {due}")
             out.write(message.value + b"\n")
             due += 1
             if due == options.count:

@@ -1,4 +1,4 @@
-"""The command line that every client program here has in common."""
+"""Command-line arguments shared by the Python line clients."""
 
 import argparse
 

@@ -1,4 +1,7 @@
-"""One confluent-kafka consumer as a program: `member_confluent.py BROKER GROUP PROTOCOL TOPIC…` (see `membership`)."""
+"""A confluent-kafka group member (see `membership`).
+
+member_confluent.py BROKER GROUP PROTOCOL TOPIC...
+"""
 
 import sys
 
@@ -29,4 +32,4 @@ def poll():
     return int(message is not None and message.error() is None)
 
 
-membership.take_part(consumer, poll)
+membership.run_member(consumer, poll)

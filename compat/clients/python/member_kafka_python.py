@@ -1,4 +1,7 @@
-"""One kafka-python consumer as a program: `member_kafka_python.py BROKER GROUP classic TOPIC…` (see `membership`)."""
+"""A kafka-python group member (see `membership`).
+
+member_kafka_python.py BROKER GROUP classic TOPIC...
+"""
 
 import sys
 
@@ -17,5 +20,5 @@ consumer = KafkaConsumer(
     session_timeout_ms=10_000,
     partition_assignment_strategy=[RangePartitionAssignor],
 )
-# It polls seldom: kafka-python joins once more if it learns between two polls that it has joined.
-membership.take_part(consumer, lambda: sum(map(len, consumer.poll(1000).values())))
+# Use a long poll timeout: kafka-python rejoins if its join completes between two polls.
+membership.run_member(consumer, lambda: sum(map(len, consumer.poll(1000).values())))

@@ -1,6 +1,6 @@
-"""The same numbered records as compat/lib/numbered.py, by confluent-kafka (librdkafka), idempotent, acks=all.
+"""Produces the records of `lib/numbered.py` with confluent-kafka (idempotent, acks=all) until SIGTERM.
 
-numbered_confluent.py HOST:PORT TOPIC PARTITION NAME ACK_FILE      ends on SIGTERM
+numbered_confluent.py HOST:PORT TOPIC PARTITION NAME ACK_FILE
 """
 
 import os
@@ -15,8 +15,8 @@ from ottla_compat.lib import numbered
 RECORDS_PER_SECOND = 1000
 
 
-def give_up(reason):
-    """For callbacks: confluent-kafka turns their `sys.exit` into a SystemError that has lost the reason."""
+def exit_with_error(reason):
+    """Exits from a callback, where confluent-kafka would turn `sys.exit` into a reasonless SystemError."""
     print(reason, file=sys.stderr, flush=True)
     os._exit(1)
 
@@ -30,7 +30,7 @@ def main():
 
     def fatal(error):
         if error.fatal():
-            give_up(f"{name}: {error}")
+            exit_with_error(f"{name}: {error}")
 
     producer = Producer(
         {
@@ -52,14 +52,14 @@ def main():
     def delivered(number):
         def callback(error, message):
             if error:
-                give_up(f"{name}: record {number} failed: {error}")
+                exit_with_error(f"{name}: record {number} failed: {error}")
             os.write(acks, b"%d %d %d 1\n" % (partition, message.offset(), number))
 
         return callback
 
     number = 0
     while not stopping:
-        # A burst, and a pause in which the answers come.
+        # Send a burst, then pause to let the responses arrive.
         for _ in range(RECORDS_PER_SECOND // 100):
             try:
                 producer.produce(

@@ -1,4 +1,4 @@
-"""What confluent-kafka (librdkafka) sees of transactions, one line for each thing seen.
+"""Transaction scenarios for confluent-kafka (librdkafka). Prints one line per observation.
 
 transactions_confluent.py HOST:PORT
 """
@@ -13,12 +13,12 @@ ADDRESS = sys.argv[1]
 ADMIN = AdminClient({"bootstrap.servers": ADDRESS})
 
 
-def say(scenario, what, seen):
+def report(scenario, what, seen):
     print(f"confluent-kafka {scenario}: {what}: {seen}", flush=True)
 
 
 def attempt(action):
-    """`done`, or the name of the error."""
+    """Runs `action`. Returns `done`, or the name of the error."""
     try:
         action()
         return "done"
@@ -35,7 +35,7 @@ def topic(name):
 
 
 def producer(name, **more):
-    made = Producer(
+    instance = Producer(
         {
             "bootstrap.servers": ADDRESS,
             "transactional.id": f"confluent-{name}",
@@ -45,8 +45,8 @@ def producer(name, **more):
             **more,
         }
     )
-    made.init_transactions(30)
-    return made
+    instance.init_transactions(30)
+    return instance
 
 
 def send(producer, to, *values, partition=0):
@@ -69,7 +69,7 @@ def consumer(isolation, group="confluent-reader"):
 
 
 def read(name, isolation="read_committed"):
-    """The values of both partitions in order."""
+    """Returns the values of both partitions, in order."""
     values = {}
     reader = consumer(isolation)
     for index in range(2):
@@ -89,14 +89,14 @@ def read(name, isolation="read_committed"):
 
 def ends():
     to = topic("ends")
-    it = producer("ends")
+    txn = producer("ends")
     for end, values in (("commit", "ab"), ("abort", "cd"), ("commit", "e")):
-        it.begin_transaction()
-        send(it, to, *values)
-        send(it, to, *values, partition=1)
-        getattr(it, f"{end}_transaction")(30)
-    say("ends", "committed", read(to))
-    say("ends", "uncommitted", read(to, "read_uncommitted"))
+        txn.begin_transaction()
+        send(txn, to, *values)
+        send(txn, to, *values, partition=1)
+        getattr(txn, f"{end}_transaction")(30)
+    report("ends", "committed", read(to))
+    report("ends", "uncommitted", read(to, "read_uncommitted"))
 
 
 def fencing():
@@ -105,53 +105,53 @@ def fencing():
     first.begin_transaction()
     send(first, to, "a")
     second = producer("fencing")
-    say("fencing", "commit of the first", attempt(lambda: first.commit_transaction(30)))
+    report("fencing", "commit of the first", attempt(lambda: first.commit_transaction(30)))
     second.begin_transaction()
     send(second, to, "b")
     second.commit_transaction(30)
-    say("fencing", "committed", read(to))
+    report("fencing", "committed", read(to))
 
 
 def offsets():
     source, to = topic("source"), topic("target")
     writer = Producer({"bootstrap.servers": ADDRESS})
     send(writer, source, "1", "2", "3", "4", "5", "6")
-    reader, it = consumer("read_committed", "confluent-offsets"), producer("offsets")
+    reader, txn = consumer("read_committed", "confluent-offsets"), producer("offsets")
     reader.assign([TopicPartition(source, 0, 0)])
     taken = []
     for end in ("commit", "abort", "commit"):
-        it.begin_transaction()
+        txn.begin_transaction()
         for _ in range(2):
             message = None
             while message is None or message.error():
                 message = reader.poll(1)
             taken.append(message.value().decode())
-            it.produce(to, message.value() * 2, partition=0)
-        it.send_offsets_to_transaction(
+            txn.produce(to, message.value() * 2, partition=0)
+        txn.send_offsets_to_transaction(
             reader.position(reader.assignment()), reader.consumer_group_metadata(), 30
         )
-        getattr(it, f"{end}_transaction")(30)
+        getattr(txn, f"{end}_transaction")(30)
         committed = reader.committed([TopicPartition(source, 0)], 30)[0].offset
-        say("offsets", end, f"taken {taken} committed {committed}")
+        report("offsets", end, f"taken {taken} committed {committed}")
         if end == "abort":
             reader.seek(TopicPartition(source, 0, committed))
-    say("offsets", "committed", read(to))
+    report("offsets", "committed", read(to))
     reader.close()
 
 
 def timeout():
     to = topic("timeout")
-    it = producer("timeout", **{"transaction.timeout.ms": 1000, "message.timeout.ms": 1000})
-    it.begin_transaction()
-    send(it, to, "a")
+    txn = producer("timeout", **{"transaction.timeout.ms": 1000, "message.timeout.ms": 1000})
+    txn.begin_transaction()
+    send(txn, to, "a")
     time.sleep(4)
-    outcome = attempt(lambda: it.commit_transaction(30))
-    say("timeout", "commit", outcome)
-    say("timeout", "committed", read(to))
+    outcome = attempt(lambda: txn.commit_transaction(30))
+    report("timeout", "commit", outcome)
+    report("timeout", "committed", read(to))
 
 
 for scenario in (ends, fencing, offsets, timeout):
     try:
         scenario()
-    except Exception as problem:  # noqa: BLE001: whatever it is, it is what was seen
-        say(scenario.__name__, "ended by", f"{type(problem).__name__} {problem}")
+    except Exception as problem:  # noqa: BLE001: any exception is an observation
+        report(scenario.__name__, "ended by", f"{type(problem).__name__} {problem}")

@@ -1,6 +1,8 @@
-"""What kafka-python sees of transactions, one line for each thing seen.
+"""Transaction scenarios for kafka-python. Prints one line per observation.
 
-transactions_kafka_python.py HOST:PORT SOURCE TARGET        (topics of one partition; six numbers are in the source)
+  transactions_kafka_python.py HOST:PORT SOURCE TARGET
+
+Both topics have one partition, and SOURCE holds six numbers.
 """
 
 import sys
@@ -13,21 +15,21 @@ from kafka import KafkaConsumer, KafkaProducer, TopicPartition
 ADDRESS, SOURCE, TARGET = sys.argv[1:]
 
 
-def say(what, seen):
+def report(what, seen):
     print(f"kafka-python {what}: {seen}", flush=True)
 
 
 def producer(name):
-    made = KafkaProducer(
+    instance = KafkaProducer(
         bootstrap_servers=ADDRESS, transactional_id=f"kafka-python-{name}", transaction_timeout_ms=30000
     )
-    made.init_transactions()
-    return made
+    instance.init_transactions()
+    return instance
 
 
-def send(it, *values):
+def send(txn, *values):
     for value in values:
-        it.send(TARGET, value.encode(), partition=0).get(30)
+        txn.send(TARGET, value.encode(), partition=0).get(30)
 
 
 def read(isolation):
@@ -44,14 +46,14 @@ def read(isolation):
 
 
 def ends():
-    it = producer("ends")
+    txn = producer("ends")
     for end, values in (("commit", "ab"), ("abort", "cd"), ("commit", "e")):
-        it.begin_transaction()
-        send(it, *values)
-        getattr(it, f"{end}_transaction")()
-    it.close()
+        txn.begin_transaction()
+        send(txn, *values)
+        getattr(txn, f"{end}_transaction")()
+    txn.close()
     for isolation in ("read_committed", "read_uncommitted"):
-        say(isolation, read(isolation))
+        report(isolation, read(isolation))
 
 
 def fencing():
@@ -64,10 +66,10 @@ def fencing():
     second.commit_transaction()
     try:
         first.commit_transaction()
-        say("commit of the first", "done")
+        report("commit of the first", "done")
     except KafkaError as error:
-        say("commit of the first", type(error).__name__)
-    say("read_committed", read("read_committed"))
+        report("commit of the first", type(error).__name__)
+    report("read_committed", read("read_committed"))
 
 
 def offsets():
@@ -80,19 +82,19 @@ def offsets():
         isolation_level="read_committed",
     )
     reader.assign([partition])
-    it = producer("offsets")
+    txn = producer("offsets")
     for end in ("commit", "abort", "commit"):
         message = next(reader)
-        it.begin_transaction()
-        send(it, message.value.decode() * 2)
-        it.send_offsets_to_transaction(
+        txn.begin_transaction()
+        send(txn, message.value.decode() * 2)
+        txn.send_offsets_to_transaction(
             {partition: OffsetAndMetadata(message.offset + 1, "", -1)}, reader.group_metadata()
         )
-        getattr(it, f"{end}_transaction")()
+        getattr(txn, f"{end}_transaction")()
         committed = reader.committed(partition)
-        say(end, f"taken {message.value.decode()} committed {committed}")
+        report(end, f"taken {message.value.decode()} committed {committed}")
         reader.seek(partition, committed)
-    say("read_committed", read("read_committed"))
+    report("read_committed", read("read_committed"))
 
 
 ends()

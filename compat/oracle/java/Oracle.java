@@ -37,15 +37,15 @@ import org.apache.kafka.common.protocol.types.TaggedFields;
 import org.apache.kafka.common.record.internal.MemoryRecords;
 
 /**
- * Kafka's own message classes as the judge of ours.
+ * Kafka's generated message classes as the reference for Ottla's codec.
  *
  * <pre>
- * Oracle write SEED SAMPLES OUT JAR...   random values of every class in every version, encoded
- * Oracle check IN JAR...                 decodes and encodes what it reads, and compares
- * Oracle tables OUT                      the API table and the error table, one row a line, fields between tabs
+ * Oracle write SEED SAMPLES OUT JAR...   encodes random values of every class in every version
+ * Oracle check IN JAR...                 decodes and re-encodes each sample, and compares the bytes
+ * Oracle tables OUT                      writes the API and error tables as tab-separated rows
  * </pre>
  *
- * Records of a file: name (writeUTF), version (i16), size (i32), bytes.
+ * Each sample in a file is: name (writeUTF), version (i16), size (i32), bytes.
  */
 public final class Oracle {
     private static final String[] CHARACTERS = {"a", "b", "z", "0", "-", ".", "_", " ", "é", "ß", "漢", "😀"};
@@ -89,7 +89,7 @@ public final class Oracle {
         Files.write(out, lines);
     }
 
-    /** Every generated top-level message class of the jars that has a version, by Kafka's name. */
+    /** Returns the generated top-level message classes in the jars that have a valid version, by name. */
     private static TreeMap<String, Class<?>> messages(List<String> jars) throws Exception {
         TreeMap<String, Class<?>> found = new TreeMap<>();
         for (String jar : jars) {
@@ -202,7 +202,7 @@ public final class Oracle {
         return text.length() > 400 ? text.substring(0, 400) + "..." : text.toString();
     }
 
-    /** A random value of a generated class, with only the fields that the version has. */
+    /** Returns a random value of a generated class, with only the fields that `version` has. */
     private Object struct(Class<?> type, short version) throws Exception {
         Constructor<?> constructor = type.getDeclaredConstructor();
         constructor.setAccessible(true);

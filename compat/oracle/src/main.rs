@@ -1,6 +1,6 @@
-//! Our side of the comparison with Kafka's own generated classes: see `cargo xtask oracle`.
+//! Ottla's side of the codec comparison with Kafka's generated classes. See `cargo xtask oracle`.
 //!
-//! Records of a file: name (u16 size, bytes), version (i16), size (i32), bytes.
+//! Each sample in a file is: name (u16 size, bytes), version (i16), size (i32), bytes.
 
 mod tables;
 
@@ -14,7 +14,7 @@ use clap::{Parser, Subcommand};
 use ottla_protocol::fuzzing::{CATALOG, Entry, Random};
 use ottla_protocol::wire::{DecodeError, Reader};
 
-/// Our side of the comparison with Kafka's own generated classes.
+/// Ottla's side of the codec comparison with Kafka's generated classes.
 #[derive(Parser)]
 struct Arguments {
     #[command(subcommand)]
@@ -25,16 +25,16 @@ struct Arguments {
 enum Side {
     /// Write random values of every message in every version.
     Write {
-        /// The same seed gives the same values.
+        /// Seed of the random values.
         #[arg(long, default_value_t = 1)]
         seed: u64,
-        /// Values of each version.
+        /// Number of values per message version.
         #[arg(long, default_value_t = 100)]
         samples: usize,
         /// The file to write.
         file: PathBuf,
     },
-    /// Read and write again what Kafka's classes wrote, and compare.
+    /// Decode and re-encode the samples that Kafka's classes wrote, and compare the bytes.
     Check {
         /// The file to read.
         file: PathBuf,
@@ -46,7 +46,7 @@ enum Side {
     Tables {
         /// The file to read.
         file: PathBuf,
-        /// The file is of Kafka 4.3, which has fewer APIs and errors.
+        /// The file is from Kafka 4.3, which has fewer APIs and errors.
         #[arg(long)]
         kafka_4_3: bool,
     },
@@ -92,7 +92,7 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     let (mut agreed, mut differed) = (0u64, 0u64);
     while reader.remaining() > 0 {
         let (name, version, bytes) = next_record(&mut reader)?;
-        let Some(entry) = entries.get(name.as_str()) else { bail!("we have no {name}") };
+        let Some(entry) = entries.get(name.as_str()) else { bail!("unknown message {name}") };
         seen.insert((entry.name, version));
         match (entry.recode)(bytes, version) {
             Ok(again) if again == bytes => agreed += 1,
@@ -114,7 +114,7 @@ fn check(path: &Path, complete: bool) -> anyhow::Result<()> {
     if complete {
         for entry in &CATALOG {
             for version in entry.versions.clone() {
-                ensure!(seen.contains(&(entry.name, version)), "{} {version} is not there", entry.name);
+                ensure!(seen.contains(&(entry.name, version)), "{} {version} is missing from the file", entry.name);
             }
         }
     }

@@ -1,4 +1,4 @@
-//! The API table and the error table beside Kafka's.
+//! Comparison of the API table and the error table with Kafka's.
 
 use std::collections::BTreeSet;
 use std::fs;
@@ -10,10 +10,10 @@ use ottla_protocol::error::ErrorCode;
 
 /// The first error code that Kafka 4.3 does not have.
 const FIRST_NEW_ERROR: i16 = 134;
-/// An error whose text 4.4 changed: ours is that of 4.3.
+/// An error whose message changed in Kafka 4.4. Ottla uses the message of 4.3.
 const REWORDED: ErrorCode = ErrorCode::FENCED_STATE_EPOCH;
 
-/// Compares our rows with those of the file: one a line, fields between tabs.
+/// Compares Ottla's tables with the tab-separated rows in `path`.
 pub fn compare(path: &Path, kafka_4_3: bool) -> anyhow::Result<()> {
     let text = fs::read_to_string(path).with_context(|| format!("reading {}", path.display()))?;
     let is_reworded = |row: &&str| !kafka_4_3 && row.starts_with(&format!("error\t{}\t", REWORDED.0));

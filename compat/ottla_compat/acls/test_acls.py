@@ -1,11 +1,7 @@
-"""ACLs are kept as the real Kafka keeps them: created, found and deleted through a broker, by a controller that is another node.
+"""CreateAcls, DescribeAcls and DeleteAcls, compared with Apache Kafka's responses in `expected.json`.
 
-  compat/cluster/acls                           Ottla's nodes alone, then each role with the real Kafka in the other
-  compat/cluster/acls --quick                   Ottla's nodes alone
-  compat/cluster/acls --kind kafka --record     writes what the real Kafka answers into expected-acls.json
-
-Every request is sent to a cluster with an authorizer and to one without. Ottla does not enforce ACLs yet, so everybody is a super user here.
-Ends with `N passed, N failed`.
+The broker and the controller are separate nodes. Every request is sent to a cluster with an authorizer and to
+one without. Ottla does not enforce ACLs yet, so the client is a super user.
 """
 
 import json
@@ -51,7 +47,7 @@ def acl(
     )
 
 
-def where(**fields):
+def acl_filter(**fields):
     return acl(
         **{
             "type": ANY,
@@ -75,11 +71,11 @@ def delete(*filters):
 
 
 def describe(**fields):
-    return DESCRIBE, where(**fields)
+    return DESCRIBE, acl_filter(**fields)
 
 
 NUMBERS = {"type": USER, "pattern": PREFIXED, "operation": TWO_PHASE_COMMIT, "permission": ALLOW}
-BEFORE_THE_RESTART = {
+BEFORE_RESTART = {
     "create nothing": create(),
     "create one": create(acl()),
     "create it again, and another twice": create(acl(), acl(operation=WRITE), acl(operation=WRITE)),
@@ -95,7 +91,7 @@ BEFORE_THE_RESTART = {
         acl(**NUMBERS),
         acl(name="odd", principal=":", host=""),
     ),
-    "create, each refused alone": create(
+    "create, each rejected separately": create(
         acl(CLUSTER), acl(name=""), acl(principal="alice"), acl(name="good"), acl(CLUSTER, "")
     ),
     **{
@@ -122,21 +118,23 @@ BEFORE_THE_RESTART = {
         for code in (UNKNOWN, last + 1)
     },
     **{
-        f"delete with {field} {code}": delete(where(name="none"), where(**{field: code}))
+        f"delete with {field} {code}": delete(acl_filter(name="none"), acl_filter(**{field: code}))
         for field, last in NUMBERS.items()
         for code in (UNKNOWN, last + 1)
     },
     "delete nothing": delete(),
     "delete by filters that overlap": delete(
-        where(type=TOPIC, name="orders", pattern=LITERAL), where(operation=WRITE), where(name="none")
+        acl_filter(type=TOPIC, name="orders", pattern=LITERAL),
+        acl_filter(operation=WRITE),
+        acl_filter(name="none"),
     ),
 }
-AFTER_THE_RESTART = {
+AFTER_RESTART = {
     "describe what is left": describe(),
     "create many": create(*(acl(name=f"many-{number}", host="many") for number in range(10_000))),
-    "delete too many": delete(where()),
-    "delete many": delete(where(host="many")),
-    "delete what matches a name": delete(where(name="orders", pattern=MATCH)),
+    "delete too many": delete(acl_filter()),
+    "delete many": delete(acl_filter(host="many")),
+    "delete what matches a name": delete(acl_filter(name="orders", pattern=MATCH)),
     "describe the rest": describe(),
 }
 
@@ -153,13 +151,13 @@ def error(reader):
     return [reader.i16(), reader.string()]
 
 
-def short(items):
-    """Thousands of items are told by their number and the first."""
+def abbreviate(items):
+    """Abbreviates a long list to its length and its first item."""
     return items if len(items) < 100 else [len(items), items[0]]
 
 
-def ask(address, key, body):
-    """The answer, in an order that does not depend on hashes."""
+def send(address, key, body):
+    """Sends a request. Returns the response, sorted so that it does not depend on hash order."""
     with wire.Connection(address, timeout=60.0) as connection:
         try:
             reader = connection.call(key, 1, body)
@@ -167,27 +165,27 @@ def ask(address, key, body):
             return "closed"
     reader.i32()
     if key == CREATE:
-        return short(reader.array(error))
+        return abbreviate(reader.array(error))
     if key == DELETE:
         return reader.array(
-            lambda r: [*error(r), short(sorted(r.array(lambda r: error(r) + resource(r) + entry(r))))]
+            lambda r: [*error(r), abbreviate(sorted(r.array(lambda r: error(r) + resource(r) + entry(r))))]
         )
     return [*error(reader), sorted(reader.array(lambda r: [*resource(r), sorted(r.array(entry))]))]
 
 
-def answers(kinds, settings):
+def responses(kinds, settings):
     members = list(zip(kinds, ("controller", "broker")))
     with (
-        tempfile.TemporaryDirectory(prefix="ottla-acls-") as folder,
-        cluster.Cluster(folder, members, settings) as nodes,
+        tempfile.TemporaryDirectory(prefix="ottla-acls-") as directory,
+        cluster.Cluster(directory, members, settings) as nodes,
     ):
-        for requests in (BEFORE_THE_RESTART, AFTER_THE_RESTART):
+        for requests in (BEFORE_RESTART, AFTER_RESTART):
             nodes.start()
             address, controller = nodes.addresses, nodes.controllers[0].controller_address
             for name, request in requests.items():
                 if request[0] == DESCRIBE:
-                    cluster.wait(lambda: ask(address, *describe())[2] == ask(controller, *describe())[2])
-                yield name, ask(address, *request)
+                    cluster.wait(lambda: send(address, *describe())[2] == send(controller, *describe())[2])
+                yield name, send(address, *request)
             for node in nodes.brokers + nodes.controllers:
                 node.stop()
 
@@ -206,7 +204,7 @@ def expected(options):
 def compare(kinds, expected, checks, record=False):
     """Runs every request on a cluster of a controller and a broker of the given `kinds`."""
     for label, settings in (("with an authorizer", AUTHORIZER), ("without", {})):
-        for name, response in answers(kinds, settings):
+        for name, response in responses(kinds, settings):
             name = f"{label}: {name}"
             if record:
                 expected[name] = response

@@ -1,6 +1,7 @@
-"""Small batches that unpack to very much, built by hand for each codec, and compressed frames that lie about sizes.
+"""Decompression bombs for each codec, and compressed frames with forged sizes.
 
-As good as the real Kafka's answer is a refusal at a cap: the batch is too large (10), corrupt (2) or invalid (87).
+Besides Apache Kafka's response, a rejection is accepted: MESSAGE_TOO_LARGE (10), CORRUPT_MESSAGE (2) or
+INVALID_RECORD (87).
 """
 
 import struct
@@ -10,7 +11,7 @@ from ottla_compat.bad_input.probe import case
 from ottla_compat.lib import wire
 
 MIB = 1 << 20
-REFUSED = (
+REJECTED = (
     "error 10, base offset -1, 0 appended",
     "error 87, base offset -1, 0 appended",
     "error 2, base offset -1, 0 appended",
@@ -18,7 +19,7 @@ REFUSED = (
 
 
 def big_record(size):
-    """The start of a valid record whose value is `size` zeros; its end (no headers) is one more zero."""
+    """Returns the prefix of a record whose value is `size` zeros. One more zero (no headers) completes it."""
     body = b"\0" + wire.varint(0) + wire.varint(0) + wire.varint(-1) + wire.varint(size)
     return wire.varint(len(body) + size + 1) + body
 
@@ -33,7 +34,7 @@ def gzip_zeros(head, size):
 
 
 def zstd_zeros(head, size):
-    """A frame of one raw block and many blocks of one repeated byte (4 bytes for 128 KiB each)."""
+    """Returns a frame of one raw block and many run-length blocks (4 bytes per 128 KiB)."""
     out = bytearray(struct.pack("<IBB", 0xFD2FB528, 0, 0x38))
     out += struct.pack("<I", len(head) << 3)[:3] + head
     while size:
@@ -49,7 +50,7 @@ def lz4_descriptor(flags, block, content_size=b""):
 
 
 def lz4_zeros(head, size):
-    """Independent blocks of 4 MiB: some literals, then one long match."""
+    """Returns a frame of independent 4 MiB blocks, each with some literals and one long match."""
     out = bytearray(lz4_descriptor(0x60, 0x70))
     pending = head
     while size or pending:
@@ -71,7 +72,7 @@ def lz4_zeros(head, size):
 
 
 def snappy_zeros(head, size):
-    """One raw block: literals, then copies of 64 bytes (3 bytes each)."""
+    """Returns one raw block of literals followed by 64-byte copies (3 bytes each)."""
     literals = head + b"\0"
     copies, rest = divmod(size - 1, 64)
     out = wire.uvarint(len(head) + size) + bytes([(len(literals) - 1) << 2]) + literals
@@ -84,7 +85,7 @@ def snappy_zeros(head, size):
 
 
 def xxh32(data):
-    """xxHash32 with seed 0 of fewer than 16 bytes: the check byte of an lz4 frame."""
+    """Returns the xxHash32 (seed 0) of fewer than 16 bytes, for the header checksum of an LZ4 frame."""
     mask, at = 0xFFFFFFFF, 0
     value = (0x165667B1 + len(data)) & mask
 
@@ -115,8 +116,8 @@ BUILDERS = {
 def bomb(codec, size, heavy=False):
     number, build = BUILDERS[codec]
 
-    # The value and the empty headers behind it are zeros alike.
-    @case(f"bomb: one {codec} record of {size >> 20} MiB of zeros", also=REFUSED, memory_mib=64, heavy=heavy)
+    # The value and the header count that follows it are all zeros.
+    @case(f"bomb: one {codec} record of {size >> 20} MiB of zeros", also=REJECTED, memory_mib=64, heavy=heavy)
     def _(t):
         data = wire.batch_of(build(big_record(size), size + 1), 1, attributes=number)
         return t.produced(t.topic(), data, wait=60)
@@ -124,7 +125,7 @@ def bomb(codec, size, heavy=False):
     if heavy:
         return
 
-    @case(f"bomb: {size >> 20} MiB of zeros that are no records, {codec}", also=REFUSED, memory_mib=64)
+    @case(f"bomb: {size >> 20} MiB of zeros that are no records, {codec}", also=REJECTED, memory_mib=64)
     def _(t):
         return t.produced(t.topic(), wire.batch_of(build(b"\0", size), 1, attributes=number), wait=60)
 
@@ -136,9 +137,9 @@ bomb("zstd", 500 * MIB)
 bomb("zstd", 2000 * MIB, heavy=True)
 
 
-@case("bomb: 50000 zstd records of 100 KiB of zeros", also=REFUSED, memory_mib=64, heavy=True)
+@case("bomb: 50000 zstd records of 100 KiB of zeros", also=REJECTED, memory_mib=64, heavy=True)
 def _(t):
-    # 5 GB from 0.9 MB: one raw block with a record's head, one repeated block with its value, again and again.
+    # Expands from 0.9 MB to 5 GB. Each record is a raw block (its prefix) and a run-length block (its value).
     out, count, value = bytearray(struct.pack("<IBB", 0xFD2FB528, 0, 0x38)), 50_000, 100 << 10
     for index in range(count):
         body = b"\0" + wire.varint(0) + wire.varint(index) + wire.varint(-1) + wire.varint(value)
@@ -148,8 +149,8 @@ def _(t):
     return t.produced(t.topic(), wire.batch_of(bytes(out), count, attributes=4), wait=60)
 
 
-def lie(name, codec, content):
-    @case(f"bomb: {name}", also=REFUSED, memory_mib=64)
+def frame_case(name, codec, content):
+    @case(f"bomb: {name}", also=REJECTED, memory_mib=64)
     def _(t):
         return t.produced(t.topic(), wire.batch_of(content, 1, attributes=codec), wait=30)
 
@@ -157,46 +158,52 @@ def lie(name, codec, content):
 RECORD = wire.record(0, b"value")
 LITERAL = bytes([(len(RECORD) - 1) << 2]) + RECORD
 XERIAL = b"\x82SNAPPY\0" + struct.pack(">ii", 1, 1)
-lie("snappy that claims 4 GiB", 2, wire.uvarint(2**32 - 1) + LITERAL)
-lie("snappy that claims 1 GiB", 2, wire.uvarint(1 << 30) + LITERAL)
-lie("snappy that claims less than there is", 2, wire.uvarint(3) + LITERAL)
-lie("snappy with a chunk of 2147483647 bytes", 2, XERIAL + struct.pack(">i", 2**31 - 1) + LITERAL)
-lie("snappy with a chunk of -1 bytes", 2, XERIAL + struct.pack(">i", -1) + LITERAL)
-lie(
+frame_case("snappy that claims 4 GiB", 2, wire.uvarint(2**32 - 1) + LITERAL)
+frame_case("snappy that claims 1 GiB", 2, wire.uvarint(1 << 30) + LITERAL)
+frame_case("snappy that claims less than there is", 2, wire.uvarint(3) + LITERAL)
+frame_case("snappy with a chunk of 2147483647 bytes", 2, XERIAL + struct.pack(">i", 2**31 - 1) + LITERAL)
+frame_case("snappy with a chunk of -1 bytes", 2, XERIAL + struct.pack(">i", -1) + LITERAL)
+frame_case(
     "snappy with a chunk that claims 1 GiB",
     2,
     XERIAL + struct.pack(">i", len(LITERAL) + 5) + wire.uvarint(1 << 30) + LITERAL,
 )
-lie("snappy with a copy before the start", 2, wire.uvarint(100) + bytes([63 << 2 | 2]) + b"\xff\0" + LITERAL)
-lie(
+frame_case(
+    "snappy with a copy before the start", 2, wire.uvarint(100) + bytes([63 << 2 | 2]) + b"\xff\0" + LITERAL
+)
+frame_case(
     "snappy in chunks, right",
     2,
     XERIAL + struct.pack(">i", len(LITERAL) + 1) + wire.uvarint(len(RECORD)) + LITERAL,
 )
-lie("snappy in one block, right", 2, wire.uvarint(len(RECORD)) + LITERAL)
+frame_case("snappy in one block, right", 2, wire.uvarint(len(RECORD)) + LITERAL)
 STORED = struct.pack("<I", len(RECORD) | 0x80000000) + RECORD
-lie("lz4, right", 3, lz4_descriptor(0x60, 0x40) + STORED + bytes(4))
-lie("lz4 without its end mark", 3, lz4_descriptor(0x60, 0x40) + STORED)
-lie(
+frame_case("lz4, right", 3, lz4_descriptor(0x60, 0x40) + STORED + bytes(4))
+frame_case("lz4 without its end mark", 3, lz4_descriptor(0x60, 0x40) + STORED)
+frame_case(
     "lz4 with a content size of 2^62",
     3,
     lz4_descriptor(0x68, 0x40, struct.pack("<Q", 1 << 62)) + STORED + bytes(4),
 )
-lie("lz4 with a block of 1 GiB", 3, lz4_descriptor(0x60, 0x70) + struct.pack("<I", 1 << 30) + RECORD)
-lie("lz4 with blocks of an unknown size", 3, lz4_descriptor(0x60, 0x00) + STORED + bytes(4))
-lie("lz4 with a wrong check byte", 3, lz4_descriptor(0x60, 0x40)[:-1] + b"\x99" + STORED + bytes(4))
-lie("lz4 with dependent blocks", 3, lz4_descriptor(0x40, 0x40) + STORED + bytes(4))
-lie("lz4 with a wrong content checksum", 3, lz4_descriptor(0x64, 0x40) + STORED + bytes(4) + b"\1\2\3\4")
-lie(
+frame_case("lz4 with a block of 1 GiB", 3, lz4_descriptor(0x60, 0x70) + struct.pack("<I", 1 << 30) + RECORD)
+frame_case("lz4 with blocks of an unknown size", 3, lz4_descriptor(0x60, 0x00) + STORED + bytes(4))
+frame_case("lz4 with a wrong check byte", 3, lz4_descriptor(0x60, 0x40)[:-1] + b"\x99" + STORED + bytes(4))
+frame_case("lz4 with dependent blocks", 3, lz4_descriptor(0x40, 0x40) + STORED + bytes(4))
+frame_case(
+    "lz4 with a wrong content checksum", 3, lz4_descriptor(0x64, 0x40) + STORED + bytes(4) + b"\1\2\3\4"
+)
+frame_case(
     "lz4 with a match before the start",
     3,
     lz4_descriptor(0x60, 0x40) + struct.pack("<I", 12) + b"\x1fa\xff\x7f\x10\x50aaaaa\0" + bytes(4),
 )
 RAW = struct.pack("<I", len(RECORD) << 3 | 1)[:3] + RECORD
-lie("zstd, right", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0x38) + RAW)
-lie("zstd with a content size of 2^62", 4, struct.pack("<IBBQ", 0xFD2FB528, 0xC0, 0x38, 1 << 62) + RAW)
-lie("zstd with a window of 2 GiB", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0xA8) + RAW)
-lie("zstd with the largest window", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0xFF) + RAW)
-lie("zstd with a reserved block type", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0x38) + struct.pack("<I", 7)[:3])
-lie("zstd that needs a dictionary", 4, struct.pack("<IBBB", 0xFD2FB528, 1, 0x38, 9) + RAW)
-lie("zstd of a skippable frame alone", 4, struct.pack("<II", 0x184D2A50, 4) + b"skip")
+frame_case("zstd, right", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0x38) + RAW)
+frame_case("zstd with a content size of 2^62", 4, struct.pack("<IBBQ", 0xFD2FB528, 0xC0, 0x38, 1 << 62) + RAW)
+frame_case("zstd with a window of 2 GiB", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0xA8) + RAW)
+frame_case("zstd with the largest window", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0xFF) + RAW)
+frame_case(
+    "zstd with a reserved block type", 4, struct.pack("<IBB", 0xFD2FB528, 0, 0x38) + struct.pack("<I", 7)[:3]
+)
+frame_case("zstd that needs a dictionary", 4, struct.pack("<IBBB", 0xFD2FB528, 1, 0x38, 9) + RAW)
+frame_case("zstd of a skippable frame alone", 4, struct.pack("<II", 0x184D2A50, 4) + b"skip")

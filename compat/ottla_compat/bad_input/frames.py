@@ -1,9 +1,9 @@
-"""Frames, headers, unknown APIs and versions, forged counts: what anybody can send before logging in."""
+"""Invalid frames and headers, unknown APIs and versions, and forged counts: all possible before login."""
 
 import struct
 import time
 
-from ottla_compat.bad_input.probe import case, i16, i32, received, worded
+from ottla_compat.bad_input.probe import case, describe_response, i16, i32, received
 from ottla_compat.lib import wire
 
 COUNT_MAX = 2**31 - 1
@@ -17,16 +17,16 @@ def raw(name, data, **options):
     case(name, **options)(lambda t: outcome(t.exchange(data)))
 
 
-def outcome(answer):
-    return answer if isinstance(answer, str) else "an answer"
+def outcome(response):
+    return response if isinstance(response, str) else "a response"
 
 
 for length in (-1, -(2**31), COUNT_MAX, 104857601):
     raw(f"frame length {length}", i32(length) + b"x" * 64)
 for size in range(0, 10):
     raw(f"frame of {size} bytes", wire.framed(header(18, 0)[:size]))
-raw("a web request", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
-raw("a TLS greeting", bytes.fromhex("16030100c8010000c40303") + bytes(200))
+raw("an HTTP request", b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n")
+raw("a TLS ClientHello", bytes.fromhex("16030100c8010000c40303") + bytes(200))
 raw("half a length, then silence", b"\0\0")
 raw("half a request, then silence", wire.request(3, 1, i32(0))[:12])
 raw("client id longer than the frame", wire.framed(header(3, 1, client=i16(30000) + b"abc")))
@@ -58,9 +58,9 @@ for key, version in [
     raw(f"API {key} in version {version}", wire.request(key, version, bytes(32)))
 
 
-def api_versions(answer):
-    """An ApiVersions answer of version 0: error and keys."""
-    reader = wire.Reader(answer)
+def api_versions(response):
+    """Returns the error and the API keys of an ApiVersions v0 response."""
+    reader = wire.Reader(response)
     reader.i32()
     error = reader.i16()
     keys = reader.array(lambda r: (r.i16(), r.i16(), r.i16()))
@@ -73,7 +73,7 @@ def api_versions(answer):
 NEWER = ("error 35, [(18, 0, 5)], 0 bytes more",)
 for version in (6, 9999, 32767, -1):
     case(f"ApiVersions v{version}", also=NEWER)(
-        lambda t, v=version: worded(
+        lambda t, v=version: describe_response(
             t.exchange(wire.request(18, v, b"\x07compat\x021\0", flexible=True)), api_versions
         )
     )
@@ -86,9 +86,8 @@ def _(t):
         second = received(
             connection, lambda: connection.send(wire.request(18, 3, b"\x07compat\x021\0", flexible=True))
         )
-    return (
-        f"{worded(first, api_versions)}; then {worded(second, lambda a: f'error {wire.Reader(a[4:]).i16()}')}"
-    )
+    retried = describe_response(second, lambda a: f"error {wire.Reader(a[4:]).i16()}")
+    return f"{describe_response(first, api_versions)}; then {retried}"
 
 
 for what, body in [
@@ -98,12 +97,12 @@ for what, body in [
     ("a software name longer than the frame", b"\xff\xff\x03abc"),
 ]:
     case(f"ApiVersions v3 with {what}")(
-        lambda t, b=body: worded(
+        lambda t, b=body: describe_response(
             t.exchange(wire.request(18, 3, b, flexible=True)), lambda a: f"error {wire.Reader(a[4:]).i16()}"
         )
     )
-case("ApiVersions v0 with bytes behind its end")(
-    lambda t: worded(
+case("ApiVersions v0 with trailing bytes")(
+    lambda t: describe_response(
         t.exchange(wire.request(18, 0, b"x" * 1000)), lambda a: f"error {wire.Reader(a[4:]).i16()}"
     )
 )
@@ -124,10 +123,11 @@ raw(
     tagged_header(tags(1, wire.uvarint(0) + wire.uvarint(COUNT_MAX))),
 )
 raw("body with 2147483647 tagged fields, none there", tagged_header(b"\0\x07compat\x021" + tags(COUNT_MAX)))
-# Twenty million objects for 40 MB received: the real 4.3.1 runs out of memory here, so it is no judge.
+# A 40 MB request that decodes to 20 million objects. Kafka 4.3.1 runs out of memory, so it is not the
+# reference here.
 case(
     "header with 20000000 empty tagged fields",
-    rule=("closed", "an answer"),
+    rule=("closed", "a response"),
     memory_mib=40 * 2 + 16,
     heavy=True,
 )(
@@ -172,8 +172,8 @@ def same_topic_often(t, count, wait):
 
 
 case("Produce with a topic 500 times, no partitions")(lambda t: same_topic_often(t, 500, 10))
-# The real Kafka spends time with the square of the count here, and blocks all else: it is no judge.
-case("Produce with a topic 100000 times, no partitions", rule=("an answer", "closed"), memory_mib=64)(
+# Apache Kafka needs quadratic time for this and blocks all other requests, so it is not the reference here.
+case("Produce with a topic 100000 times, no partitions", rule=("a response", "closed"), memory_mib=64)(
     lambda t: same_topic_often(t, 100_000, 5)
 )
 
@@ -184,7 +184,7 @@ def _(t):
         for byte in wire.request(18, 0, b""):
             connection.send(bytes([byte]))
             time.sleep(0.02)
-        return worded(received(connection, lambda: None), api_versions)
+        return describe_response(received(connection, lambda: None), api_versions)
 
 
 @case("a second client while 20 send one byte each 50 ms")
@@ -220,15 +220,17 @@ case("a client beside 10000 idle connections", memory_mib=512, heavy=True)(
 )
 
 
-@case("1000 requests sent before any answer is read", memory_mib=64)
+@case("1000 requests sent before any response is read", memory_mib=64)
 def _(t):
     with t.connect(20) as connection:
         connection.send(b"".join(wire.request(18, 0, b"", correlation) for correlation in range(1000)))
-        answers = [struct.unpack(">i", connection.receive()[:4])[0] for _ in range(1000)]
-    return "1000 answers in order" if answers == list(range(1000)) else "answers missing or out of order"
+        responses = [struct.unpack(">i", connection.receive()[:4])[0] for _ in range(1000)]
+    return (
+        "1000 responses in order" if responses == list(range(1000)) else "responses missing or out of order"
+    )
 
 
-@case("20000 requests and no answer read, then the connection is dropped", memory_mib=96)
+@case("20000 requests and no response read, then the connection is dropped", memory_mib=96)
 def _(t):
     with t.connect(1) as connection:
         request = wire.request(3, 1, i32(-1)) * 100
@@ -242,17 +244,17 @@ def _(t):
 
 @case("the connection is dropped in the middle of a request, 200 times")
 def _(t):
-    for cut in range(200):
+    for length in range(200):
         with t.connect() as connection:
-            connection.send(wire.request(3, 1, i32(1) + wire.string("x" * 200))[: 1 + cut])
+            connection.send(wire.request(3, 1, i32(1) + wire.string("x" * 200))[: 1 + length])
     return "served" if t.serves() else "not served"
 
 
 @case("SaslHandshake without SASL")
 def _(t):
-    return worded(t.ask(17, 1, wire.string("PLAIN")), lambda r: f"error {r.i16()}")
+    return describe_response(t.request(17, 1, wire.string("PLAIN")), lambda r: f"error {r.i16()}")
 
 
 @case("SaslAuthenticate without SASL")
 def _(t):
-    return worded(t.ask(36, 0, i32(4) + b"\0a\0b"), lambda r: f"error {r.i16()}")
+    return describe_response(t.request(36, 0, i32(4) + b"\0a\0b"), lambda r: f"error {r.i16()}")

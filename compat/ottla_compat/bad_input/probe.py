@@ -1,4 +1,4 @@
-"""What a case can do to a broker, and how the outcome is put into words that are the same on every run."""
+"""The case registry, and helpers that send a request and describe its outcome as reproducible text."""
 
 import os
 import re
@@ -7,8 +7,8 @@ import time
 
 from ottla_compat.lib import wire
 
-# An answer later than this counts as none. Long enough for a busy machine.
-SILENCE_SECONDS = 3.0
+# A later response counts as no response. The timeout is long enough for a busy machine.
+RESPONSE_TIMEOUT_S = 3.0
 
 CASES = []
 
@@ -20,11 +20,12 @@ class Case:
 
 
 def case(name, also=(), rule=None, memory_mib=16, heavy=False):
-    """Adds a case: a function of `Target` that gives the outcome as text.
+    """Registers a case: a function that takes a `Target` and returns the outcome as text.
 
-    `also`: outcomes that are as good as the real Kafka's. `rule`: the outcomes that are right where the real Kafka is no
-    judge (it is harmed by the input); the case is then never sent to it. `memory_mib`: how much the broker may grow while
-    the case runs. `heavy`: left out of quick runs.
+    `also`: outcomes that are accepted besides Apache Kafka's.
+    `rule`: the accepted outcomes if the input harms Apache Kafka, which then never receives it.
+    `memory_mib`: maximum growth of the broker's resident memory during the case.
+    `heavy`: the case runs only in the `full` tier.
     """
 
     def add(run):
@@ -39,28 +40,28 @@ class Target:
         self.address, self.topics = address, 0
         self.prefix = f"bad-{os.getpid()}-{int(time.time())}"
 
-    def connect(self, timeout=SILENCE_SECONDS):
+    def connect(self, timeout=RESPONSE_TIMEOUT_S):
         return wire.Connection(self.address, timeout)
 
-    def exchange(self, data, wait=SILENCE_SECONDS):
-        """Sends bytes on a new connection: the answer's bytes, or "closed", or "no answer"."""
+    def exchange(self, data, wait=RESPONSE_TIMEOUT_S):
+        """Sends bytes on a new connection. Returns the response bytes, "closed" or "no response"."""
         with self.connect(wait) as connection:
             return received(connection, lambda: connection.send(data))
 
-    def ask(self, key, version, body, flexible=False, wait=SILENCE_SECONDS):
-        """Sends a request on a new connection: a `Reader` after the header of the answer, or "closed", or "no answer"."""
-        answer = self.exchange(wire.request(key, version, body, 7, flexible=flexible), wait)
-        if isinstance(answer, str):
-            return answer
-        reader = wire.Reader(answer)
+    def request(self, key, version, body, flexible=False, wait=RESPONSE_TIMEOUT_S):
+        """Sends a request on a new connection. Returns a `Reader` of the body, "closed" or "no response"."""
+        response = self.exchange(wire.request(key, version, body, 7, flexible=flexible), wait)
+        if isinstance(response, str):
+            return response
+        reader = wire.Reader(response)
         if reader.i32() != 7:
-            return "an answer with another correlation id"
+            return "a response with the wrong correlation ID"
         if flexible and key != wire.API_VERSIONS:
             reader.uvarint()
         return reader
 
     def topic(self, partitions=1, **configs):
-        """A new topic with a leader everywhere."""
+        """Creates a topic and waits until every partition has a leader."""
         self.topics += 1
         name = f"{self.prefix}-{self.topics}"
         configs = {key.replace("_", "."): value for key, value in configs.items()}
@@ -72,7 +73,7 @@ class Target:
         return name
 
     def wait_for_logs(self, topic, partitions=1):
-        """Waits until the broker serves every partition: it is in the metadata a little before it is there."""
+        """Waits until the broker serves every partition, shortly after it appears in the metadata."""
         deadline = time.monotonic() + 30
         with self.connect() as connection:
             for partition in range(partitions):
@@ -86,21 +87,21 @@ class Target:
             return wire.list_offset(connection, topic, partition, wire.LATEST)[1]
 
     def produced(self, topic, data, version=7, acks=-1, wait=20.0):
-        """The outcome of one Produce, and what it did to the log."""
+        """Sends one Produce request. Returns its outcome and the number of records appended."""
         before = self.end_offset(topic)
         body = wire.produce_body(topic, 0, data, acks)
-        outcome = self.ask(wire.PRODUCE, version, body, wait=wait)
+        outcome = self.request(wire.PRODUCE, version, body, wait=wait)
         if not isinstance(outcome, str):
             error, offset = wire.read_produced(outcome, version)
             outcome = f"error {error}, base offset {offset}"
         return f"{outcome}, {self.end_offset(topic) - before} appended"
 
     def masked(self, text):
-        """The text without the names that differ from run to run."""
+        """Replaces the topic names, which differ between runs."""
         return re.sub(re.escape(self.prefix) + r"(-\d+)*", "<topic>", text)
 
     def serves(self):
-        """Whether a new client is served at once."""
+        """Returns `True` if the broker serves a new client promptly."""
         with self.connect(10) as connection:
             return wire.metadata(connection)[0] >= 1
 
@@ -112,12 +113,12 @@ def received(connection, send):
     except wire.Closed:
         return "closed"
     except TimeoutError:
-        return "no answer"
+        return "no response"
 
 
-def worded(answer, words):
-    """`words(reader)` for an answer; what happened instead as it is."""
-    return answer if isinstance(answer, str) else words(answer)
+def describe_response(response, summarize):
+    """Returns `summarize(response)`, or the text that stands for a missing response."""
+    return response if isinstance(response, str) else summarize(response)
 
 
 def i16(value):

@@ -1,11 +1,7 @@
-"""Bad input: each is sent to a broker, which must answer as the real Kafka does, go on serving and not grow.
+"""Malformed and hostile requests.
 
-  compat/bad-input/suite                      against Ottla
-  compat/bad-input/suite --kind kafka         against the real Apache Kafka
-  compat/bad-input/suite --kind kafka --record   writes what the real Kafka did into expected.json
-  compat/bad-input/suite --only fetch         only cases whose name has this text
-
-Ends with `N passed, N failed`.
+For each, the broker must respond as Apache Kafka does (`expected.json`), keep serving, and stay within a
+memory limit.
 """
 
 import importlib
@@ -29,7 +25,7 @@ KIB_PER_MIB = 1024
 
 
 class Memory:
-    """How far the broker's memory in RAM rose above where it stood."""
+    """Measures the peak growth of the broker's resident memory."""
 
     def __init__(self, process, measured):
         self.pid, self.measured = process and process.pid, process is not None and measured
@@ -44,24 +40,27 @@ class Memory:
         return (broker.status_kib(self.pid, "VmHWM") - self.before) / KIB_PER_MIB if self.measured else 0.0
 
 
-# Where the real Kafka answers UNKNOWN_SERVER_ERROR, it met something unforeseen; a broker that refuses by name does better.
-KNOWS_BETTER = ("error 2", "error 37", "error 40", "error 42", "error 44", "error 87")
+# Apache Kafka returns UNKNOWN_SERVER_ERROR for an unexpected exception. These specific errors are accepted in
+# its place.
+SPECIFIC_ERRORS = ("error 2", "error 37", "error 40", "error 42", "error 44", "error 87")
 
 
 def alternatives(outcome):
     return [
-        re.sub(r"error -1\b", better, outcome) for better in KNOWS_BETTER if re.search(r"error -1\b", outcome)
+        re.sub(r"error -1\b", specific, outcome)
+        for specific in SPECIFIC_ERRORS
+        if re.search(r"error -1\b", outcome)
     ]
 
 
-def judge(case, outcome, expected, grown_mib, served):
-    """What is wrong, or `None`."""
-    kafkas = expected.get(case.name, "nothing recorded")
-    right = case.rule or (kafkas, *case.also)
-    if outcome not in right and outcome not in alternatives(kafkas):
-        return f"{outcome}\n      expected: {' or: '.join(right)}"
+def find_problem(case, outcome, expected, grown_mib, served):
+    """Returns a description of the failure, or `None`."""
+    recorded = expected.get(case.name, "nothing recorded")
+    accepted = case.rule or (recorded, *case.also)
+    if outcome not in accepted and outcome not in alternatives(recorded):
+        return f"{outcome}\n      expected: {' or: '.join(accepted)}"
     if not served:
-        return f"{outcome}, and then no new client is served"
+        return f"{outcome}, but the broker no longer serves new clients"
     if grown_mib > case.memory_mib:
         return f"{outcome}, but memory rose by {grown_mib:.0f} MiB, more than {case.memory_mib}"
     return None
@@ -104,7 +103,7 @@ def test_bad_input(case, options, session, target, expected):
     served = target.serves()
     if options.record:
         expected[case.name] = outcome
-    problem = judge(case, outcome, expected, memory.growth_mib(), served)
+    problem = find_problem(case, outcome, expected, memory.growth_mib(), served)
     assert problem is None, problem
     if session.broker:
         assert broker.is_alive(session.broker.pid, session.broker.process), "the broker died"

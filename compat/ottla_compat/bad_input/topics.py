@@ -1,14 +1,14 @@
-"""Topic names, partitions and configs that a broker must refuse; fetches and lookups out of range."""
+"""Invalid topic names, partition counts and configs, and out-of-range fetches and offset lookups."""
 
 import struct
 import time
 
-from ottla_compat.bad_input.probe import case, i16, i32, i64, worded
+from ottla_compat.bad_input.probe import case, describe_response, i16, i32, i64
 from ottla_compat.lib import wire
 
 
 def first_error(reader):
-    """The error of the only topic or resource of an answer that starts with throttle time and one name."""
+    """Returns the error of the only topic in a response that starts with the throttle time and one name."""
     reader.i32(), reader.i32(), reader.string()
     return f"error {reader.i16()}"
 
@@ -18,7 +18,7 @@ def created(t, name, partitions=1, replication=1, configs=(), assignment=(), val
     replicas = wire.array([i32(index) + wire.array([i32(id) for id in ids]) for index, ids in assignment])
     topic = wire.string(name) + i32(partitions) + i16(replication) + replicas + settings
     body = wire.array([topic] * (2 if twice else 1)) + i32(30000) + bytes([validate_only])
-    return worded(t.ask(19, 2, body, wait=30), first_error)
+    return describe_response(t.request(19, 2, body, wait=30), first_error)
 
 
 for shown, name in {
@@ -132,9 +132,9 @@ case("create topic: a bad config, only validated")(
 @case("create topic: only validated, then not there")
 def _(t):
     outcome = created(t, t.prefix + "-validated", validate_only=1)
-    answer = t.ask(3, 4, wire.array([wire.string(t.prefix + "-validated")]) + b"\0")
+    response = t.request(3, 4, wire.array([wire.string(t.prefix + "-validated")]) + b"\0")
 
-    def words(reader):
+    def summarize(reader):
         (
             reader.i32(),
             reader.array(lambda r: (r.i32(), r.string(), r.i32(), r.string())),
@@ -144,25 +144,27 @@ def _(t):
         reader.i32()
         return f"error {reader.i16()}"
 
-    return f"{outcome}, then {worded(answer, words)}"
+    return f"{outcome}, then {describe_response(response, summarize)}"
 
 
 @case("create topic: no topics")
 def _(t):
-    return worded(t.ask(19, 2, i32(0) + i32(1000) + b"\0"), lambda r: (r.i32(), f"{r.i32()} topics")[1])
+    return describe_response(
+        t.request(19, 2, i32(0) + i32(1000) + b"\0"), lambda r: (r.i32(), f"{r.i32()} topics")[1]
+    )
 
 
 def altered(t, operation, key, value, kind=2, name=None, times=1):
-    """IncrementalAlterConfigs, version 0."""
+    """Sends IncrementalAlterConfigs v0."""
     name = t.topic() if name is None else name
     entry = wire.string(key) + bytes([operation & 0xFF]) + wire.string(value)
     body = wire.array([bytes([kind]) + wire.string(name) + wire.array([entry] * times)]) + b"\0"
 
-    def words(reader):
+    def summarize(reader):
         reader.i32(), reader.i32()
         return f"error {reader.i16()}"
 
-    return worded(t.ask(44, 0, body, wait=20), words)
+    return describe_response(t.request(44, 0, body, wait=20), summarize)
 
 
 for shown, operation, key, value in [
@@ -202,14 +204,14 @@ for kind in (0, 1, 99, -1):
 
 
 def described(t, kind, name):
-    def words(reader):
+    def summarize(reader):
         reader.i32(), reader.i32()
         error = reader.i16()
         reader.string(), reader.i8(), reader.string()
         return f"error {error}, {'some' if reader.i32() > 0 else 'no'} configs"
 
     body = wire.array([bytes([kind & 0xFF]) + wire.string(name) + i32(-1)]) + b"\0"
-    return worded(t.ask(32, 1, body), words)
+    return describe_response(t.request(32, 1, body), summarize)
 
 
 case("describe configs: unknown topic")(lambda t: described(t, 2, t.prefix + "-none"))
@@ -223,11 +225,13 @@ for kind in (0, 99):
 
 
 def deleted(t, name):
-    def words(reader):
+    def summarize(reader):
         reader.i32(), reader.i32(), reader.string()
         return f"error {reader.i16()}"
 
-    return worded(t.ask(20, 1, wire.array([wire.string(name)]) + i32(30000), wait=20), words)
+    return describe_response(
+        t.request(20, 1, wire.array([wire.string(name)]) + i32(30000), wait=20), summarize
+    )
 
 
 case("delete topic: unknown")(lambda t: deleted(t, t.prefix + "-none"))
@@ -239,13 +243,13 @@ case("delete topic: null")(lambda t: deleted(t, None))
 def partitions_made(t, count, assignment=-1, name=None):
     name = t.topic(partitions=2) if name is None else name
     body = wire.array([wire.string(name) + i32(count) + i32(assignment)]) + i32(30000) + b"\0"
-    return worded(t.ask(37, 0, body, wait=20), first_error)
+    return describe_response(t.request(37, 0, body, wait=20), first_error)
 
 
 for count in (3, 2, 1, 0, -1):
     case(f"create partitions: {count} instead of 2")(lambda t, n=count: partitions_made(t, n))
 for count in (100_000, 2**31 - 1):
-    # The real Kafka answers -1, having made 10,000 of them all the same.
+    # Apache Kafka returns error -1, but still creates 10,000 of them.
     case(
         f"create partitions: {count} instead of 2", rule=("error 37", "error 42", "error 44"), memory_mib=64
     )(lambda t, n=count: partitions_made(t, n))
@@ -260,12 +264,12 @@ def records_deleted(t, offset, partition=0, name=None):
             wire.produce(connection, name, 0, wire.batch([b"a", b"b", b"c"]))
     body = wire.array([wire.string(name) + wire.array([i32(partition) + i64(offset)])]) + i32(10000)
 
-    def words(reader):
+    def summarize(reader):
         reader.i32(), reader.i32(), reader.string(), reader.i32(), reader.i32()
         low = reader.i64()
         return f"error {reader.i16()}, low watermark {low}"
 
-    return worded(t.ask(21, 0, body, wait=15), words)
+    return describe_response(t.request(21, 0, body, wait=15), summarize)
 
 
 for offset in (2, 0, 3, 4, -1, -2, -5, 2**63 - 1):
@@ -282,14 +286,14 @@ def offsets_listed(t, timestamp, version=1, partitions=(0,), name=None):
     entries = wire.array([i32(p) + (i32(-1) if version >= 4 else b"") + i64(timestamp) for p in partitions])
     body = i32(-1) + (b"\0" if version >= 2 else b"") + wire.array([wire.string(name) + entries])
 
-    def words(reader):
+    def summarize(reader):
         if version >= 2:
             reader.i32()
         reader.i32(), reader.string()
         rows = [(reader.i32(), reader.i16(), reader.i64(), reader.i64()) for _ in range(reader.i32())]
         return f"{[(p, f'error {e}', o) for p, e, _, o in rows]}"
 
-    return worded(t.ask(2, version, body), words)
+    return describe_response(t.request(2, version, body), summarize)
 
 
 for timestamp in (-1, -2, -3, -4, -7, -99, -(2**63), 2**63 - 1, 0):
@@ -318,16 +322,17 @@ def fetched(
     body = struct.pack(">iiiib", replica, wait, min_bytes, response_max, 0)
     body += wire.array([wire.string(name) + wire.array([struct.pack(">iqi", partition, offset, max_bytes)])])
 
-    def words(reader):
+    def summarize(reader):
         reader.i32()
         if reader.i32() == 0:
             return "no topics"
         reader.string(), reader.i32(), reader.i32()
         error, high, stable, aborted = reader.i16(), reader.i64(), reader.i64(), reader.i32()
         data = reader.bytes()
-        return f"error {error}, high watermark {high}, stable {stable}, aborted {aborted}, records {'null' if data is None else len(data)}"
+        size = "null" if data is None else len(data)
+        return f"error {error}, high watermark {high}, stable {stable}, aborted {aborted}, records {size}"
 
-    return worded(t.ask(1, 4, body, wait=5), words)
+    return describe_response(t.request(1, 4, body, wait=5), summarize)
 
 
 for offset in (0, 2, 3, 4, -1, -5, 2**63 - 1):
@@ -339,7 +344,7 @@ case("fetch: unknown topic")(lambda t: fetched(t, 0, name=t.prefix + "-none"))
 case("fetch: topic ../x")(lambda t: fetched(t, 0, name="../x"))
 for limit in (0, 1, -1, 2**31 - 1):
     case(f"fetch: partition limit {limit}")(lambda t, n=limit: fetched(t, 0, max_bytes=n))
-    case(f"fetch: answer limit {limit}")(lambda t, n=limit: fetched(t, 0, response_max=n))
+    case(f"fetch: response limit {limit}")(lambda t, n=limit: fetched(t, 0, response_max=n))
 case("fetch: more bytes wanted than there are")(lambda t: fetched(t, 0, min_bytes=2**31 - 1))
 case("fetch: negative bytes wanted")(lambda t: fetched(t, 3, min_bytes=-5))
 case("fetch: negative wait")(lambda t: fetched(t, 3, wait=-5))
@@ -347,14 +352,14 @@ case("fetch: as replica 77")(lambda t: fetched(t, 0, replica=77))
 case("fetch: as replica -7")(lambda t: fetched(t, 0, replica=-7))
 
 
-@case("fetch: v12 answer of an empty partition, byte for byte")
+@case("fetch: v12 response of an empty partition, byte for byte")
 def _(t):
     name = t.topic()
     body = struct.pack(">iiiibii", -1, 50, 1, 1000, 0, 0, -1)
     partition = struct.pack(">iiqiqi", 0, -1, 0, -1, -1, 1000) + b"\0"
     body += b"\x02" + wire.compact_string(name) + b"\x02" + partition + b"\0" + b"\x01" + b"\x01" + b"\0"
-    return worded(
-        t.ask(1, 12, body, flexible=True),
+    return describe_response(
+        t.request(1, 12, body, flexible=True),
         lambda r: r.data[r.at :].replace(wire.compact_string(name), b"<topic>").hex(),
     )
 
@@ -364,12 +369,12 @@ def session(t, session_id, epoch):
     body = struct.pack(">iiiibii", -1, 50, 1, 1000, 0, session_id, epoch)
     body += wire.array([wire.string(name) + wire.array([struct.pack(">iqqi", 0, 0, -1, 1000)])]) + i32(0)
 
-    def words(reader):
+    def summarize(reader):
         reader.i32()
         error, given = reader.i16(), reader.i32()
         return f"error {error}, session {'given' if given else 'none'}, {reader.i32()} topics"
 
-    return worded(t.ask(1, 7, body), words)
+    return describe_response(t.request(1, 7, body), summarize)
 
 
 for session_id, epoch in [(0, 0), (0, -1), (12345, 1), (12345, 0), (12345, -1), (-5, 3), (0, 7)]:
@@ -407,11 +412,11 @@ def epoch_end(t, partition, current, wanted):
         [wire.string(t.topic()) + wire.array([i32(partition) + i32(current) + i32(wanted)])]
     )
 
-    def words(reader):
+    def summarize(reader):
         reader.i32(), reader.i32(), reader.string(), reader.i32()
         return f"error {reader.i16()}, partition {reader.i32()}, epoch {reader.i32()}, end {reader.i64()}"
 
-    return worded(t.ask(23, 3, body), words)
+    return describe_response(t.request(23, 3, body), summarize)
 
 
 for partition, current, wanted in [
@@ -429,9 +434,9 @@ for partition, current, wanted in [
 
 
 def metadata_error(t, name, version=4, create=0):
-    answer = t.ask(3, version, wire.array([wire.string(name)]) + bytes([create]))
+    response = t.request(3, version, wire.array([wire.string(name)]) + bytes([create]))
 
-    def words(reader):
+    def summarize(reader):
         (
             reader.i32(),
             reader.array(lambda r: (r.i32(), r.string(), r.i32(), r.string())),
@@ -441,7 +446,7 @@ def metadata_error(t, name, version=4, create=0):
         reader.i32()
         return f"error {reader.i16()}"
 
-    return worded(answer, words)
+    return describe_response(response, summarize)
 
 
 for shown, name in {
@@ -463,7 +468,7 @@ for shown, name in {
 def _(t):
     body = b"\x02" + bytes(range(16)) + b"\0" + b"\0" + b"\0\0" + b"\0"
 
-    def words(reader):
+    def summarize(reader):
         reader.i32()
         for _ in range(reader.uvarint() - 1):
             (
@@ -476,15 +481,15 @@ def _(t):
         reader.take(max(reader.uvarint() - 1, 0)), reader.i32(), reader.uvarint()
         return f"error {reader.i16()}"
 
-    return worded(t.ask(3, 12, body, flexible=True), words)
+    return describe_response(t.request(3, 12, body, flexible=True), summarize)
 
 
 def coordinator(t, kind, key):
-    def words(reader):
+    def summarize(reader):
         reader.i32()
         return f"error {reader.i16()}"
 
-    return worded(t.ask(10, 1, wire.string(key) + bytes([kind & 0xFF])), words)
+    return describe_response(t.request(10, 1, wire.string(key) + bytes([kind & 0xFF])), summarize)
 
 
 for kind, key in [(9, "group"), (-1, "group"), (2, "group"), (0, "")]:
@@ -492,7 +497,7 @@ for kind, key in [(9, "group"), (-1, "group"), (2, "group"), (0, "")]:
 
 
 def group_ready(t):
-    """Waits until the coordinator of groups answers."""
+    """Waits until the group coordinator is available."""
     for _ in range(100):
         if coordinator(t, 0, "bad-group") == "error 0":
             return
@@ -502,7 +507,9 @@ def group_ready(t):
 def group_error(t, key, body):
     group_ready(t)
     for _ in range(50):
-        outcome = worded(t.ask(key, 0 if key != 8 else 2, body), lambda r: r.data[r.at :].hex())
+        outcome = describe_response(
+            t.request(key, 0 if key != 8 else 2, body), lambda r: r.data[r.at :].hex()
+        )
         # The coordinator's log is still being loaded.
         if not outcome.startswith(("000e", "000f")):
             return outcome
@@ -510,14 +517,14 @@ def group_error(t, key, body):
     return outcome
 
 
-MEMBER = wire.string("bad-group") + i32(5) + wire.string("nobody")
+MEMBER = wire.string("bad-group") + i32(5) + wire.string("absent")
 case("heartbeat of an unknown member")(lambda t: group_error(t, 12, MEMBER))
 case("leave of an unknown member")(
-    lambda t: group_error(t, 13, wire.string("bad-group") + wire.string("nobody"))
+    lambda t: group_error(t, 13, wire.string("bad-group") + wire.string("absent"))
 )
 case("sync of an unknown member")(lambda t: group_error(t, 14, MEMBER + i32(0)))
 case("heartbeat with an empty group")(
-    lambda t: group_error(t, 12, wire.string("") + i32(5) + wire.string("nobody"))
+    lambda t: group_error(t, 12, wire.string("") + i32(5) + wire.string("absent"))
 )
 for shown, session_ms in {"too short": 1, "too long": 2**31 - 1, "negative": -5}.items():
     case(f"join with a session {shown}")(
@@ -549,22 +556,22 @@ case("join without protocols")(
 )
 
 
-@case("delete and create again: nothing of the old topic shows")
+@case("delete and create again: no data of the old topic remains")
 def _(t):
     name = f"{t.prefix}-again"
-    for turn in range(10):
+    for iteration in range(10):
         with t.connect(30) as connection:
             if wire.create_topic(connection, name)[0]:
-                return f"not created in turn {turn}"
+                return f"not created in iteration {iteration}"
             t.wait_for_logs(name)
             error, _, data = wire.fetch(connection, name, 0, 0, wait_ms=10)
             if error or data:
-                return f"error {error} and {len(data or b'')} old bytes in turn {turn}"
-            error, offset = wire.produce(connection, name, 0, wire.batch([b"turn %d" % turn]))
+                return f"error {error} and {len(data or b'')} old bytes in iteration {iteration}"
+            error, offset = wire.produce(connection, name, 0, wire.batch([b"turn %d" % iteration]))
             if (error, offset) != (0, 0):
-                return f"error {error}, offset {offset} in turn {turn}"
+                return f"error {error}, offset {offset} in iteration {iteration}"
             if wire.delete_topic(connection, name):
-                return f"not deleted in turn {turn}"
+                return f"not deleted in iteration {iteration}"
             for _ in range(200):
                 if metadata_error(t, name) == "error 3":
                     break

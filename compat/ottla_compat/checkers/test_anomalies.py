@@ -1,4 +1,4 @@
-"""Planted violations that the checker of histories must find, and what it must let pass: python3 compat/lib/test_anomalies.py"""
+"""Tests of the history checker: planted violations that it must find, and valid histories."""
 
 import collections
 
@@ -6,7 +6,7 @@ import pytest
 
 from ottla_compat.lib import anomalies
 
-# Plain clients, transactional ones, and the two that read in the end.
+# Two plain clients, two transactional clients, and the two final readers.
 CLIENTS = {
     "p": "plain read_uncommitted",
     "q": "plain read_uncommitted",
@@ -18,7 +18,7 @@ CLIENTS = {
 
 
 def sent(client, *records):
-    """Records are "partition offset value"."""
+    """Returns a step that sends acknowledged records, each given as "partition offset value"."""
     return f"{client}: " + ", ".join(
         f"send {record[0]} {record.split()[2]}, acked {record}" for record in records
     )
@@ -44,7 +44,10 @@ pytestmark = pytest.mark.compat
 
 
 def check(kinds, *steps):
-    """Steps are "client: event, event; client: ...", one after another; `wait` takes long. Exactly these kinds are found."""
+    """Asserts that the checker finds exactly the anomalies `kinds`.
+
+    The steps have the form "client: event, event; client: ..." and happen in order. `wait` is a long delay.
+    """
     histories, time = collections.defaultdict(list), 0
     for step in [
         *(f"{name}: client {what}" for name, what in CLIENTS.items()),
@@ -58,15 +61,15 @@ def check(kinds, *steps):
     assert set(anomalies.find(anomalies.History(histories))) == set(kinds)
 
 
-def test_a_lost_write():
+def test_lost_write_is_found():
     check(["lost write", "poll skip"], ABC, final(A, C))
 
 
-def test_a_lost_write_that_was_only_polled():
+def test_polled_unacknowledged_write_is_lost():
     check(["lost write", "inconsistent offsets"], "p: send 0 z", polled("q", "0 0 z"), sent("p", A), final(A))
 
 
-def test_a_committed_transaction_that_was_aborted():
+def test_committed_transaction_read_as_aborted_is_lost():
     check(
         ["lost write", "poll skip"],
         "t: begin",
@@ -77,19 +80,19 @@ def test_a_committed_transaction_that_was_aborted():
     )
 
 
-def test_an_unseen_record():
+def test_unseen_record_is_found():
     check(["unseen record"], ABC, final(A, B))
 
 
-def test_an_aborted_read():
+def test_aborted_read_is_found():
     check(["aborted read"], "t: begin", sent("t", A), "t: begin", polled("u", A), final(aborted=[A]))
 
 
-def test_a_read_before_the_commit():
+def test_read_before_commit_is_found():
     check(["uncommitted read"], "t: begin", sent("t", A), polled("u", A), "t: commit, committed", final(A))
 
 
-def test_a_read_of_ones_own_uncommitted_record():
+def test_read_of_own_uncommitted_record_is_found():
     check(
         ["read of one's own uncommitted record"],
         "t: begin",
@@ -100,39 +103,39 @@ def test_a_read_of_ones_own_uncommitted_record():
     )
 
 
-def test_an_offset_with_two_values():
+def test_offset_with_two_values_is_found():
     check(["inconsistent offsets", "lost write"], sent("q", "0 0 z"), sent("p", A), final(A))
 
 
-def test_a_duplicate():
+def test_duplicate_is_found():
     check(["duplicate"], "p: send 0 a", final(A, "0 1 a"))
 
 
-def test_a_record_that_is_not_where_it_was_acked():
+def test_record_at_other_than_acked_offset_is_found():
     check(["read offset is not the acked offset", "duplicate"], sent("p", B), final("0 0 b"))
 
 
-def test_a_changed_payload():
+def test_changed_payload_is_found():
     check(["changed payload"], "p: send 0 a", final("0 0 A"))
 
 
-def test_a_poll_skip():
+def test_poll_skip_is_found():
     check(["poll skip"], ABC, polled("p", A, B), polled("q", A, C), final(A, B, C))
 
 
-def test_a_poll_skip_from_one_member_to_the_next():
+def test_poll_skip_between_members_is_found():
     check(["poll skip"], ABC, polled("p", A), "q: assigned", polled("q", C), final(A, B, C))
 
 
-def test_a_non_monotonic_poll():
+def test_non_monotonic_poll_is_found():
     check(["non-monotonic poll"], ABC, polled("q", A, B, B), final(A, B, C))
 
 
-def test_a_non_monotonic_send():
+def test_non_monotonic_send_is_found():
     check(["non-monotonic send"], sent("p", B, A), final(A, B))
 
 
-def test_a_torn_transaction_whose_commit_was_not_answered():
+def test_torn_transaction_without_commit_response_is_found():
     check(
         ["torn transaction", "unseen record"],
         "t: begin",
@@ -142,7 +145,7 @@ def test_a_torn_transaction_whose_commit_was_not_answered():
     )
 
 
-def test_records_of_a_transaction_without_its_offsets():
+def test_records_committed_without_offsets_are_found():
     check(
         ["group offset going back"],
         "t: begin",
@@ -150,29 +153,34 @@ def test_records_of_a_transaction_without_its_offsets():
         committed_offset("t", 5),
         "t: commit",
         polled("u", A),
-        "u: ask, told 0 -1",
+        "u: fetch, fetched 0 -1",
         final(A),
     )
 
 
-def test_offsets_of_an_aborted_transaction():
-    check(["uncommitted group offset"], "t: begin", committed_offset("t", 5), "u: ask, told 0 5")
+def test_offsets_of_aborted_transaction_are_found():
+    check(["uncommitted group offset"], "t: begin", committed_offset("t", 5), "u: fetch, fetched 0 5")
 
 
-def test_a_group_offset_going_back():
-    check(["group offset going back"], committed_offset("p", 1), committed_offset("q", 2), "p: ask, told 0 1")
+def test_group_offset_regression_is_found():
+    check(
+        ["group offset going back"],
+        committed_offset("p", 1),
+        committed_offset("q", 2),
+        "p: fetch, fetched 0 1",
+    )
 
 
-def test_a_group_offset_going_back_from_one_that_was_only_told():
+def test_regression_from_fetched_group_offset_is_found():
     check(
         ["group offset going back"],
         committed_offset("p", 1),
         "q: offer 0 2",
-        "p: ask, told 0 2, ask, told 0 1",
+        "p: fetch, fetched 0 2, fetch, fetched 0 1",
     )
 
 
-def test_a_commit_of_a_member_that_lost_the_partition():
+def test_commit_by_member_that_lost_partition_is_found():
     check(
         ["group offset going back"],
         "p: assigned; q: assigned",
@@ -181,7 +189,7 @@ def test_a_commit_of_a_member_that_lost_the_partition():
     )
 
 
-def test_a_write_cycle():
+def test_write_cycle_is_found():
     check(
         ["G0"],
         "t: begin; u: begin",
@@ -193,7 +201,7 @@ def test_a_write_cycle():
     )
 
 
-def test_a_cycle_of_reads():
+def test_read_cycle_is_found():
     check(
         ["G1c", "G1c through the order of writes", "uncommitted read"],
         "t: begin; u: begin",
@@ -206,7 +214,7 @@ def test_a_cycle_of_reads():
     )
 
 
-def test_a_cycle_of_a_write_and_a_read():
+def test_write_read_cycle_is_found():
     check(
         ["G1c through the order of writes"],
         "t: begin; u: begin",
@@ -219,7 +227,7 @@ def test_a_cycle_of_a_write_and_a_read():
     )
 
 
-def test_a_clean_history():
+def test_clean_history_is_valid():
     marked = "0 3 c"
     check(
         [],
@@ -230,23 +238,23 @@ def test_a_clean_history():
         "t: begin",
         sent("t", marked),
         "t: commit, committed",
-        "u: ask, told 0 -1, begin",
+        "u: fetch, fetched 0 -1, begin",
         polled("u", A, marked),
         committed_offset("u", 4),
-        "u: commit, committed, ask, told 0 4",
+        "u: commit, committed, fetch, fetched 0 4",
         final(A, marked, aborted=[B]),
     )
 
 
-def test_a_send_without_an_answer_either_way():
+def test_send_without_response_may_have_either_result():
     check([], "p: send 0 a, send 0 z", final(A))
 
 
-def test_a_commit_without_an_answer_either_way():
+def test_commit_without_response_may_have_either_result():
     check([], "t: begin", sent("t", A), "t: commit, begin", sent("t", B), "t: commit", final(B, aborted=[A]))
 
 
-def test_polls_that_begin_again_after_a_rebalance():
+def test_repeated_polls_after_rebalance_are_valid():
     check(
         [],
         ABC,
@@ -260,19 +268,19 @@ def test_polls_that_begin_again_after_a_rebalance():
     )
 
 
-def test_an_offset_that_is_replaced_while_it_is_asked_for():
-    check([], committed_offset("p", 1), "p: ask", committed_offset("q", 2), "p: told 0 1")
+def test_offset_replaced_during_fetch_is_valid():
+    check([], committed_offset("p", 1), "p: fetch", committed_offset("q", 2), "p: fetched 0 1")
 
 
-def test_an_offset_that_comes_late():
+def test_delayed_offset_commit_is_valid():
     for first in ("p: offer 0 1", "p: offer 0 1, wait, accepted"):
         check(
             [],
             first,
             committed_offset("q", 3),
-            "p: ask, told 0 1, assigned",
+            "p: fetch, fetched 0 1, assigned",
             polled("p", A),
             committed_offset("p", 2),
-            "q: ask, told 0 2, send 0 a",
+            "q: fetch, fetched 0 2, send 0 a",
             final(A),
         )

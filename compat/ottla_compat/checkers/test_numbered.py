@@ -1,4 +1,4 @@
-"""Planted violations that the reader of numbered records must find: python3 compat/lib/test_numbered.py"""
+"""Tests of the reader of numbered records: planted violations that it must find."""
 
 from unittest import mock
 
@@ -39,47 +39,47 @@ def record_values(*numbers, name="p"):
     return [numbered.value(name, number) for number in numbers]
 
 
-def test_nothing_in_a_good_log():
+def test_valid_log_has_no_problem():
     reader = read([(0, record_values(0, 1)), (2, record_values(0, name="q")), (3, record_values(2, 3))])
     assert reader.acknowledged("p", [b"0 0 0 2", b"0 3 2 2"]) == 4
     assert reader.problems == []
 
 
-def test_a_lost_record():
+def test_lost_record_is_found():
     reader = read([(0, record_values(0, 1))])
     reader.acknowledged("p", [b"0 0 0 2", b"0 2 2 1"])
     assert len(reader.problems) == 1
 
 
-def test_a_lost_record_that_another_took_the_offset_of():
+def test_overwritten_record_is_found():
     reader = read([(0, record_values(0, 1)), (2, record_values(0, name="q"))])
     reader.acknowledged("p", [b"0 2 2 1"])
     assert len(reader.problems) == 1
 
 
-def test_a_doubled_record():
+def test_duplicate_record_is_found():
     assert len(read([(0, record_values(0)), (1, record_values(0))]).problems) == 1
 
 
-def test_a_gap_and_a_swap():
+def test_reordered_records_are_found():
     assert len(read([(0, record_values(0)), (1, record_values(2)), (2, record_values(1))]).problems) >= 2
 
 
-def test_an_offset_used_twice_and_one_left_out():
+def test_offset_gap_is_found():
     assert len(read([(0, record_values(0)), (5, record_values(1))]).problems) >= 1
 
 
-def test_a_changed_value():
+def test_changed_value_is_found():
     reader = read([(0, [numbered.value("p", 0), numbered.value("p", 3)[:-1]])])
     assert "record 3 of p is not what was written" in reader.problems[0]
 
 
-def test_a_log_that_became_shorter():
+def test_truncated_log_is_found_on_reread():
     reader = read([(0, record_values(0, 1, 2))])
     assert len(read([(0, record_values(0))], reader, again=True).problems) >= 1
 
 
-def test_a_record_that_became_another():
+def test_replaced_record_is_found_on_reread():
     reader = read([(0, record_values(0)), (1, record_values(0, name="q"))])
     again = read([(0, record_values(0, name="q")), (1, record_values(0))], reader, again=True)
     assert len(again.problems) == 2

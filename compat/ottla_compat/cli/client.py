@@ -1,11 +1,12 @@
-"""Runs one client as a program of its own.
+"""Runs one client: `python -m ottla_compat.cli.client ARGUMENTS`.
 
-  compat/clients/client NAME produce --broker HOST:PORT --topic T --file F --codec C [--acks A] [--idempotent]
-  compat/clients/client NAME consume --broker HOST:PORT --topic T --count N --out F
-  compat/clients/client install [NAME…]
+  NAME produce --broker HOST:PORT --topic T --file F --codec C [--acks A] [--idempotent]
+  NAME consume --broker HOST:PORT --topic T --count N --out F
+  install [NAME...]
 
-One record a line, partition 0, from the beginning. Names: java-console, java, kcat, confluent-kafka, kafka-python,
-franz-go, kafkajs. Codecs: none, gzip, snappy, lz4, zstd.
+Each line is one record of partition 0, and consuming starts at offset 0.
+Names: java-console, java, kcat, confluent-kafka, kafka-python, franz-go, kafkajs.
+Codecs: none, gzip, snappy, lz4, zstd.
 """
 
 import argparse
@@ -34,10 +35,10 @@ def main():
     options = vars(parser.parse_args(arguments[1:]))
     action, broker, topic = options.pop("action"), options.pop("broker"), options.pop("topic")
     wanted = ("file", "codec", "acks", "idempotent") if action == "produce" else ("count", "out")
-    said = clients.execute(arguments[0], action, broker, topic, **{name: options[name] for name in wanted})
-    if said:
-        print(said, file=sys.stderr)
-    return 1 if said else 0
+    output = clients.execute(arguments[0], action, broker, topic, **{name: options[name] for name in wanted})
+    if output:
+        print(output, file=sys.stderr)
+    return 1 if output else 0
 
 
 if __name__ == "__main__":

@@ -1,12 +1,7 @@
-"""A cluster of three nodes, as Kafka's own administration tools see it, while nodes are paused, stopped and killed.
+"""Kafka's admin tools on a three-node cluster whose nodes are paused, stopped and killed.
 
-  compat/cluster/admin                      three Ottla nodes
-  compat/cluster/admin --kind kafka         three nodes of the real Apache Kafka: tries the script itself
-  compat/cluster/admin --kind kafka --record     writes what its tools say into expected-admin.json
-  compat/cluster/admin --quick              nothing is killed or paused
-
-What the tools say is compared with what they say of the real Kafka's nodes; what differs from run to run (ports, epochs, offsets,
-times, who leads the quorum) is left out. Ends with `N passed, N failed`.
+The output is compared with `expected-admin.json`, recorded from Apache Kafka. Values that differ between runs
+(ports, epochs, offsets, times, the quorum leader) are masked.
 """
 
 import json
@@ -21,7 +16,7 @@ from ottla_compat.lib.cluster import partitions, wait
 
 HERE = os.path.dirname(os.path.abspath(__file__))
 SESSION_S = 6
-# For a fence to be committed, and seen.
+# Time for the fencing record to be committed and propagated.
 SLACK_S = 0.5
 TOPIC = "moved"
 EXPECTED = os.path.join(HERE, "expected-admin.json")
@@ -41,11 +36,11 @@ class Admin:
         self.tools, self.nodes, self.check = tools, nodes, checks.expect
         self.expected, self.is_recording = expected, is_recording
 
-    def says(self, name, *arguments, at=1, what=None):
-        """What a tool says is what it says of the real Kafka."""
+    def expect_output(self, name, *arguments, at=1, what=None):
+        """Checks that a tool prints the same as on Apache Kafka. Returns the output."""
         what = what or f"{name} {' '.join(str(a) for a in arguments if not str(a).startswith('/'))}"
-        said = self.tool(name, *arguments, at=at)
-        lines = settled(said, self.nodes)
+        output = self.tool(name, *arguments, at=at)
+        lines = normalize(output, self.nodes)
         if self.is_recording:
             self.expected[what] = lines
         self.check(
@@ -53,10 +48,10 @@ class Admin:
             lines == self.expected.get(what),
             "\n".join(["", *lines, "expected:", *self.expected.get(what, [])]),
         )
-        return said
+        return output
 
     def tool(self, name, *arguments, at=1):
-        """What a tool says, through one node."""
+        """Runs a tool against node `at`. Returns its output."""
         server = ["--bootstrap-server", self.nodes[at].address]
         line = [arguments[0], *server, *arguments[1:]] if name == "cluster" else [*server, *arguments]
         outcome = self.tools.run(
@@ -64,26 +59,26 @@ class Admin:
         )
         return outcome["stdout"] + outcome["stderr"]
 
-    def address(self, but=()):
-        return next(node.address for node_id, node in self.nodes.items() if node_id not in but)
+    def address(self, excluding=()):
+        return next(node.address for node_id, node in self.nodes.items() if node_id not in excluding)
 
-    def leaders(self, but=()):
-        return [leader for leader, *_ in partitions(self.address(but), TOPIC).values()]
+    def leaders(self, excluding=()):
+        return [leader for leader, *_ in partitions(self.address(excluding), TOPIC).values()]
 
-    def is_in_sync(self, but=()):
-        found = partitions(self.address(but), TOPIC).values()
+    def is_in_sync(self, excluding=()):
+        found = partitions(self.address(excluding), TOPIC).values()
         return bool(found) and all(sorted(isr) == sorted(replicas) for _, replicas, isr in found)
 
 
-def settled(text, nodes):
-    """The lines without what differs from run to run."""
+def normalize(text, nodes):
+    """Returns the sorted lines of `text`, with the values that differ between runs masked."""
     for node_id, node in nodes.items():
         text = text.replace(node.address, f"node-{node_id}").replace(
             f"127.0.0.1:{node.port + 1}", f"controller-{node_id}"
         )
         text = re.sub(rf"\b{node.port}\b", f"port-{node_id}", text)
     text = text.replace(broker.CLUSTER_ID, "ID")
-    text = re.sub(r"/[\w/]*ottla-cluster-\w+", "FOLDER", text)
+    text = re.sub(r"/[\w/]*ottla-cluster-\w+", "DIR", text)
     text = re.sub(r"TopicId: \S+", "TopicId: ID", text)
     text = re.sub(
         r"(Epoch|LeaderId|HighWatermark|MaxFollowerLag|MaxFollowerLagTimeMs):\s*-?\d+", r"\1: N", text
@@ -96,7 +91,7 @@ def settled(text, nodes):
     text = re.sub(
         r"Isr: (\d+(,\d+)*)", lambda found: "Isr: " + ",".join(sorted(found.group(1).split(","))), text
     )
-    # Stack traces, the log, and how the driver of the tools sees their end.
+    # Stack traces, log lines, and the exit report of `ToolDriver`.
     is_noise = re.compile(r"\s*at |\[\d{4}-|ToolDriver").match
     return sorted(" ".join(line.split()) for line in text.splitlines() if line.strip() and not is_noise(line))
 
@@ -108,38 +103,40 @@ def quorum_and_features(admin):
         "LeaderId:" in status and all(f'"id": {n}' in status or f"{n}" in status for n in (1, 2, 3)),
         status,
     )
-    said = admin.tool("cluster", "cluster-id", at=2)
-    admin.check("kafka-cluster shows the id", broker.CLUSTER_ID in said, said)
-    said = admin.tool("features", "describe", at=3)
-    admin.check("kafka-features describes through any node", "metadata.version" in said, said)
-    said = admin.tool("features", "upgrade", "--feature", "metadata.version=30", at=2)
-    admin.check("kafka-features changes through any node", "upgraded" in said or "was upgraded" in said, said)
+    output = admin.tool("cluster", "cluster-id", at=2)
+    admin.check("kafka-cluster shows the id", broker.CLUSTER_ID in output, output)
+    output = admin.tool("features", "describe", at=3)
+    admin.check("kafka-features describes through any node", "metadata.version" in output, output)
+    output = admin.tool("features", "upgrade", "--feature", "metadata.version=30", at=2)
+    admin.check(
+        "kafka-features changes through any node", "upgraded" in output or "was upgraded" in output, output
+    )
 
 
-def look(admin):
-    """What does not change anything, and a few errors."""
-    admin.says("quorum", "describe", "--status", at=2)
-    admin.says("features", "describe", at=3)
-    admin.says("cluster", "cluster-id", at=3)
-    admin.says("cluster", "list-endpoints", at=2)
-    admin.says("cluster", "unregister", "--id", 99, at=2)
-    admin.says("topics", "--describe", "--topic", TOPIC, at=3)
-    admin.says("topics", "--describe", "--under-replicated-partitions", at=2)
-    admin.says("reassign", "--list", at=3)
+def describe(admin):
+    """Runs read-only commands, and a few that fail."""
+    admin.expect_output("quorum", "describe", "--status", at=2)
+    admin.expect_output("features", "describe", at=3)
+    admin.expect_output("cluster", "cluster-id", at=3)
+    admin.expect_output("cluster", "list-endpoints", at=2)
+    admin.expect_output("cluster", "unregister", "--id", 99, at=2)
+    admin.expect_output("topics", "--describe", "--topic", TOPIC, at=3)
+    admin.expect_output("topics", "--describe", "--under-replicated-partitions", at=2)
+    admin.expect_output("reassign", "--list", at=3)
 
 
 def configure(admin):
-    """Configs of topics, of one broker and of all, set through one node and read through another."""
+    """Sets topic, broker and default broker configs through one node, and reads them through another."""
     for entity, changes in (
         (("--entity-type", "topics", "--entity-name", TOPIC), "retention.ms=3600000,min.insync.replicas=2"),
         (("--entity-type", "brokers", "--entity-name", 2), "log.cleaner.threads=2"),
         (("--entity-type", "brokers", "--entity-default"), "message.max.bytes=2000000"),
     ):
-        admin.says("configs", "--alter", *entity, "--add-config", changes, at=3)
+        admin.expect_output("configs", "--alter", *entity, "--add-config", changes, at=3)
         time.sleep(0.5)
-        admin.says("configs", "--describe", *entity, at=1)
-        admin.says("configs", "--alter", *entity, "--delete-config", changes.split("=")[0], at=2)
-    admin.says(
+        admin.expect_output("configs", "--describe", *entity, at=1)
+        admin.expect_output("configs", "--alter", *entity, "--delete-config", changes.split("=")[0], at=2)
+    admin.expect_output(
         "configs",
         "--alter",
         "--entity-type",
@@ -152,52 +149,56 @@ def configure(admin):
 
 
 def create(admin):
-    said = admin.tool("topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2,2:3,3:1,1:2", at=3)
+    output = admin.tool(
+        "topics", "--create", "--topic", TOPIC, "--replica-assignment", "1:2,2:3,3:1,1:2", at=3
+    )
     admin.check(
-        "kafka-topics creates through a node that is not the controller", "Created topic" in said, said
+        "kafka-topics creates through a node that is not the controller", "Created topic" in output, output
     )
     admin.check("all replicas are in sync", wait(admin.is_in_sync))
 
 
-def move(admin, folder):
-    plan = os.path.join(folder, "plan.json")
+def move(admin, directory):
+    plan = os.path.join(directory, "plan.json")
     target = {0: [2, 3], 1: [3, 1], 2: [1, 2], 3: [3, 2]}
     moves = [{"topic": TOPIC, "partition": p, "replicas": r} for p, r in target.items()]
     with open(plan, "w") as file:
         json.dump({"version": 1, "partitions": moves}, file)
-    admin.says("reassign", "--reassignment-json-file", plan, "--execute", "--throttle", 50_000_000, at=2)
+    admin.expect_output(
+        "reassign", "--reassignment-json-file", plan, "--execute", "--throttle", 50_000_000, at=2
+    )
     done = wait(lambda: {p: list(f[1]) for p, f in partitions(admin.address(), TOPIC).items()} == target)
     admin.check("every partition has its new replicas", done, partitions(admin.address(), TOPIC))
-    admin.says("reassign", "--reassignment-json-file", plan, "--verify")
-    admin.says("reassign", "--reassignment-json-file", plan, "--cancel", at=3)
-    admin.says("reassign", "--list", at=2, what="reassign --list, afterwards")
-    said = admin.tool("elect", "--election-type", "preferred", "--all-topic-partitions", at=3)
+    admin.expect_output("reassign", "--reassignment-json-file", plan, "--verify")
+    admin.expect_output("reassign", "--reassignment-json-file", plan, "--cancel", at=3)
+    admin.expect_output("reassign", "--list", at=2, what="reassign --list, afterwards")
+    output = admin.tool("elect", "--election-type", "preferred", "--all-topic-partitions", at=3)
     preferred = wait(lambda: admin.leaders() == [replicas[0] for replicas in target.values()])
-    admin.check("kafka-leader-election gives leaderships to preferred replicas", preferred, said)
-    admin.says("elect", "--election-type", "preferred", "--topic", TOPIC, "--partition", 0, at=2)
-    admin.says("elect", "--election-type", "unclean", "--topic", TOPIC, "--partition", 1, at=1)
-    admin.says("topics", "--describe", "--topic", TOPIC, at=2, what="topics --describe, afterwards")
+    admin.check("kafka-leader-election elects the preferred replicas", preferred, output)
+    admin.expect_output("elect", "--election-type", "preferred", "--topic", TOPIC, "--partition", 0, at=2)
+    admin.expect_output("elect", "--election-type", "unclean", "--topic", TOPIC, "--partition", 1, at=1)
+    admin.expect_output("topics", "--describe", "--topic", TOPIC, at=2, what="topics --describe, afterwards")
 
 
 def pause(admin):
     for role, is_active in (("node", False), ("active controller", True)):
         admin.tool("elect", "--election-type", "preferred", "--all-topic-partitions")
         victim = wait_for_role(admin, is_active)
-        # The real Kafka's next controller begins all sessions anew.
+        # On Apache Kafka, a new active controller restarts all session timers.
         limit = SESSION_S + (SLACK_S if admin.nodes[victim].kind == "ottla" else SESSION_S)
         admin.nodes[victim].pause()
-        moved = wait(lambda: not {victim, -1} & set(admin.leaders(but=(victim,))), limit)
+        moved = wait(lambda: not {victim, -1} & set(admin.leaders(excluding=(victim,))), limit)
         admin.check(
             f"a paused {role} is fenced within its session of {SESSION_S} s",
             moved,
-            admin.leaders(but=(victim,)),
+            admin.leaders(excluding=(victim,)),
         )
         admin.nodes[victim].resume()
-        admin.check("it comes back into sync", wait(admin.is_in_sync))
+        admin.check("it rejoins the ISR", wait(admin.is_in_sync))
 
 
 def wait_for_role(admin, is_active):
-    """A node that is the active controller, or is not, once it leads a partition."""
+    """Picks the active controller or another node, and returns its ID once it leads a partition."""
     victim = next(node_id for node_id, node in admin.nodes.items() if bool(node.quorum_state()) == is_active)
     wait(lambda: victim in admin.leaders())
     return victim
@@ -209,14 +210,14 @@ def stop(admin):
     began = time.monotonic()
     admin.nodes[3].stop()
     took = time.monotonic() - began
-    leaders = admin.leaders(but=(3,))
+    leaders = admin.leaders(excluding=(3,))
     admin.check(
-        "a stopping node has given its leaderships away before it ends",
+        "a node hands off its leaderships during controlled shutdown",
         not {3, -1} & set(leaders) and took,
         leaders,
     )
     admin.nodes[3].start()
-    admin.check("it comes back into sync", wait(admin.is_in_sync))
+    admin.check("it rejoins the ISR", wait(admin.is_in_sync))
 
 
 def kill(admin):
@@ -224,10 +225,12 @@ def kill(admin):
         admin.tool("elect", "--election-type", "preferred", "--all-topic-partitions", at=victim)
         wait(lambda: victim in admin.leaders())
         admin.nodes[victim].kill()
-        moved = wait(lambda: not {victim, -1} & set(admin.leaders(but=(victim,))))
-        admin.check(f"after kill -9 of node {victim} others lead", moved, admin.leaders(but=(victim,)))
+        moved = wait(lambda: not {victim, -1} & set(admin.leaders(excluding=(victim,))))
+        admin.check(
+            f"after kill -9 of node {victim} other nodes lead", moved, admin.leaders(excluding=(victim,))
+        )
         admin.nodes[victim].start()
-        admin.check("it comes back into sync", wait(admin.is_in_sync, 60))
+        admin.check("it rejoins the ISR", wait(admin.is_in_sync, 60))
 
 
 @pytest.mark.full
@@ -239,7 +242,7 @@ def test_admin_tools_match_kafka(options, tools, checks, work_dir):
         admin.check("three nodes form one cluster", nodes.start())
         quorum_and_features(admin)
         create(admin)
-        look(admin)
+        describe(admin)
         configure(admin)
         move(admin, work_dir)
         pause(admin)

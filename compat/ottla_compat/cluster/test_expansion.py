@@ -1,11 +1,10 @@
-"""A cluster that grows, is balanced, shrinks and is restarted under load, without a file of configuration.
+"""Expansion, rebalancing, shrinking and rolling restart of a cluster under load, without config files.
 
-  compat/cluster/expansion              three nodes, a fourth one joins, and leaves again; then as --quick
-  compat/cluster/expansion --quick      three nodes, restarted one after another; a voter is replaced; the quorum is lost
+The first node starts with `ottla serve`, and two more join concurrently with `ottla serve --join`. The full
+test then adds and removes a fourth node. Both tests restart every node, replace a voter and lose the quorum.
 
-`ottla serve` begins, and the others join by `ottla serve --join`, two of them at the same moment. Kafka's Java producer (default
-settings) writes all the time: no record may fail or get lost, and the time that records took is stated. Ottla's own commands are
-used, Kafka's tools look at the outcome. Ends with `N passed, N failed`.
+Kafka's Java producer writes throughout with its default config. No send may fail or be lost, and the latency
+is reported. Ottla's CLI makes the changes, and Kafka's tools verify them.
 """
 
 import collections
@@ -22,19 +21,19 @@ from ottla_compat.tiers import compat_tier, full_tier
 
 TOPIC, PARTITIONS = "steady", 12
 RECORDS_PER_SECOND = 500
-# The default is 300: nobody wants to wait so long for it here.
+# Leader imbalance check interval. The default of 300 s is too long for a test.
 BALANCE_S = 3
-# Longest time without any acknowledgement while nodes are stopped in an orderly way.
+# Maximum time without an acknowledgment during controlled shutdowns.
 GAP_MAX_S = 1.0
-# What commands are given while there is no quorum, and what starting and ending one may add to it.
+# The `--timeout` of commands that run without a quorum, and the allowance for process start and exit.
 TIMEOUT_S, OVERTIME_S = 2, 1.5
 
 
 class Node(broker.Broker):
-    """A node without a file. `seed` is another one's address, for those that join."""
+    """A node without a config file. `seed` is the address of the node through which it joins."""
 
-    def __init__(self, folder, port, seed=None):
-        super().__init__("ottla", folder, port)
+    def __init__(self, directory, port, seed=None):
+        super().__init__("ottla", directory, port)
         self.seed = seed
 
     def _ottla_command(self):
@@ -50,8 +49,8 @@ class Node(broker.Broker):
 
 
 class Run:
-    def __init__(self, folder, checks):
-        self.folder, self.members, self.check = folder, [], checks.expect
+    def __init__(self, directory, checks):
+        self.directory, self.members, self.check = directory, [], checks.expect
 
     @property
     def seed(self):
@@ -59,13 +58,13 @@ class Run:
 
     @property
     def nodes(self):
-        """{id: node} of those that run."""
+        """The running nodes by ID."""
         return {member.node_id: member for member in self.members if member.pid is not None}
 
     def add(self, *names):
-        """Starts nodes at the same moment, and waits until each serves."""
+        """Starts nodes concurrently, and waits until each one serves requests."""
         seed = self.members[0].address if self.members else None
-        new = [Node(os.path.join(self.folder, name), broker.free_port(), seed) for name in names]
+        new = [Node(os.path.join(self.directory, name), broker.free_port(), seed) for name in names]
         for node in new:
             node.launch()
         for node in new:
@@ -77,13 +76,13 @@ class Run:
         line = [paths.ottla_binary(), *map(str, arguments), "-b", self.seed]
         return subprocess.run(line, capture_output=True, text=True, timeout=300)
 
-    def says(self, what, arguments, code, words):
-        """Checks how `ottla cluster` ends, and that it says these words."""
+    def expect_output(self, what, arguments, code, fragment):
+        """Checks the exit code of `ottla cluster`, and that its output contains `fragment`."""
         done = self.command("cluster", *arguments)
-        self.check(what, done.returncode == code and words in done.stdout + done.stderr, done)
+        self.check(what, done.returncode == code and fragment in done.stdout + done.stderr, done)
 
     def ottla(self, *arguments):
-        """What `ottla cluster` says: (exit code, JSON)."""
+        """Runs `ottla cluster --json`. Returns the exit code and the parsed output."""
         done = self.command("cluster", *arguments, "--json")
         return done.returncode, json.loads(done.stdout) if done.stdout.strip() else done.stderr
 
@@ -99,8 +98,8 @@ class Run:
     def partitions(self):
         return cluster.partitions(self.seed, TOPIC)
 
-    def is_settled(self):
-        """Every replica is in sync, and the preferred ones lead."""
+    def is_balanced(self):
+        """Returns `True` if every replica is in sync and the preferred replicas lead."""
         status = self.status()
         return not (
             status["offline"]
@@ -110,7 +109,7 @@ class Run:
         )
 
     def spread(self):
-        """How many replicas of the topic each broker has."""
+        """Returns the number of replicas of the topic on each broker."""
         return dict(collections.Counter(r for _, replicas, _ in self.partitions().values() for r in replicas))
 
     def close(self):
@@ -128,12 +127,12 @@ def three_nodes(run):
     run.add("second", "third")
     is_one = cluster.wait(lambda: all(cluster.brokers(m.address) == [1, 2, 3] for m in run.members))
     run.check(
-        "two nodes that join at the same moment make a cluster of three",
+        "two concurrent joins form a cluster of three",
         is_one is not None and time.monotonic() - began,
         [cluster.brokers(member.address) for member in run.members],
     )
     voters = cluster.wait(lambda: run.voters() == [1, 2, 3])
-    run.check("all three vote", voters, run.status()["quorum"])
+    run.check("all three nodes are voters", voters, run.status()["quorum"])
     history.create_topic(run.members[1].address, TOPIC, PARTITIONS, -1)
     run.check(
         "a topic without a replication factor has three replicas",
@@ -147,8 +146,8 @@ def three_nodes(run):
 
 
 def restart_all(run, producer):
-    """Each node is stopped and started: no record fails, and leaderships come back by themselves."""
-    run.check("all is settled", cluster.wait(run.is_settled, 60), run.status())
+    """Performs a rolling restart. No send may fail, and the preferred leaders must return automatically."""
+    run.check("the cluster is in sync and balanced", cluster.wait(run.is_balanced, 60), run.status())
     began = time.time()
     stops = []
     for member in run.members:
@@ -156,19 +155,20 @@ def restart_all(run, producer):
         member.stop()
         stops.append(time.monotonic() - stopping)
         member.start()
-        back = cluster.wait(run.is_settled, 60)
+        back = cluster.wait(run.is_balanced, 60)
         run.check(
-            f"node {member.node_id} stopped in {stops[-1]:.2f} s; it is back in sync and leads again by itself",
+            f"node {member.node_id} stopped in {stops[-1]:.2f} s; it rejoined the ISR and leads again",
             back,
             run.status(),
         )
-    answers = producer.answers()
-    gap, _ = history.gap(answers, began, time.time() - 0.2)
-    waits = history.waits(answers, began, time.time() - 1)
+    results = producer.results()
+    gap, _ = history.gap(results, began, time.time() - 0.2)
+    waits = history.waits(results, began, time.time() - 1)
     p50, p99, p999 = (1000 * history.percentile(waits, share) for share in (0.5, 0.99, 0.999))
     run.check(
-        f"rolling restart under load: {len(waits)} records, p50 {p50:.0f} ms, p99 {p99:.0f} ms, p99.9 {p999:.0f} ms, "
-        f"slowest {waits[-1] * 1000:.0f} ms, longest time without an acknowledgement {gap * 1000:.0f} ms",
+        f"rolling restart under load: {len(waits)} records, p50 {p50:.0f} ms, p99 {p99:.0f} ms, "
+        f"p99.9 {p999:.0f} ms, "
+        f"slowest {waits[-1] * 1000:.0f} ms, longest time without an acknowledgment {gap * 1000:.0f} ms",
         gap <= GAP_MAX_S,
         "too long",
     )
@@ -177,7 +177,7 @@ def restart_all(run, producer):
 def grow(run, tools):
     fourth = run.add("fourth")[0]
     run.check(
-        "a fourth node has joined, and has nothing to do",
+        "a fourth node has joined and has no replicas",
         run.spread().get(fourth.node_id, 0) == 0,
         run.spread(),
     )
@@ -202,12 +202,12 @@ def grow(run, tools):
     moving = subprocess.Popen(line, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
     cluster.wait(lambda: run.spread().get(4, 0) >= 2, 60)
     moving.send_signal(signal.SIGINT)
-    said = "".join(moving.communicate(timeout=120))
+    output = "".join(moving.communicate(timeout=120))
     run.check(
-        "Ctrl-C stops it between two moves", "run it again" in said and run.status()["moving"] == 0, said
+        "Ctrl-C stops it between two moves", "run it again" in output and run.status()["moving"] == 0, output
     )
     code, moved = run.ottla("rebalance", "--run", "--bandwidth", "50MB")
-    run.check("it is gone on with", code == 0 and moved["left"] == 0 and moved["moved"] > 0, moved)
+    run.check("the rebalance resumes", code == 0 and moved["left"] == 0 and moved["moved"] > 0, moved)
     counts = run.spread().values()
     run.check(
         f"every broker has its share: {run.spread()}", len(counts) == 4 and max(counts) - min(counts) <= 1
@@ -216,7 +216,7 @@ def grow(run, tools):
         "org.apache.kafka.tools.reassign.ReassignPartitionsCommand", "--bootstrap-server", run.seed, "--list"
     )
     run.check(
-        "kafka-reassign-partitions knows of nothing that is left",
+        "kafka-reassign-partitions lists no reassignment",
         "No partition reassignments" in listed["stdout"],
         listed,
     )
@@ -243,19 +243,21 @@ def shrink(run):
     )
     fourth.stop()
     run.members.remove(fourth)
-    run.check("nothing is missing when it has gone", cluster.wait(run.is_settled, 60), run.status())
-    run.says("it is removed", ["remove", fourth.node_id], 0, "survives 1 failure")
+    run.check("the cluster is healthy after it stops", cluster.wait(run.is_balanced, 60), run.status())
+    run.expect_output("it is removed", ["remove", fourth.node_id], 0, "survives 1 failure")
 
 
 def drain_voter(run, node):
-    """Returns the node that has joined to take its replicas."""
+    """Drains a voter. Returns the node that joined to take its replicas."""
     leaving = node.node_id
-    run.says("a node with replicas is not removed", ["remove", leaving], 1, f"drain {leaving} --run")
-    run.says("a node that is needed is not drained", ["drain", leaving, "--run"], 1, "only 2 other brokers")
+    run.expect_output("a node with replicas is not removed", ["remove", leaving], 1, f"drain {leaving} --run")
+    run.expect_output(
+        "a node that is needed is not drained", ["drain", leaving, "--run"], 1, "only 2 other brokers"
+    )
     run.check("nor is it cordoned", run.states()[leaving] == "up", run.states())
     spare = run.add("spare")[0]
     cluster.wait(lambda: run.states().get(spare.node_id) == "up")
-    run.says(
+    run.expect_output(
         "a voter is drained, and the next step is named",
         ["drain", leaving, "--run", "--at-a-time", PARTITIONS],
         0,
@@ -277,25 +279,29 @@ def drain_voter(run, node):
     run.check("no plan moves anything back", not is_planned_for())
     run.command("cluster", "uncordon", leaving)
     run.check("until it is uncordoned", cluster.wait(is_planned_for), run.states())
-    run.says("an empty node is cordoned too", ["drain", leaving, "--run"], 0, f"broker {leaving} is cordoned")
+    run.expect_output(
+        "an empty node is cordoned too", ["drain", leaving, "--run"], 0, f"broker {leaving} is cordoned"
+    )
     return spare
 
 
 def replace_voter(run):
-    """A voter goes for good, another node takes its vote, and the cluster survives the next failure."""
+    """Replaces a voter with another node, and checks that the cluster survives the next failure."""
     _, second, third = run.members
     leaving = third.node_id
     spare = drain_voter(run, third)
-    run.says("a node that runs is not removed", ["remove", leaving], 1, "stop it first")
+    run.expect_output("a node that runs is not removed", ["remove", leaving], 1, "stop it first")
     third.stop()
     run.check(
-        "it is missed when it has stopped",
+        "the stopped voter is reported",
         cluster.wait(lambda: run.status()["quorum"]["voters_away"] == [leaving]),
     )
-    run.says("which is a trouble", [], 1, f"voters away: {leaving}")
-    run.says("a voter that the majority needs is not removed", ["remove", second.node_id], 1, "no majority")
-    run.says(
-        "the stopped one is, and a successor is named",
+    run.expect_output("the status reports it as a problem", [], 1, f"voters away: {leaving}")
+    run.expect_output(
+        "a voter that the majority needs is not removed", ["remove", second.node_id], 1, "no majority"
+    )
+    run.expect_output(
+        "the stopped voter is removed, and a successor is named",
         ["remove", leaving],
         0,
         f"no failure: node {spare.node_id} votes once",
@@ -305,11 +311,11 @@ def replace_voter(run):
         cluster.wait(lambda: leaving not in [*run.voters(), *run.states()]),
         run.status(),
     )
-    run.says("removing it again does no harm", ["remove", leaving], 0, "is not in the cluster")
+    run.expect_output("removing it again succeeds", ["remove", leaving], 0, "is not in the cluster")
     spare.stop()
     spare.start()
     run.check(
-        "the successor votes after a restart, and all is well",
+        "the successor is a voter after a restart, and the cluster is healthy",
         cluster.wait(lambda: spare.node_id in run.voters() and run.ottla()[0] == 0, 60),
         run.status(),
     )
@@ -323,28 +329,28 @@ def replace_voter(run):
         cluster.wait(lambda: run.states().get(leaving) == "up"),
         run.states(),
     )
-    run.check("all is settled", cluster.wait(run.is_settled, 60), run.status())
+    run.check("the cluster is in sync and balanced", cluster.wait(run.is_balanced, 60), run.status())
 
 
 def lose_quorum(run):
     for member in run.members[1:]:
         member.kill()
-    # A leader that is left alone goes on answering for a moment.
+    # A leader without followers keeps responding for a moment.
     cluster.wait(lambda: "no controller answers" in run.command("cluster", "--timeout", 0.5).stderr)
-    for arguments, words in (
+    for arguments, fragment in (
         (["cluster"], "no controller answers"),
         (["topic", "create", "never"], "majority of the controllers"),
     ):
         began = time.monotonic()
         done = run.command(*arguments, "--timeout", TIMEOUT_S)
         took = time.monotonic() - began
-        is_bounded = done.returncode == 1 and words in done.stderr and took < TIMEOUT_S + OVERTIME_S
+        is_bounded = done.returncode == 1 and fragment in done.stderr and took < TIMEOUT_S + OVERTIME_S
         run.check(
-            f"without a quorum `ottla {' '.join(arguments)}` gives up in time, and says why",
+            f"without a quorum `ottla {' '.join(arguments)}` times out with a reason",
             is_bounded and took,
             (took, done),
         )
-    # There is no controller to let it go in an orderly way.
+    # Controlled shutdown is impossible without a controller.
     run.members[0].kill()
 
 
@@ -372,7 +378,7 @@ def test_cluster_changes_under_load_lose_no_record(quick, checks, work_dir):
         )
         total, problems = history.check(run.nodes, TOPIC, PARTITIONS, [producer])
         run.check(
-            f"{total} acknowledged records are there, once and in order",
+            f"{total} acknowledged records are present once and in order",
             not problems,
             "; ".join(problems[:5]),
         )

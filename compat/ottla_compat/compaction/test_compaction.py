@@ -1,21 +1,16 @@
-"""The same logs, compacted by Ottla's cleaner and by the real Apache Kafka's: what stays must be the same.
+"""Compaction of the same logs by Ottla's and Apache Kafka's cleaners, which must retain the same data.
 
-  compat/storage/compaction              everything
-  compat/storage/compaction --quick      fewer logs, and no broker
-  compat/storage/compaction --dir DIR    keep what was written, for a look
-
-1. Random logs by our own writer (every codec, tombstones, idempotent producers, transactions committed and aborted, fenced
-   producers, messages of magic 0 and 1, many segments) are filled and compacted in turn, round by round: a copy by Kafka's cleaner
-   (lib/java/CleanerOracle.java runs its classes), a copy by ours. After each round Kafka's classes read both, and all must agree: where
-   the dirty section begins and ends, where the round ended, batches with offsets, sequences, epochs, codecs, timestamps and delete
-   horizons, records with offsets, keys, values and headers, aborted transactions, and what is known of producers.
-2. The other cleaner goes on where the one has ended: ours on Kafka's logs, Kafka's on ours.
-3. DumpLogSegments reads every file of the logs that ours has compacted last.
-4. Ours is stopped by a crash at every operation on the disk, and Kafka opens what is left: nothing of what a finished round keeps is
-   missing, nothing is there twice, and what is no longer there was to go.
-5. (Not with --quick.) Real producers fill topics of a real broker, and both cleaners compact copies of its directory.
-
-Ends with `N passed, N failed`.
+1. Ottla's writer generates random logs: every codec, tombstones, idempotent and fenced producers, committed
+   and aborted transactions, magic 0 and 1, and many segments. In each round they grow, and each cleaner
+   compacts its own copy (`lib/java/CleanerOracle.java` runs Kafka's). Kafka's classes then read both copies.
+   The dirty range, the cleaner checkpoint, all batch and record fields, the aborted transactions and the
+   producer state must be equal.
+2. The cleaners swap copies and continue.
+3. DumpLogSegments reads every file of the logs that Ottla compacted last.
+4. Ottla's cleaner crashes at every disk operation, and Kafka recovers the log. It must contain every record
+   that a complete round retains, and no duplicate.
+5. In the full test only, Kafka's producers fill topics of a Kafka broker, and both cleaners compact copies of
+   its log directory.
 """
 
 import glob
@@ -31,8 +26,8 @@ from ottla_compat.lib import broker, javatools, paths
 from ottla_compat.tiers import compat_tier, full_tier
 
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
-JUDGE = "org.apache.kafka.storage.internals.log.CleanerOracle"
-# Files that DumpLogSegments reads, and how.
+ORACLE = "org.apache.kafka.storage.internals.log.CleanerOracle"
+# File suffixes, and the DumpLogSegments options for each.
 READS = (
     (".log", ["--deep-iteration", "--print-data-log"]),
     (".index", ["--verify-index-only"]),
@@ -44,28 +39,28 @@ READS = (
 )
 
 
-# What the tool notes of a compacted log, Kafka's own as well: gaps between offsets, and time index entries that point to a batch of
-# which nothing but the header is left.
-NOTES = re.compile(
+# Warnings that DumpLogSegments also prints for logs compacted by Kafka: offset gaps, and time index entries
+# that point to an empty batch.
+EXPECTED_WARNINGS = re.compile(
     r"Non-consecutive offsets in .*|  -?\d+ is followed by \d+"
     r"|Found timestamp mismatch in :.*|  Index timestamp: \d+, log timestamp: -1"
 )
 
 
-class Judge:
-    """The real Kafka's classes, in one JVM."""
+class Oracle:
+    """Apache Kafka's log classes, running in one JVM."""
 
     def __init__(self):
         self.process = subprocess.Popen(
-            [*javatools.jvm("-Xmx1g"), JUDGE],
+            [*javatools.jvm("-Xmx1g"), ORACLE],
             stdin=subprocess.PIPE,
             stdout=subprocess.PIPE,
             text=True,
             encoding="utf-8",
         )
 
-    def ask(self, *words):
-        self.process.stdin.write(" ".join(map(str, words)) + "\n")
+    def request(self, *arguments):
+        self.process.stdin.write(" ".join(map(str, arguments)) + "\n")
         self.process.stdin.flush()
         lines = []
         for line in self.process.stdout:
@@ -73,9 +68,9 @@ class Judge:
             if line == ".":
                 return lines
             if line == "!":
-                raise RuntimeError(f"{' '.join(map(str, words))}: {' '.join(lines)}")
+                raise RuntimeError(f"{' '.join(map(str, arguments))}: {' '.join(lines)}")
             lines.append(line)
-        raise RuntimeError(f"the judge's JVM ended with {self.process.wait()}")
+        raise RuntimeError(f"the oracle's JVM exited with {self.process.wait()}")
 
     def close(self):
         self.process.stdin.close()
@@ -83,19 +78,19 @@ class Judge:
 
 
 class Suite:
-    def __init__(self, folder, port, checks):
-        self.folder, self.port, self.checks = folder, port, checks
-        self.judge = Judge()
+    def __init__(self, directory, port, checks):
+        self.directory, self.port, self.checks = directory, port, checks
+        self.oracle = Oracle()
         target = os.environ.get("CARGO_TARGET_DIR") or os.path.join(paths.ROOT, "target")
         self.program = os.path.join(target, "debug", "examples", "compaction")
 
     def path(self, *names):
-        return os.path.join(self.folder, *names)
+        return os.path.join(self.directory, *names)
 
-    def ours(self, *words):
-        done = subprocess.run([self.program, *map(str, words)], capture_output=True, text=True)
+    def run_ottla(self, *arguments):
+        done = subprocess.run([self.program, *map(str, arguments)], capture_output=True, text=True)
         if done.returncode != 0:
-            raise RuntimeError(f"{' '.join(map(str, words))}: {done.stderr.strip()}")
+            raise RuntimeError(f"{' '.join(map(str, arguments))}: {done.stderr.strip()}")
         return done.stdout.splitlines()
 
     def expect(self, what, is_right, why=""):
@@ -106,14 +101,14 @@ class Suite:
         return is_right
 
     def dump(self, side, name):
-        """What Kafka reads in a log, as lines."""
+        """Returns the content of a log as Kafka reads it, as lines."""
         file = self.path(f"{side}-{name}.dump")
-        self.judge.ask("dump", self.path(side), name, file)
+        self.oracle.request("dump", self.path(side), name, file)
         with open(file, encoding="utf-8") as lines:
             return lines.read().splitlines()
 
     def compare(self, what, kafkas, ottlas, names):
-        """Both sides' words about a round, and both sides' logs."""
+        """Compares both cleaners' reports of a round, and the resulting logs."""
         kafkas, ottlas = sorted(kafkas), sorted(ottlas)
         same = self.expect(f"{what}: the rounds", kafkas == ottlas, first_difference(kafkas, ottlas))
         records = 0
@@ -122,7 +117,8 @@ class Suite:
             same &= self.expect(f"{what}, {name}", left == right, first_difference(left, right))
             records += sum(line.startswith("  ") for line in left)
         print(
-            f"{what}: {len(names)} logs, {records} records and all around them {'the same' if same else 'DIFFERENT'}"
+            f"{what}: {len(names)} logs, {records} records and their metadata "
+            f"{'the same' if same else 'DIFFERENT'}"
         )
 
     def rounds(self, count, rounds):
@@ -132,23 +128,25 @@ class Suite:
         for at in range(rounds + 2):
             is_swapped = at >= rounds
             for side in ("kafka", "ottla"):
-                self.ours("fill", self.path(side), count, at, now)
+                self.run_ottla("fill", self.path(side), count, at, now)
             now += 2000 if is_swapped else 600
             mine, others = ("kafka", "ottla") if is_swapped else ("ottla", "kafka")
-            others = self.judge.ask("clean", self.path(others), count, now)
-            mine = self.ours("clean", self.path(mine), count, now)
+            others = self.oracle.request("clean", self.path(others), count, now)
+            mine = self.run_ottla("clean", self.path(mine), count, now)
             compacted += sum("dirty from" in line for line in mine)
             self.compare(f"round {at}{', by the other cleaner' * is_swapped}", others, mine, names)
         self.expect("the logs were dirty", compacted > count * rounds // 2, f"{compacted} times")
 
     def dump_log_segments(self, side):
-        """Every file of the logs that ours compacted last, in the eyes of Kafka's tool."""
+        """Runs DumpLogSegments on every file of the logs that Ottla compacted last."""
         with javatools.Tools() as tools:
             for suffix, options in READS:
                 files = sorted(glob.glob(self.path(side, "*-0", f"*{suffix}")))
                 done = tools.call(DUMP, "--files", ",".join(files), *options, timeout_ms=300_000)
                 complaints = [
-                    line for line in done["stderr"].splitlines() if line and not NOTES.fullmatch(line)
+                    line
+                    for line in done["stderr"].splitlines()
+                    if line and not EXPECTED_WARNINGS.fullmatch(line)
                 ]
                 bad = ("isvalid: false", "invalid bytes", "Could not", "Mismatch", "out of order")
                 complaints += [
@@ -164,28 +162,28 @@ class Suite:
         now = int(time.time() * 1000)
         for seed in seeds:
             side = f"seed{seed}"
-            said = self.ours("crashes", self.path(side), seed, now)[0]
-            point = said.rsplit(" ", 1)[1]
+            output = self.run_ottla("crashes", self.path(side), seed, now)[0]
+            point = output.rsplit(" ", 1)[1]
             before, after = (Content(self.dump(side, name)) for name in ("before-0", "after-0"))
             count = 0
             for path in sorted(glob.glob(self.path(side, "crash*-0"))):
                 name = os.path.basename(path)
                 file = self.path(f"{side}-{name}.dump")
-                self.judge.ask("recover", self.path(side), name, point, file)
+                self.oracle.request("recover", self.path(side), name, point, file)
                 with open(file, encoding="utf-8") as lines:
                     found = Content(lines.read().splitlines())
                 why = found.fault(before, after)
                 self.expect(f"{side}, {name}", not why, why)
                 count += 1
-            print(f"seed {seed}: {said}; Kafka has opened {count}")
+            print(f"seed {seed}: {output}; Kafka has opened {count}")
 
     def real(self):
-        """Topics of a real broker, filled by real producers."""
-        folder = self.path("broker")
-        it = broker.Broker(
-            "kafka", folder, self.port or broker.free_port(), {"log.cleaner.backoff.ms": "3600000"}
+        """Compacts topics that Kafka's producers wrote to a Kafka broker."""
+        directory = self.path("broker")
+        node = broker.Broker(
+            "kafka", directory, self.port or broker.free_port(), {"log.cleaner.backoff.ms": "3600000"}
         )
-        it.start()
+        node.start()
         topics = [f"real{number}" for number in range(2)]
         configs = ["cleanup.policy=compact", "segment.bytes=1048576", "min.cleanable.dirty.ratio=1"]
         try:
@@ -193,7 +191,7 @@ class Suite:
                 for topic in topics:
                     line = [
                         "--bootstrap-server",
-                        it.address,
+                        node.address,
                         "--create",
                         "--topic",
                         topic,
@@ -205,29 +203,32 @@ class Suite:
                     if done["exit"] != 0:
                         raise RuntimeError(done["stderr"])
             for seed, topic in enumerate(topics):
-                print(f"{topic}: {self.judge.ask('produce', it.address, topic, seed)[0]} by real producers")
+                print(
+                    f"{topic}: {self.oracle.request('produce', node.address, topic, seed)[0]} by real "
+                    "producers"
+                )
         finally:
-            it.stop()
+            node.stop()
         names = [f"{topic}-0" for topic in topics]
         for side in ("kafka", "ottla"):
             shutil.rmtree(self.path(side), ignore_errors=True)
             for name in names:
-                shutil.copytree(os.path.join(folder, "data", name), self.path(side, name))
+                shutil.copytree(os.path.join(directory, "data", name), self.path(side, name))
         now = int(time.time() * 1000)
         for at in range(3):
-            # The second time what is left is dirty once more: as if the checkpoint were lost.
+            # Remove the checkpoint, so that the remaining records are dirty again.
             for side in ("kafka", "ottla"):
                 if at > 0:
                     os.remove(self.path(side, "cleaner-offset-checkpoint"))
-            kafkas = self.judge.ask("foreign", self.path("kafka"), now)
-            ottlas = self.ours("foreign", self.path("ottla"), now)
+            kafkas = self.oracle.request("foreign", self.path("kafka"), now)
+            ottlas = self.run_ottla("foreign", self.path("ottla"), now)
             self.compare(f"real producers, round {at}", kafkas, ottlas, names)
             now += 2000
         self.dump_log_segments("ottla")
 
 
 class Content:
-    """What a dump says, for the comparison of a log that was stopped half way."""
+    """A parsed dump, for checking a log whose compaction was interrupted."""
 
     def __init__(self, lines):
         self.records = [
@@ -237,7 +238,7 @@ class Content:
         self.offsets = [int(line.split()[0]) for line in lines if line.startswith("  ")]
 
     def fault(self, before, after):
-        """What is wrong with it, if it should lie between these two; nothing if it does."""
+        """Returns the problem, or an empty string if this log lies between `before` and `after`."""
         if self.rest != after.rest:
             return first_difference(after.rest, self.rest)
         if any(a >= b for a, b in zip(self.offsets, self.offsets[1:])):
@@ -245,7 +246,7 @@ class Content:
         if missing := set(after.records) - set(self.records):
             return f"{len(missing)} records are missing, such as {min(missing)}"
         if new := set(self.records) - set(before.records):
-            return f"{len(new)} records were never there, such as {min(new)}"
+            return f"{len(new)} records were not in the original log, such as {min(new)}"
         return ""
 
 
@@ -264,10 +265,10 @@ def test_compacted_logs_match_kafka(quick, options, checks, work_dir):
     suite = Suite(work_dir, options.port, checks)
     try:
         suite.rounds(15 if quick else 60, 4)
-        # After an exchange, ours has compacted Kafka's.
+        # After the swap, Ottla has compacted Kafka's copy.
         suite.dump_log_segments("kafka")
         suite.crashes([2] if quick else range(6))
         if not quick:
             suite.real()
     finally:
-        suite.judge.close()
+        suite.oracle.close()

@@ -1,5 +1,5 @@
 <?xml version="1.0" encoding="UTF-8"?>
-<!-- Names the jars of Kafka Connect that `compat/connect/run` runs against Ottla and the real Kafka. Nothing of it is built
+<!-- Names the jars of Kafka Connect that the `connect` suite runs against Ottla and Apache Kafka. Nothing of it is built
      into or shipped with Ottla. -->
 <project xmlns="http://maven.apache.org/POM/4.0.0"
          xmlns:xsi="http://www.w3.org/2001/XMLSchema-instance"

@@ -1,12 +1,9 @@
-"""Distributed Kafka Connect: a file goes through a topic into another file, while workers and the broker are killed.
+"""Distributed Kafka Connect copies a file through a topic while workers and the broker are killed.
 
-  compat/connect/run                 Ottla
-  compat/connect/run --kind kafka    the real Apache Kafka
-
-One worker of Kafka Connect 4.3.1 reads a growing file into a topic, exactly once, and writes the topic into another file.
-It is killed and comes back; a second worker joins and takes over when the first stops; the broker is killed too. So the
-topic has every line once and in order, and the other file has every line (Connect's sinks write at least once).
-Ends with `N passed, N failed`: what was to be seen.
+A Connect 4.3.1 worker reads a growing file into a topic, exactly once, and writes the topic to another file.
+The worker is killed and restarted, a second worker takes over when the first stops, and the broker is killed.
+The topic must contain every line once and in order. The output file must contain every line, because sinks
+write at least once.
 """
 
 import json
@@ -28,7 +25,7 @@ SETTINGS = {
     "transaction.state.log.num.partitions": "4",
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "1000",
 }
-# Connect's own words for itself; what is not said here is its default.
+# Worker config. All other keys keep their defaults.
 WORKER = {
     "group.id": "connect",
     "config.storage.topic": "connect-configs",
@@ -52,12 +49,12 @@ WORKER = {
 
 
 def libs():
-    """The folder of Connect's jars."""
+    """Returns the directory of Connect's jars."""
     source = os.path.join(HERE, "pom.xml")
     return clients.once(
         "connect",
         [source],
-        lambda folder: clients.run(
+        lambda directory: clients.run(
             paths.need("mvn"),
             "--quiet",
             "--batch-mode",
@@ -66,18 +63,18 @@ def libs():
             source,
             "dependency:copy-dependencies",
             "-DincludeScope=runtime",
-            f"-DoutputDirectory={folder}",
+            f"-DoutputDirectory={directory}",
         ),
     )
 
 
 class Worker:
-    """A process of Connect, reached by its REST interface."""
+    """A Connect worker process, controlled through its REST API."""
 
-    def __init__(self, name, address, folder, port):
+    def __init__(self, name, address, directory, port):
         self.url = f"http://127.0.0.1:{port}"
-        self.log = os.path.join(folder, f"{name}.log")
-        self.properties = os.path.join(folder, f"{name}.properties")
+        self.log = os.path.join(directory, f"{name}.log")
+        self.properties = os.path.join(directory, f"{name}.properties")
         values = {
             **WORKER,
             "bootstrap.servers": address,
@@ -110,37 +107,39 @@ class Worker:
             self.process.wait(90)
             self.process = None
 
-    def ask(self, method, path, body=None, patience=120):
-        """The answer as JSON. A worker that begins, or rebalances, is asked again."""
-        deadline, last = time.monotonic() + patience, None
+    def request(self, method, path, body=None, timeout_s=120):
+        """Sends a request and returns the JSON response. Retries while the worker starts or rebalances."""
+        deadline, last = time.monotonic() + timeout_s, None
         while time.monotonic() < deadline:
             data = None if body is None else json.dumps(body).encode()
             request = urllib.request.Request(
                 self.url + path, data, {"Content-Type": "application/json"}, method=method
             )
             try:
-                with urllib.request.urlopen(request, timeout=30) as answer:
-                    return json.loads(answer.read() or "null")
+                with urllib.request.urlopen(request, timeout=30) as response:
+                    return json.loads(response.read() or "null")
             except (urllib.error.URLError, OSError) as error:
                 last = error
                 time.sleep(0.3)
         raise TimeoutError(f"{method} {path}: {last}")
 
-    def running(self, patience=120):
-        """Waits until both connectors and their tasks run; where the tasks run."""
-        deadline, status = time.monotonic() + patience, None
+    def running(self, timeout_s=120):
+        """Waits until both connectors and their tasks are running. Returns the IDs of the tasks' workers."""
+        deadline, status = time.monotonic() + timeout_s, None
         while time.monotonic() < deadline:
-            status = [self.ask("GET", f"/connectors/{name}/status") for name in ("source", "sink")]
+            status = [self.request("GET", f"/connectors/{name}/status") for name in ("source", "sink")]
             parts = [part for one in status for part in [one["connector"], *one["tasks"]]]
             if len(parts) == 4 and all(part["state"] == "RUNNING" for part in parts):
                 return {part["worker_id"] for one in status for part in one["tasks"]}
             time.sleep(0.3)
         raise TimeoutError(f"not everything runs: {json.dumps(status)[:600]}")
 
-    def takes_over(self, patience=120):
-        """Whether all tasks come to run here. A status is the last record that was read from a topic: it may still say that a task
-        runs on a worker that has ended, until the next one has started the task and says so."""
-        deadline = time.monotonic() + patience
+    def takes_over(self, timeout_s=120):
+        """Returns `True` once all tasks run on this worker.
+
+        The status comes from a topic, so it names a stopped worker until the next one has started the task.
+        """
+        deadline = time.monotonic() + timeout_s
         while self.running() != {self.url.removeprefix("http://")}:
             if time.monotonic() > deadline:
                 return False
@@ -149,15 +148,15 @@ class Worker:
 
 
 class Files:
-    """The file that is read, and the one that is written."""
+    """The input file of the source connector and the output file of the sink connector."""
 
-    def __init__(self, folder, lines):
-        self.source, self.sink = os.path.join(folder, "in.txt"), os.path.join(folder, "out.txt")
+    def __init__(self, directory, lines):
+        self.source, self.sink = os.path.join(directory, "in.txt"), os.path.join(directory, "out.txt")
         self.lines, self.written = lines, 0
         open(self.source, "w").close()
 
     def grow(self):
-        """The next part of the lines."""
+        """Appends the lines of the next phase."""
         count = self.lines // PHASES
         with open(self.source, "a") as file:
             file.writelines(f"line {number}\n" for number in range(self.written, self.written + count))
@@ -170,8 +169,8 @@ class Files:
         except FileNotFoundError:
             return []
 
-    def wait(self, count, patience=180):
-        deadline = time.monotonic() + patience
+    def wait(self, count, timeout_s=180):
+        deadline = time.monotonic() + timeout_s
         while time.monotonic() < deadline:
             if len(set(self.arrived())) >= count:
                 return True
@@ -180,7 +179,7 @@ class Files:
 
 
 def committed(address, topic):
-    """The values of the records of partition 0, without the marks of transactions and what was aborted."""
+    """Returns the committed record values of partition 0."""
     line = [
         os.path.join(paths.COMPAT, "kafka", "run"),
         "org.apache.kafka.tools.consumer.ConsoleConsumer",
@@ -197,8 +196,8 @@ def committed(address, topic):
     return subprocess.run(line, capture_output=True, text=True, timeout=180).stdout.splitlines()
 
 
-def scenario(it, first, second, files, check):
-    with wire.Connection(it.address, timeout=60) as connection:
+def scenario(node, first, second, files, check):
+    with wire.Connection(node.address, timeout=60) as connection:
         wire.create_topic(connection, "lines", 1)
     first.start()
     configs = {
@@ -217,7 +216,7 @@ def scenario(it, first, second, files, check):
         },
     }
     for name, config in configs.items():
-        first.ask("PUT", f"/connectors/{name}/config", config)
+        first.request("PUT", f"/connectors/{name}/config", config)
     check("both connectors run", len(first.running()) == 1)
     files.grow()
     check("lines arrive", files.wait(files.written))
@@ -235,26 +234,26 @@ def scenario(it, first, second, files, check):
     check("lines arrive through it", files.wait(files.written))
     files.grow()
     time.sleep(0.5)
-    it.kill()
-    it.start()
+    node.kill()
+    node.start()
     check("lines arrive after the broker was killed", files.wait(files.written))
-    second.ask("PUT", "/connectors/source/pause")
-    second.ask("PUT", "/connectors/source/resume")
+    second.request("PUT", "/connectors/source/pause")
+    second.request("PUT", "/connectors/source/resume")
     files.grow()
     check("lines arrive after a pause", files.wait(files.written))
-    offsets = second.ask("GET", "/connectors/source/offsets")["offsets"]
+    offsets = second.request("GET", "/connectors/source/offsets")["offsets"]
     check(
         "the source's offset is the size of the file",
         [o["offset"]["position"] for o in offsets] == [os.path.getsize(files.source)],
     )
     wanted = [f"line {number}" for number in range(files.written)]
-    check("the topic has every line once, in order", committed(it.address, "lines") == wanted)
+    check("the topic has every line once, in order", committed(node.address, "lines") == wanted)
     arrived = files.arrived()
     check("the sink has every line, in order", list(dict.fromkeys(arrived)) == wanted)
     check(
         "deleted connectors are gone",
-        all(second.ask("DELETE", f"/connectors/{n}") is None for n in configs)
-        and second.ask("GET", "/connectors") == [],
+        all(second.request("DELETE", f"/connectors/{n}") is None for n in configs)
+        and second.request("GET", "/connectors") == [],
     )
     return len(arrived)
 
@@ -262,22 +261,23 @@ def scenario(it, first, second, files, check):
 @pytest.mark.parametrize("lines", [compat_tier(5000), full_tier(50_000)])
 def test_file_is_copied_despite_kills(lines, options, checks):
     libs()
-    folder = os.path.join(paths.CACHE, "run", f"connect-{options.kind}-{os.getpid()}")
+    directory = os.path.join(paths.CACHE, "run", f"connect-{options.kind}-{os.getpid()}")
     port = options.port or broker.free_port()
-    it = broker.Broker(options.kind, folder, port, SETTINGS)
-    it.start()
+    node = broker.Broker(options.kind, directory, port, SETTINGS)
+    node.start()
     rest = broker.free_port()
     first, second = (
-        Worker(name, it.address, folder, rest + number) for number, name in enumerate(("first", "second"))
+        Worker(name, node.address, directory, rest + number)
+        for number, name in enumerate(("first", "second"))
     )
     try:
-        arrived = scenario(it, first, second, Files(folder, lines), checks.expect)
+        arrived = scenario(node, first, second, Files(directory, lines), checks.expect)
     finally:
         first.end(kill=True)
         second.end(kill=True)
-        if it.pid is not None:
-            it.kill()
-        print(f"the files are in {folder}")
+        if node.pid is not None:
+            node.kill()
+        print(f"the files are in {directory}")
     print(f"{lines} lines, {arrived} in the sink")
     if not (options.keep or checks.failures):
-        it.remove()
+        node.remove()

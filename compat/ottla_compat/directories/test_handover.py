@@ -1,16 +1,12 @@
-"""Data directories of Apache Kafka, carried on in place by Ottla, and taken back by Apache Kafka.
+"""Handover of log directories between Apache Kafka (4.3.1, 4.0.2, 3.9.1) and Ottla, in place.
 
-  compat/directories/run                     every case: Kafka 4.3.1, 4.0.2 and 3.9.1, clean stops and kill -9
-  compat/directories/run --quick             there and back with Kafka 4.3.1, after kill -9 of each
-  compat/directories/run --case 3.9.1        one case
-  compat/directories/run --port 26192        clients' port (the controller takes the next one)
+Each case starts a sequence of brokers on one directory, with clean shutdowns and kills. Each broker must
+serve the state that its predecessor left: topic IDs and configs, records of every codec, committed and
+aborted transactions, the latest values of a compacted topic, log start offsets, committed offsets, and the
+last batch of an idempotent producer. It then writes more of each.
 
-Each case starts one broker after the other on one directory. Each must show what the one before it showed at its end: topics
-with their ids and configs, every record of every codec, transactions that were committed and aborted, the newest value of
-every key of a compacted topic, where topics begin whose records were deleted, committed offsets; and it must know the last
-batch of an idempotent producer. Then it writes more of all of it. After kill -9 of Apache Kafka the judge is Apache Kafka itself,
-started on a copy of what it left. What Ottla does not know it must refuse, and touch nothing.
-Ends with `N passed, N failed`.
+After Apache Kafka is killed, the reference is Apache Kafka restarted on a copy of the directory. Ottla must
+reject a directory in an unsupported format without modifying it.
 """
 
 import hashlib
@@ -27,7 +23,7 @@ from ottla_compat.tiers import compat_tier, full_tier
 
 SETTINGS = {
     "log.cleaner.backoff.ms": "500",
-    # Where topics begin after deletions is known after a kill if it has been written down.
+    # A log start offset survives a kill only after it has been checkpointed.
     "log.flush.start.offset.checkpoint.interval.ms": "500",
     "log.initial.task.delay.ms": "500",
     "log.cleaner.dedupe.buffer.size": "10485760",
@@ -37,8 +33,8 @@ SETTINGS = {
 NEWEST = "4.3.1"
 
 
-class Life:
-    """One broker on the directory: `kafka` in some version, or `ottla`; and how it ends."""
+class Incarnation:
+    """One run of a broker on the directory: its kind, its version, and how it ends (`stop` or `kill`)."""
 
     def __init__(self, kind, end="stop", version=None):
         self.kind, self.end, self.version = kind, end, version
@@ -49,17 +45,24 @@ class Life:
 
 def there_and_back(version):
     def kafka(end):
-        return Life("kafka", end, version)
+        return Incarnation("kafka", end, version)
 
-    return [kafka("stop"), Life("ottla"), kafka("kill"), Life("ottla", "kill"), kafka("stop"), Life("ottla")]
+    return [
+        kafka("stop"),
+        Incarnation("ottla"),
+        kafka("kill"),
+        Incarnation("ottla", "kill"),
+        kafka("stop"),
+        Incarnation("ottla"),
+    ]
 
 
 CASES = {version: there_and_back(version) for version in (NEWEST, "4.0.2", "3.9.1")}
-QUICK = [Life("kafka", "kill"), Life("ottla", "kill"), Life("kafka", "kill")]
+QUICK = [Incarnation("kafka", "kill"), Incarnation("ottla", "kill"), Incarnation("kafka", "kill")]
 
 
 def client(*arguments):
-    """Runs DirectoryClient; its lines."""
+    """Runs `DirectoryClient`. Returns its sorted output lines."""
     line = [*javatools.jvm(), "DirectoryClient", *map(str, arguments)]
     done = subprocess.run(line, capture_output=True, text=True, encoding="utf-8", timeout=300)
     if done.returncode:
@@ -67,14 +70,16 @@ def client(*arguments):
     return sorted(done.stdout.splitlines())
 
 
-class Sequence:
-    """An idempotent producer that lives longer than its brokers."""
+class IdempotentProducer:
+    """An idempotent producer that outlives its brokers."""
 
     def __init__(self):
         self.id, self.next, self.last = None, 0, None
 
-    def go_on(self, address):
-        """The last batch of the last life is known still, and the next follows it."""
+    def resume(self, address):
+        """Checks that the broker deduplicates the last batch sent to its predecessor, and sends the next
+        ones.
+        """
         with wire.Connection(address, timeout=60) as connection:
             if self.id is None:
                 error, self.id, _ = wire.init_producer_id(connection)
@@ -85,7 +90,8 @@ class Sequence:
                 found = self.send(connection, sequence)
                 if found != (0, offset):
                     raise AssertionError(
-                        f"the last batch was at offset {offset}, its repetition gets (error, offset) {found}"
+                        f"the last batch was at offset {offset}, but its retry returned (error, "
+                        f"offset) {found}"
                     )
             for _ in range(5):
                 error, offset = self.send(connection, self.next)
@@ -100,43 +106,45 @@ class Sequence:
         return wire.produce(connection, "codec-none", 1, data)[:2]
 
 
-def live(life, folder, port, number, count, expected, sequence):
-    """One life: shows what is expected, writes more (unless `count` is 0), ends. What the next one must show."""
-    it = broker.Broker(life.kind, folder, port, SETTINGS, version=life.version)
-    it.start()
+def run_incarnation(incarnation, directory, port, number, count, expected, sequence):
+    """Runs one broker, checks `expected`, and writes `count` more records. Returns the new state."""
+    node = broker.Broker(incarnation.kind, directory, port, SETTINGS, version=incarnation.version)
+    node.start()
     try:
         if expected is not None:
-            found = client("read", it.address)
+            found = client("read", node.address)
             if found != expected:
                 gone = [f"  - {line}" for line in expected if line not in found]
                 new = [f"  + {line}" for line in found if line not in expected]
                 raise AssertionError(
-                    f"{life} shows something else than the broker before it:\n" + "\n".join((gone + new)[:20])
+                    f"{incarnation} serves a different state than its predecessor:\n"
+                    + "\n".join((gone + new)[:20])
                 )
         if count:
-            client("write", it.address, number, count)
-        sequence.go_on(it.address)
-        facts = client("read", it.address) if count else expected
-        if life.end == "kill" and count:
+            client("write", node.address, number, count)
+        sequence.resume(node.address)
+        state = client("read", node.address) if count else expected
+        if incarnation.end == "kill" and count:
             time.sleep(2.5)
     finally:
-        getattr(it, life.end)()
+        getattr(node, incarnation.end)()
     print(
-        f"    {str(life):12} {life.end}  ready after {it.ready_seconds * 1000:6.0f} ms, {len(facts)} facts",
+        f"    {str(incarnation):12} {incarnation.end}  ready after {node.ready_seconds * 1000:6.0f} "
+        f"ms, {len(state)} items",
         flush=True,
     )
-    return facts
+    return state
 
 
-def judge(life, folder, port):
-    """What Apache Kafka shows when it is started again after its kill: on a copy, which goes."""
+def recovered_by_kafka(incarnation, directory, port):
+    """Returns the state that Apache Kafka recovers after its kill, using a copy of the directory."""
     with tempfile.TemporaryDirectory(prefix="ottla-directories-copy-") as copy:
-        shutil.copytree(os.path.join(folder, "data"), os.path.join(copy, "data"))
-        it = broker.Broker("kafka", copy, port, SETTINGS, version=life.version).start()
+        shutil.copytree(os.path.join(directory, "data"), os.path.join(copy, "data"))
+        node = broker.Broker("kafka", copy, port, SETTINGS, version=incarnation.version).start()
         try:
-            return client("read", it.address)
+            return client("read", node.address)
         finally:
-            it.kill()
+            node.kill()
 
 
 @pytest.fixture(scope="module")
@@ -145,27 +153,27 @@ def port(options):
 
 
 @pytest.mark.parametrize(
-    ("lives", "count", "judges"),
+    ("incarnations", "count", "recover_with_kafka"),
     [
         compat_tier(QUICK, 1000, False, id="quick"),
-        *(full_tier(lives, 4000, True, id=name) for name, lives in CASES.items()),
+        *(full_tier(incarnations, 4000, True, id=name) for name, incarnations in CASES.items()),
     ],
 )
-def test_next_broker_finds_same_data(lives, count, judges, port, work_dir):
+def test_next_broker_finds_same_data(incarnations, count, recover_with_kafka, port, work_dir):
     """Each broker except the last writes `count` records per topic."""
-    facts, sequence = None, Sequence()
-    for number, life in enumerate(lives):
-        is_last = number + 1 == len(lives)
-        facts = live(life, work_dir, port, number, 0 if is_last else count, facts, sequence)
-        if judges and (life.kind, life.end) == ("kafka", "kill") and not is_last:
-            facts = judge(life, work_dir, port)
+    state, sequence = None, IdempotentProducer()
+    for number, incarnation in enumerate(incarnations):
+        is_last = number + 1 == len(incarnations)
+        state = run_incarnation(incarnation, work_dir, port, number, 0 if is_last else count, state, sequence)
+        if recover_with_kafka and (incarnation.kind, incarnation.end) == ("kafka", "kill") and not is_last:
+            state = recovered_by_kafka(incarnation, work_dir, port)
 
 
-def digest(folder):
-    """Every file's name, size, time and content, but the lock's."""
+def digest(directory):
+    """Returns a hash of the name, modification time and content of every file except `.lock`."""
     found = hashlib.sha256()
-    for root, folders, files in os.walk(folder):
-        folders.sort()
+    for root, directories, files in os.walk(directory):
+        directories.sort()
         for name in sorted(files):
             path = os.path.join(root, name)
             if name != ".lock":
@@ -175,13 +183,13 @@ def digest(folder):
     return found.hexdigest()
 
 
-def assert_rejected(folder, port, reason):
+def assert_rejected(directory, port, reason):
     """Asserts that Ottla does not start on the directory, reports `reason`, and modifies no file."""
-    before = digest(os.path.join(folder, "data"))
+    before = digest(os.path.join(directory, "data"))
     with pytest.raises(broker.StartFailed) as failure:
-        broker.Broker("ottla", folder, port, SETTINGS).start().kill()
+        broker.Broker("ottla", directory, port, SETTINGS).start().kill()
     assert reason in str(failure.value)
-    assert digest(os.path.join(folder, "data")) == before, "the directory was modified"
+    assert digest(os.path.join(directory, "data")) == before, "the directory was modified"
 
 
 @pytest.mark.full

@@ -1,13 +1,9 @@
-"""Replicas move between log directories: Kafka's own tools see the same with Ottla as with the real Apache Kafka.
+"""Replica moves between log directories, with the tool output compared between Ottla and Apache Kafka.
 
-  compat/directories/moves                     both brokers, 10 kills in the middle of moves
-  compat/directories/moves --quick             fewer records, 3 kills
-  compat/directories/moves --kind ottla        one broker alone
-
-kafka-reassign-partitions moves the partitions of a topic into the other of two log directories, throttled, while producers write;
-kafka-log-dirs shows the copies and how far they are. Then moves are interrupted by kill -9 of the broker (of Ottla: the real
-Kafka may refuse to start after that). No record may be missing, and no replica may lie in two directories. At last one of the
-directories cannot be read at a start: what lies in the other is served. Ends with `N passed, N failed`.
+kafka-reassign-partitions moves the partitions of a topic to the other log directory, throttled and under
+load, and kafka-log-dirs shows the future replicas and their lag. Then kill -9 interrupts moves (only on
+Ottla: Apache Kafka may fail to start afterwards). No record may be lost, and no replica may exist in two
+directories. Finally, one directory is unreadable at startup, and the other must be served.
 """
 
 import json
@@ -30,13 +26,13 @@ TOPIC, PARTITIONS = "orders", 3
 DIRS = ("data", "more")
 
 
-class World:
-    def __init__(self, kind, folder, port, tools, records):
-        self.folder, self.tools, self.records = folder, tools, records
-        dirs = ",".join(os.path.join(folder, name) for name in DIRS)
-        self.it = broker.Broker(
+class Harness:
+    def __init__(self, kind, directory, port, tools, records):
+        self.directory, self.tools, self.records = directory, tools, records
+        dirs = ",".join(os.path.join(directory, name) for name in DIRS)
+        self.node = broker.Broker(
             kind,
-            folder,
+            directory,
             port,
             {"log.dirs": dirs, "file.delete.delay.ms": "1000", "log.segment.delete.delay.ms": "1000"},
         )
@@ -44,29 +40,31 @@ class World:
         self.is_writing = False
 
     def call(self, main, *arguments):
-        outcome = self.tools.call(main, "--bootstrap-server", self.it.address, *arguments, timeout_ms=60_000)
+        outcome = self.tools.call(
+            main, "--bootstrap-server", self.node.address, *arguments, timeout_ms=60_000
+        )
         return outcome["exit"], outcome["stdout"] + outcome["stderr"]
 
-    def places(self):
-        """Where each partition lies, by kafka-log-dirs: {partition: {(directory, is it a copy)}}, and the largest lag."""
-        code, said = self.call(LOG_DIRS, "--describe", "--topic-list", TOPIC)
+    def locations(self):
+        """Returns `{partition: {(directory, is_future)}}` and the largest lag, from kafka-log-dirs."""
+        code, output = self.call(LOG_DIRS, "--describe", "--topic-list", TOPIC)
         if code:
-            raise AssertionError(f"kafka-log-dirs: {said}")
+            raise AssertionError(f"kafka-log-dirs: {output}")
         found, lag = {}, 0
-        for line in said.splitlines():
+        for line in output.splitlines():
             if not line.startswith("{"):
                 continue
             for directory in json.loads(line)["brokers"][0]["logDirs"]:
                 for replica in directory["partitions"]:
                     partition = int(replica["partition"].rsplit("-", 1)[1])
-                    place = (os.path.basename(directory["logDir"]), replica["isFuture"])
-                    found.setdefault(partition, set()).add(place)
+                    location = (os.path.basename(directory["logDir"]), replica["isFuture"])
+                    found.setdefault(partition, set()).add(location)
                     lag = max(lag, replica["offsetLag"])
         return found, lag
 
     def target(self):
-        """The directory that each partition is not in."""
-        found, _ = self.places()
+        """Returns the other log directory for each partition."""
+        found, _ = self.locations()
         own = {
             partition: next(name for name, future in where if not future)
             for partition, where in found.items()
@@ -74,13 +72,13 @@ class World:
         return {partition: DIRS[1 - DIRS.index(name)] for partition, name in own.items()}
 
     def plan(self, target):
-        path = os.path.join(self.folder, "plan.json")
+        path = os.path.join(self.directory, "plan.json")
         partitions = [
             {
                 "topic": TOPIC,
                 "partition": partition,
                 "replicas": [1],
-                "log_dirs": [os.path.join(self.folder, name)],
+                "log_dirs": [os.path.join(self.directory, name)],
             }
             for partition, name in sorted(target.items())
         ]
@@ -89,13 +87,13 @@ class World:
         return path
 
     def move(self, target):
-        """AlterReplicaLogDirs, version 1: the errors of the partitions."""
+        """Sends AlterReplicaLogDirs v1. Returns the error of each partition."""
         dirs = []
         for name in sorted(set(target.values())):
             partitions = [struct.pack(">i", partition) for partition, to in target.items() if to == name]
-            path = wire.string(os.path.join(self.folder, name))
+            path = wire.string(os.path.join(self.directory, name))
             dirs.append(path + wire.array([wire.string(TOPIC) + wire.array(partitions)]))
-        with wire.Connection(self.it.address, timeout=30) as connection:
+        with wire.Connection(self.node.address, timeout=30) as connection:
             reader = connection.call(ALTER_REPLICA_LOG_DIRS, 1, wire.array(dirs))
         reader.i32()
         return [
@@ -104,16 +102,16 @@ class World:
             for _, error in results
         ]
 
-    def steady(self, text):
-        """What the tool says, without what differs between two runs."""
-        text = text.replace(self.folder, "DIR")
-        # The real Kafka puts the first replicas where chance has it, so which is moved where differs.
+    def normalize(self, text):
+        """Returns the sorted lines of `text`, with the values that differ between runs masked."""
+        text = text.replace(self.directory, "DIR")
+        # Apache Kafka's initial placement varies, and so does the target of each move.
         text = re.sub(rf"DIR/({'|'.join(DIRS)})\b", "DIR/OTHER", text)
         return sorted(line.strip() for line in text.splitlines() if line.strip() and "{" not in line)
 
     def write(self, count, size=1000):
-        """Numbered records to every partition in turn; what was acknowledged is remembered."""
-        with wire.Connection(self.it.address, timeout=30) as connection:
+        """Produces `count` batches round-robin to the partitions, and records the acknowledged ones."""
+        with wire.Connection(self.node.address, timeout=30) as connection:
             for at in range(count):
                 partition = at % PARTITIONS
                 values = [f"{len(self.written[partition])}/{n} ".encode() + b"x" * size for n in range(50)]
@@ -122,8 +120,8 @@ class World:
                     raise AssertionError(f"produce: error {error}")
                 self.written[partition].append((offset, values[0]))
 
-    def write_on(self):
-        """Writes until told to stop, or until the broker is gone."""
+    def start_writer(self):
+        """Starts a thread that produces until `is_writing` is cleared. Returns the thread."""
 
         def run():
             while self.is_writing:
@@ -139,9 +137,9 @@ class World:
         return thread
 
     def check(self):
-        """Every acknowledged batch is where it was said to be."""
+        """Checks that every acknowledged batch is at its offset. Returns their number."""
         count = 0
-        with wire.Connection(self.it.address, timeout=30) as connection:
+        with wire.Connection(self.node.address, timeout=30) as connection:
             for partition, written in self.written.items():
                 for offset, value in written:
                     error, _, data = wire.fetch(
@@ -154,35 +152,35 @@ class World:
                     count += 1
         return count
 
-    def folders(self):
-        """The replica folders on the disk, by directory."""
+    def partition_dirs(self):
+        """Returns the partition directories in each log directory."""
         own = re.compile(rf"^{TOPIC}-\d+$")
         return {
-            name: sorted(it for it in os.listdir(os.path.join(self.folder, name)) if own.match(it))
+            name: sorted(node for node in os.listdir(os.path.join(self.directory, name)) if own.match(node))
             for name in DIRS
         }
 
     def wait_until_moved(self, target, timeout=120):
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
-            found, _ = self.places()
+            found, _ = self.locations()
             if found == {partition: {(name, False)} for partition, name in target.items()}:
                 return
             time.sleep(0.2)
         raise AssertionError(f"after {timeout} s the replicas are in {found}, not in {target}")
 
 
-def moved_by_tool(world):
-    """A throttled move, as kafka-reassign-partitions and kafka-log-dirs tell it. Returns what they said."""
-    world.write(world.records)
-    target = world.target()
-    plan = world.plan(target)
-    size = world.records * 50 * 1000
+def moved_by_tool(env):
+    """Runs a throttled move with kafka-reassign-partitions. Returns the tool's output."""
+    env.write(env.records)
+    target = env.target()
+    plan = env.plan(target)
+    size = env.records * 50 * 1000
     throttle = size // 4
-    writer = world.write_on()
+    writer = env.start_writer()
     began = time.monotonic()
     try:
-        code, said = world.call(
+        code, output = env.call(
             REASSIGN,
             "--execute",
             "--reassignment-json-file",
@@ -190,80 +188,81 @@ def moved_by_tool(world):
             "--replica-alter-log-dirs-throttle",
             str(throttle),
         )
-        lines = [f"exit {code}", *world.steady(said)]
-        found, lag = world.places()
+        lines = [f"exit {code}", *env.normalize(output)]
+        found, lag = env.locations()
         copies = {name for where in found.values() for name, future in where if future}
         if not copies or not lag:
-            raise AssertionError(f"kafka-log-dirs shows no copies on their way: {found}, lag {lag}")
-        world.wait_until_moved(target)
+            raise AssertionError(f"kafka-log-dirs shows no future replicas: {found}, lag {lag}")
+        env.wait_until_moved(target)
     finally:
         took = time.monotonic() - began
-        world.is_writing = False
+        env.is_writing = False
         writer.join()
-    # The first second of a throttle is free.
+    # A throttle allows a burst in its first second.
     if took < 2:
         raise AssertionError(f"{size} bytes moved in {took:.1f} s under a throttle of {throttle} a second")
-    code, said = world.call(REASSIGN, "--verify", "--reassignment-json-file", plan)
-    lines += [f"exit {code}", *world.steady(said)]
-    count = world.check()
+    code, output = env.call(REASSIGN, "--verify", "--reassignment-json-file", plan)
+    lines += [f"exit {code}", *env.normalize(output)]
+    count = env.check()
     print(
-        f"    {size / 1e6:.0f} MB moved in {took:.1f} s under a throttle of {throttle / 1e6:.0f} MB/s, {count} batches are there"
+        f"    {size / 1e6:.0f} MB moved in {took:.1f} s under a throttle of {throttle / 1e6:.0f} "
+        f"MB/s, {count} batches verified"
     )
     return lines
 
 
-def refused(world):
-    """What cannot be done, in the tools' words."""
-    plan = world.plan({0: "elsewhere"})
-    code, said = world.call(REASSIGN, "--execute", "--reassignment-json-file", plan)
-    first = [line for line in world.steady(said) if "log dir" in line.lower() or "directory" in line.lower()]
+def rejected(env):
+    """Requests a move to an unknown directory. Returns the tool's error."""
+    plan = env.plan({0: "elsewhere"})
+    code, output = env.call(REASSIGN, "--execute", "--reassignment-json-file", plan)
+    first = [
+        line for line in env.normalize(output) if "log dir" in line.lower() or "directory" in line.lower()
+    ]
     return [f"exit {code}", *first[:1]]
 
 
-def killed(world, kills, seed=7):
-    """Moves that are interrupted at any moment."""
-    chance = random.Random(seed)
+def killed(env, kills, seed=7):
+    """Kills the broker at random points during moves."""
+    rng = random.Random(seed)
     for kill in range(kills):
-        target = world.target()
-        writer = world.write_on()
+        target = env.target()
+        writer = env.start_writer()
         try:
-            errors = world.move(target)
+            errors = env.move(target)
             if any(errors):
                 raise AssertionError(f"AlterReplicaLogDirs: errors {errors}")
-            time.sleep(chance.uniform(0, 0.25))
-            world.it.kill()
+            time.sleep(rng.uniform(0, 0.25))
+            env.node.kill()
         finally:
-            world.is_writing = False
+            env.is_writing = False
             writer.join()
-        folders = world.folders()
-        both = set(folders[DIRS[0]]) & set(folders[DIRS[1]])
+        partition_dirs = env.partition_dirs()
+        both = set(partition_dirs[DIRS[0]]) & set(partition_dirs[DIRS[1]])
         if both:
             raise AssertionError(
-                f"kill {kill}: {both} lie in both directories, which Apache Kafka would not start on"
+                f"kill {kill}: {both} exist in both directories; Apache Kafka would not start"
             )
-        world.it.start()
-        world.check()
-        world.wait_until_moved(target)
-        world.check()
-    print(
-        f"    {kills} moves interrupted by kill -9, {sum(map(len, world.written.values()))} batches are there"
-    )
+        env.node.start()
+        env.check()
+        env.wait_until_moved(target)
+        env.check()
+    print(f"    {kills} moves interrupted by kill -9, {sum(map(len, env.written.values()))} batches verified")
 
 
-def one_offline(world):
-    """One directory cannot be read at a start: the other serves."""
-    # All in the first one but one.
+def one_offline(env):
+    """Starts the broker with one unreadable log directory. The other must be served."""
+    # Only partition 2 is in the second directory.
     target = {0: DIRS[0], 1: DIRS[0], 2: DIRS[1]}
-    world.move(target)
-    world.wait_until_moved(target)
-    world.it.stop()
-    lost = os.path.join(world.folder, DIRS[1])
+    env.move(target)
+    env.wait_until_moved(target)
+    env.node.stop()
+    lost = os.path.join(env.directory, DIRS[1])
     os.rename(lost, lost + ".away")
     with open(lost, "w"):
         pass
-    world.it.start()
+    env.node.start()
     errors = []
-    with wire.Connection(world.it.address, timeout=30) as connection:
+    with wire.Connection(env.node.address, timeout=30) as connection:
         for partition in range(PARTITIONS):
             deadline = time.monotonic() + 20
             while True:
@@ -272,11 +271,11 @@ def one_offline(world):
                     break
                 time.sleep(0.1)
             errors.append(error == 0)
-    world.it.stop()
+    env.node.stop()
     os.remove(lost)
     os.rename(lost + ".away", lost)
-    world.it.start()
-    world.check()
+    env.node.start()
+    env.check()
     return [f"with one directory offline: {errors}"]
 
 
@@ -293,21 +292,21 @@ def run(kind, port, tools, checks):
             problem = repr(error)
         checks.expect_no_problem(f"{kind}: {name}", problem)
 
-    with tempfile.TemporaryDirectory(prefix="ottla-moves-") as folder:
-        world = World(kind, folder, port, tools, 600)
-        world.it.start()
+    with tempfile.TemporaryDirectory(prefix="ottla-moves-") as directory:
+        env = Harness(kind, directory, port, tools, 600)
+        env.node.start()
         try:
-            with wire.Connection(world.it.address, timeout=30) as connection:
+            with wire.Connection(env.node.address, timeout=30) as connection:
                 wire.create_topic(connection, TOPIC, PARTITIONS, {"segment.bytes": str(8 << 20)})
-            wire.wait_for_leaders(world.it.address, TOPIC)
-            part("moved by kafka-reassign-partitions", lambda: moved_by_tool(world))
-            part("refused", lambda: refused(world))
+            wire.wait_for_leaders(env.node.address, TOPIC)
+            part("moved by kafka-reassign-partitions", lambda: moved_by_tool(env))
+            part("invalid move rejected", lambda: rejected(env))
             if kind == "ottla":
-                part("killed", lambda: killed(world, 10))
-            part("one directory offline", lambda: one_offline(world))
+                part("killed", lambda: killed(env, 10))
+            part("one directory offline", lambda: one_offline(env))
         finally:
-            if world.it.pid is not None:
-                world.it.kill()
+            if env.node.pid is not None:
+                env.node.kill()
     return outputs
 
 

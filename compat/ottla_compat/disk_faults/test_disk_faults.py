@@ -1,11 +1,7 @@
-"""Disks that fill up, turn read-only, fail or vanish under a running broker: real file systems, real processes.
+"""Disks that fill up, become read-only, fail or disappear under a running broker.
 
-  compat/faults                       against Ottla
-  compat/faults --kind kafka          the same cases against the real Apache Kafka (what it does, not what it must do)
-  compat/faults --only full           only cases whose name has this text
-
-File systems in memory are mounted for it, which needs root; failing syncs need strace. Without them the cases fail.
-Ends with `N passed, N failed`.
+The tests mount tmpfs file systems, which requires root, and inject sync failures with strace. They fail if
+either is unavailable. Apache Kafka is not expected to pass all of them.
 """
 
 import os
@@ -25,7 +21,7 @@ pytestmark = pytest.mark.compat
 
 
 class Disk:
-    """A file system of its own in memory; a plain folder if it has no size."""
+    """A tmpfs file system of `size` bytes, or a plain directory if `size` is `None`."""
 
     def __init__(self, path, size):
         self.path, self.size = path, size
@@ -34,13 +30,13 @@ class Disk:
             return
         command = ["mount", "-t", "tmpfs", "-o", f"size={size}", "compat-faults", path]
         if os.geteuid() or subprocess.run(command, capture_output=True).returncode:
-            raise AssertionError("file systems can be mounted by root only")
+            raise AssertionError("cannot mount a tmpfs; this test requires root")
 
     def remount(self, mode):
         subprocess.run(["mount", "-o", f"remount,{mode}", self.path], check=True)
 
     def fill(self, leave):
-        """Takes all room but `leave` bytes."""
+        """Fills the disk until `leave` bytes are free."""
         stat = os.statvfs(self.path)
         free = stat.f_bavail * stat.f_frsize
         with open(os.path.join(self.path, "filler"), "wb") as file:
@@ -60,16 +56,16 @@ class Disk:
             subprocess.run(["umount", "-l", self.path], capture_output=True)
 
 
-class World:
-    """A broker on disks of its own. Everything is taken down at the end."""
+class Harness:
+    """A broker with its own disks. Both are removed on exit."""
 
     def __init__(self, options, name, sizes, settings=None):
-        self.folder = os.path.join(paths.CACHE, "run", f"faults-{options.kind}-{os.getpid()}-{name}")
-        shutil.rmtree(self.folder, ignore_errors=True)
+        self.directory = os.path.join(paths.CACHE, "run", f"faults-{options.kind}-{os.getpid()}-{name}")
+        shutil.rmtree(self.directory, ignore_errors=True)
         self.disks = []
         try:
             for index, size in enumerate(sizes):
-                self.disks.append(Disk(os.path.join(self.folder, f"disk{index}"), size))
+                self.disks.append(Disk(os.path.join(self.directory, f"disk{index}"), size))
         except AssertionError:
             self.close()
             raise
@@ -77,7 +73,7 @@ class World:
         settings = dict(
             {"log.dirs": ",".join(self.dirs), "log.segment.bytes": str(8 * MIB)}, **(settings or {})
         )
-        self.node = broker.Broker(options.kind, self.folder, options.port or broker.free_port(), settings)
+        self.node = broker.Broker(options.kind, self.directory, options.port or broker.free_port(), settings)
         self.node.data = self.dirs[0]
 
     def __enter__(self):
@@ -97,7 +93,7 @@ class World:
             node.kill()
         for disk in self.disks:
             disk.close()
-        shutil.rmtree(self.folder, ignore_errors=True)
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     def topic(self, partitions=1):
         with wire.Connection(self.node.address) as connection:
@@ -110,7 +106,7 @@ class World:
             return wire.produce(connection, TOPIC, partition, wire.batch([value]), acks)
 
     def values(self, partition=0):
-        """Everything in a partition."""
+        """Returns all record values of a partition."""
         found, offset = [], 0
         with wire.Connection(self.node.address) as connection:
             while True:
@@ -126,17 +122,19 @@ class World:
         return self.node.process.poll() is None
 
     def partition_in(self, directory):
-        """A partition that lies in a directory. One shard may tell of leaders before another has made its folders."""
+        """Returns a partition in `directory`. Waits, because Metadata can name a leader before its log
+        exists.
+        """
 
         def partitions():
             names = (name.removeprefix(f"{TOPIC}-") for name in os.listdir(directory))
             return [int(name) for name in names if name.isdigit()]
 
-        soon(f"{directory} has a partition", partitions)
+        eventually(f"{directory} has a partition", partitions)
         return partitions()[0]
 
 
-def soon(what, condition, seconds=30):
+def eventually(what, condition, seconds=30):
     deadline = time.monotonic() + seconds
     while time.monotonic() < deadline:
         if condition():
@@ -145,105 +143,105 @@ def soon(what, condition, seconds=30):
     raise AssertionError(f"{what}: not within {seconds} s")
 
 
-def refused_while_full(world, leave):
-    """Fills the disk, sees that writes are refused and reads are not, makes room, and sees that writes are taken."""
-    world.topic()
+def assert_rejects_writes_while_full(env, leave):
+    """Checks that a full disk rejects writes but serves reads, and accepts writes once space is freed."""
+    env.topic()
     kept = [b"%d" % index for index in range(20)]
     for value in kept:
-        assert world.produce(value)[0] == 0, "a disk with room takes records"
-    world.disks[0].fill(leave)
+        assert env.produce(value)[0] == 0, "write failed on a disk with free space"
+    env.disks[0].fill(leave)
 
-    def is_refused():
+    def is_rejected():
         value = b"%d" % len(kept) + b"x" * 100_000
-        error, _ = world.produce(value)
+        error, _ = env.produce(value)
         if error == 0:
             kept.append(value)
-        assert error in (0, STORAGE_ERROR), f"a full disk answers {error}"
+        assert error in (0, STORAGE_ERROR), f"unexpected error on a full disk: {error}"
         return error == STORAGE_ERROR
 
-    # How much room there is, is known for a second; and a log has room of its own, which it took before.
-    soon("writes are refused", is_refused, 5)
+    # The broker caches the free space for a second, and a log can still fill its preallocated space.
+    eventually("writes are rejected", is_rejected, 5)
     for _ in range(3):
-        assert is_refused(), "a full disk takes records again"
-        assert world.values() == kept, "reads go on, and have all that was acknowledged"
-    with wire.Connection(world.node.address) as connection:
+        assert is_rejected(), "a full disk accepted a write"
+        assert env.values() == kept, "acknowledged records are not readable on a full disk"
+    with wire.Connection(env.node.address) as connection:
         wire.create_topic(connection, "another", 1)
-    # Longer than checkpoints take to be due.
+    # Longer than the checkpoint interval.
     time.sleep(7)
-    assert world.is_alive(), "the broker lives"
-    assert world.values() == kept, "reads go on"
-    world.disks[0].empty()
-    soon("records are taken again", lambda: world.produce(b"room")[0] == 0)
-    found = world.values()
-    assert found[: len(kept)] == kept and found[-1] == b"room", "nothing is lost"
-    world.node.kill()
-    world.node.start()
-    assert world.values() == found, "nothing is lost after a kill either"
+    assert env.is_alive(), "the broker exited"
+    assert env.values() == kept, "reads failed on a full disk"
+    env.disks[0].empty()
+    eventually("writes are accepted again", lambda: env.produce(b"space")[0] == 0)
+    found = env.values()
+    assert found[: len(kept)] == kept and found[-1] == b"space", "records were lost"
+    env.node.kill()
+    env.node.start()
+    assert env.values() == found, "records were lost after a kill"
 
 
-def test_a_disk_that_is_nearly_full_keeps_a_reserve(options):
-    with World(options, "reserve", [128 * MIB]) as world:
-        refused_while_full(world, 3 * MIB)
+def test_nearly_full_disk_rejects_writes_to_keep_reserve(options):
+    with Harness(options, "reserve", [128 * MIB]) as env:
+        assert_rejects_writes_while_full(env, 3 * MIB)
 
 
-def test_a_disk_that_is_full_to_the_last_byte_stops_nobody_but_producers(options):
-    with World(options, "full", [128 * MIB]) as world:
-        refused_while_full(world, 0)
+def test_completely_full_disk_rejects_only_writes(options):
+    with Harness(options, "full", [128 * MIB]) as env:
+        assert_rejects_writes_while_full(env, 0)
 
 
-def test_a_disk_that_is_read_only_takes_its_partitions_along_and_no_others(options):
-    with World(options, "readonly", [128 * MIB, 128 * MIB]) as world:
-        world.topic(4)
-        good, bad = (world.partition_in(directory) for directory in world.dirs)
+def test_read_only_disk_takes_only_its_partitions_offline(options):
+    with Harness(options, "readonly", [128 * MIB, 128 * MIB]) as env:
+        env.topic(4)
+        good, bad = (env.partition_in(directory) for directory in env.dirs)
         for partition in (good, bad):
-            assert world.produce(b"before", partition)[0] == 0, "both disks take records"
-        # A file system with files that are open for writing cannot be made read-only from outside.
-        world.node.kill()
-        world.disks[1].remount("ro")
-        world.node.start()
-        assert world.produce(b"after", bad)[0] != 0, "writes are refused"
-        assert world.produce(b"after", good)[0] == 0, "the other disk takes records"
-        world.node.kill()
-        world.disks[1].remount("rw")
-        world.node.start()
-        assert world.values(bad)[:1] == [b"before"], "what was acknowledged is there"
-        assert world.produce(b"again", bad)[0] == 0, "the disk takes records again"
+            assert env.produce(b"before", partition)[0] == 0, "write failed on a healthy disk"
+        # A file system cannot be remounted read-only while files are open for writing.
+        env.node.kill()
+        env.disks[1].remount("ro")
+        env.node.start()
+        assert env.produce(b"after", bad)[0] != 0, "a read-only disk accepted a write"
+        assert env.produce(b"after", good)[0] == 0, "write failed on the healthy disk"
+        env.node.kill()
+        env.disks[1].remount("rw")
+        env.node.start()
+        assert env.values(bad)[:1] == [b"before"], "an acknowledged record was lost"
+        assert env.produce(b"again", bad)[0] == 0, "write failed after the disk became writable"
 
 
-def test_a_directory_that_is_removed_takes_its_partitions_along_and_no_others(options):
-    with World(options, "removed", [None, None]) as world:
-        world.topic(4)
-        good, bad = (world.partition_in(directory) for directory in world.dirs)
-        assert world.produce(b"before", good)[0] == 0, "a disk takes records"
-        shutil.rmtree(world.dirs[1])
-        # The open file of a removed log takes writes; the next one that must be made, or a checkpoint, does not.
-        soon("writes are refused", lambda: world.produce(b"x" * 500_000, bad)[0] != 0, 60)
-        assert world.produce(b"after", good)[0] == 0, "the other directory takes records"
-        assert world.values(good) == [b"before", b"after"], "and gives them"
-        assert world.is_alive(), "the broker lives"
+def test_removed_directory_takes_only_its_partitions_offline(options):
+    with Harness(options, "removed", [None, None]) as env:
+        env.topic(4)
+        good, bad = (env.partition_in(directory) for directory in env.dirs)
+        assert env.produce(b"before", good)[0] == 0, "write failed on a healthy disk"
+        shutil.rmtree(env.dirs[1])
+        # Writes to an unlinked segment succeed. The next segment roll or checkpoint fails.
+        eventually("writes are rejected", lambda: env.produce(b"x" * 500_000, bad)[0] != 0, 60)
+        assert env.produce(b"after", good)[0] == 0, "write failed in the healthy directory"
+        assert env.values(good) == [b"before", b"after"], "read failed in the healthy directory"
+        assert env.is_alive(), "the broker exited"
 
 
-def test_a_second_process_is_kept_out_of_the_directory(options):
-    with World(options, "second", [None]) as world:
-        world.topic()
+def test_second_process_cannot_lock_directory(options):
+    with Harness(options, "second", [None]) as env:
+        env.topic()
         second = broker.Broker(
-            options.kind, os.path.join(world.folder, "second"), broker.free_port(), world.node.settings
+            options.kind, os.path.join(env.directory, "second"), broker.free_port(), env.node.settings
         )
-        second.data = world.node.data
+        second.data = env.node.data
         with pytest.raises(broker.StartFailed, match="(?i)lock"):
             second.start(20).kill()
-        assert world.produce(b"still")[0] == 0, "the first one serves"
+        assert env.produce(b"still")[0] == 0, "the first broker stopped serving"
 
 
-def test_nothing_is_acknowledged_after_a_sync_has_failed(options):
+def test_nothing_is_acknowledged_after_failed_sync(options):
     if shutil.which("strace") is None:
         raise AssertionError("strace is missing (Debian: apt-get install strace)")
-    with World(options, "sync", [128 * MIB, 128 * MIB]) as world:
-        world.topic(4)
-        good, bad = (world.partition_in(directory) for directory in world.dirs)
-        assert world.produce(b"before", bad)[0] == 0, "a disk takes records"
-        log = os.path.realpath(os.path.join(world.dirs[1], f"{TOPIC}-{bad}", "0" * 20 + ".log"))
-        command = ["strace", "-f", "-p", str(world.node.pid), "-P", log, "-o", os.devnull]
+    with Harness(options, "sync", [128 * MIB, 128 * MIB]) as env:
+        env.topic(4)
+        good, bad = (env.partition_in(directory) for directory in env.dirs)
+        assert env.produce(b"before", bad)[0] == 0, "write failed on a healthy disk"
+        log = os.path.realpath(os.path.join(env.dirs[1], f"{TOPIC}-{bad}", "0" * 20 + ".log"))
+        command = ["strace", "-f", "-p", str(env.node.pid), "-P", log, "-o", os.devnull]
         tracer = subprocess.Popen(
             [*command, "-e", "trace=fdatasync,fsync", "-e", "inject=fdatasync,fsync:error=EIO"],
             stderr=subprocess.PIPE,
@@ -253,11 +251,11 @@ def test_nothing_is_acknowledged_after_a_sync_has_failed(options):
             first = tracer.stderr.readline()
             if "attached" not in first:
                 raise AssertionError(f"strace cannot attach: {first.strip()}")
-            error, _ = world.produce(b"lost?", bad)
+            error, _ = env.produce(b"lost?", bad)
             assert error != 0, "a record whose sync failed was acknowledged"
-            assert world.produce(b"after", bad)[0] != 0, "the directory stays offline"
+            assert env.produce(b"after", bad)[0] != 0, "the directory did not stay offline"
         finally:
             tracer.terminate()
             tracer.wait()
-        assert world.produce(b"after", good)[0] == 0, "the other disk takes records"
-        assert world.is_alive(), "the broker lives"
+        assert env.produce(b"after", good)[0] == 0, "write failed on the healthy disk"
+        assert env.is_alive(), "the broker exited"

@@ -1,14 +1,4 @@
-"""Groups of the consumer protocol (KIP-848), by the Java client and librdkafka, with members of the classic protocol among
-them; and Kafka's tools on such groups, kafka-consumer-groups.sh in all its ways. What happens is compared with what happens on the real Kafka.
-
-  compat/groups/run                           against Ottla; differences as unified diffs
-  compat/groups/run --kind kafka              against the real Apache Kafka (should find no difference)
-  compat/groups/run --kind kafka --record     writes expected.json anew
-  compat/groups/run --case NAME               only cases whose name has this in it; `the_tool` is kafka-consumer-groups.sh
-  compat/groups/run --broker HOST:PORT        against a broker that runs already
-
-Ends with `N passed, N failed`.
-"""
+"""Harness for the group tests: Java consumers in one JVM, members of other libraries, and Kafka's tools."""
 
 import contextlib
 import json
@@ -27,7 +17,7 @@ TOOLS = {
     "groups": "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
     "all-groups": "org.apache.kafka.tools.GroupsCommand",
 }
-# Short sessions and frequent heartbeats, so that nothing takes long.
+# Short sessions and heartbeat intervals keep the tests fast.
 SETTINGS = {
     "group.consumer.heartbeat.interval.ms": "500",
     "group.consumer.min.heartbeat.interval.ms": "500",
@@ -35,8 +25,8 @@ SETTINGS = {
 }
 
 
-class World:
-    """A broker, and everybody who talks to it."""
+class Harness:
+    """The clients and tools that are connected to one broker."""
 
     def __init__(self, address, driver, tools):
         self.address, self.driver, self.tools = address, driver, tools
@@ -45,11 +35,11 @@ class World:
         self.prefix = ""
 
     def begin(self, name):
-        """Names of this case's consumers and topics are its own."""
+        """Starts a case, with its own namespace for consumers and topics."""
         self.prefix = name
         self.names = {}
 
-    def _ask(self, **job):
+    def _request(self, **job):
         self.driver.stdin.write(json.dumps(job) + "\n")
         self.driver.stdin.flush()
         line = self.driver.stdout.readline()
@@ -62,14 +52,14 @@ class World:
 
     def tool(self, name, *arguments):
         outcome = self.tools.call(TOOLS[name], "--bootstrap-server", self.address, *arguments)
-        return self._plain(outcome["stdout"] + outcome["stderr"])
+        return self._normalize(outcome["stdout"] + outcome["stderr"])
 
     def listed(self, tool, group, *arguments):
-        """The lines of a list that name this group."""
+        """Returns the lines of the tool's `--list` output that name `group`."""
         return [line for line in self.tool(tool, "--list", *arguments) if group in line.split()]
 
-    def _plain(self, text):
-        """Without what differs from run to run, in order of lines."""
+    def _normalize(self, text):
+        """Returns the sorted lines of `text`, with the values that differ between runs masked."""
         text = text.replace(self.address, "<broker>")
         text = re.sub(r"127\.0\.0\.1:\d+", "<broker>", text)
         text = re.sub(r"/127\.0\.0\.1", "<host>", text)
@@ -81,7 +71,7 @@ class World:
         text = re.sub(r"\[\d{4}-\d\d-\d\d [\d:,]+\] ", "", text)
         for topic, shown in self.names.items():
             text = text.replace(topic, shown)
-        # Which member has which partitions is chance.
+        # The assignment of partitions to members is not deterministic.
         text = re.sub(r"<topic \d+>:[\d,]+", "<partitions>", text)
         lines = [" ".join(line.split()) for line in text.splitlines()]
         return sorted(line for line in lines if line and not line.startswith(("WARN", "INFO")))
@@ -108,39 +98,41 @@ class World:
         return name
 
     def produce(self, topic, count):
-        self._ask(op="produce", topic=topic, count=count)
+        self._request(op="produce", topic=topic, count=count)
 
     def start(self, name, group, protocol="consumer", **more):
-        self._ask(op="start", name=f"{self.prefix}/{name}", group=group, protocol=protocol, **more)
+        self._request(op="start", name=f"{self.prefix}/{name}", group=group, protocol=protocol, **more)
 
     def close(self, name, leave="default"):
-        self._ask(op="close", name=f"{self.prefix}/{name}", leave=leave)
+        self._request(op="close", name=f"{self.prefix}/{name}", leave=leave)
 
-    def settled(self, names, count, shared=False, seconds=30):
-        """Waits until these have so many partitions together, and each some if they are `shared`."""
+    def stable(self, names, count, shared=False, seconds=30):
+        """Waits until the consumers own `count` partitions in total, and at least one each if `shared`."""
         names = [f"{self.prefix}/{name}" for name in names]
-        outcome = self._ask(op="settled", names=names, count=count, shared=shared, ms=seconds * 1000)
-        if not outcome["settled"]:
-            state = self._ask(op="state", names=names)
-            return {"not settled": outcome["last"], "state": state}
+        outcome = self._request(op="stable", names=names, count=count, shared=shared, ms=seconds * 1000)
+        if not outcome["stable"]:
+            state = self._request(op="state", names=names)
+            return {"not stable": outcome["last"], "state": state}
         return True
 
     def state(self, names):
-        state = self._ask(op="state", names=[f"{self.prefix}/{name}" for name in names])
+        state = self._request(op="state", names=[f"{self.prefix}/{name}" for name in names])
         return {name.split("/", 1)[1]: one for name, one in state.items()}
 
     def sizes(self, names):
         return sorted(len(one["has"]) for one in self.state(names).values())
 
-    def told(self, names):
-        """How many partitions each was given and gave up in all."""
+    def callback_kinds(self, names):
+        """Returns the kinds of rebalance callback that each consumer received with at least one partition."""
         return {
             name: sorted({event.split()[0] for event in one["events"] if not event.endswith(" 0")})
             for name, one in self.state(names).items()
         }
 
     def read(self, names, count, seconds=30):
-        """Waits until these have read so many records together, and sees that they read no more."""
+        """Waits until the consumers have read `count` records in total. Returns the total after a short
+        delay.
+        """
         deadline = time.monotonic() + seconds
         while time.monotonic() < deadline and self._read(names) < count:
             time.sleep(0.05)
@@ -151,17 +143,17 @@ class World:
         return sum(one["read"] for one in self.state(names).values())
 
     def failure(self, name, seconds=20):
-        return self._ask(op="failure", name=f"{self.prefix}/{name}", ms=seconds * 1000)["failure"]
+        return self._request(op="failure", name=f"{self.prefix}/{name}", ms=seconds * 1000)["failure"]
 
     def describe(self, group):
-        return self._ask(op="describe", group=group)
+        return self._request(op="describe", group=group)
 
     def member(self, library, group, protocol, *topics):
         return Member(clients.member(library, self.address, group, protocol, *topics))
 
     @staticmethod
-    def members_settled(members, count, seconds=40):
-        """Waits until these have so many partitions together, each some, and none twice; their numbers."""
+    def members_stable(members, count, seconds=40):
+        """Waits until `count` partitions are spread over all members without overlap. Returns the counts."""
         deadline = time.monotonic() + seconds
         since, last = time.monotonic(), None
         while time.monotonic() < deadline:
@@ -169,15 +161,15 @@ class World:
             if has != last:
                 since, last = time.monotonic(), has
             together = [partition for one in has for partition in one]
-            settled = len(together) == len(set(together)) == count and all(has)
-            if settled and time.monotonic() - since > 1:
+            stable = len(together) == len(set(together)) == count and all(has)
+            if stable and time.monotonic() - since > 1:
                 return sorted(map(len, has))
             time.sleep(0.05)
-        return {"not settled": last}
+        return {"not stable": last}
 
 
 class Member:
-    """A consumer of another library in a process of its own."""
+    """A consumer of a non-Java library, in a child process."""
 
     def __init__(self, command):
         self.command, self.environment = command
@@ -193,11 +185,11 @@ class Member:
 
     def _read(self):
         for line in self.process.stdout:
-            said = json.loads(line)
-            if isinstance(said, list):
-                self.has = said
+            output = json.loads(line)
+            if isinstance(output, list):
+                self.has = output
             else:
-                self.read = said["read"]
+                self.read = output["read"]
 
     def leave(self):
         if self.process.poll() is None:
@@ -216,13 +208,13 @@ def driver_classes():
     return clients.once(
         "group-driver",
         [source],
-        lambda folder: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, source),
+        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, source),
     )
 
 
 @contextlib.contextmanager
 def consumers(address, name):
-    """The JVM of the consumers. What they complain of goes to a file: it is of use only when a case fails."""
+    """Starts the consumers' JVM. Its log goes to a file, because it is only useful after a failure."""
     os.makedirs(os.path.join(paths.CACHE, "run"), exist_ok=True)
     command = javatools.jvm()
     command[command.index("-cp") + 1] += f":{driver_classes()}"

@@ -12,22 +12,22 @@ from ottla_compat.lib import broker, recording
 EXPECTED = os.path.join(harness.HERE, "expected.json")
 
 
-def comparable(facts):
-    """Without what depends on the cases that ran before: the count in a group's name, and how Java was called."""
-    if isinstance(facts, dict):
-        return {name: comparable(value) for name, value in facts.items()}
-    if isinstance(facts, list):
-        return [comparable(value) for value in facts if not str(value).startswith("at ")]
-    return re.sub(r"\bgroup-\d+\b", "group-1", facts) if isinstance(facts, str) else facts
+def comparable(observed):
+    """Removes stack traces and the number in group names, which depends on the earlier cases."""
+    if isinstance(observed, dict):
+        return {name: comparable(value) for name, value in observed.items()}
+    if isinstance(observed, list):
+        return [comparable(value) for value in observed if not str(value).startswith("at ")]
+    return re.sub(r"\bgroup-\d+\b", "group-1", observed) if isinstance(observed, str) else observed
 
 
 @pytest.fixture(scope="module")
-def world(options, tools):
+def env(options, tools):
     with (
         broker.Session(options, "groups", harness.SETTINGS) as session,
         harness.consumers(session.address, options.kind) as driver,
     ):
-        yield harness.World(session.address, driver, tools)
+        yield harness.Harness(session.address, driver, tools)
 
 
 @pytest.fixture(scope="module")
@@ -38,9 +38,9 @@ def expected(options):
 
 @pytest.mark.compat
 @pytest.mark.parametrize("case", cases.CASES)
-def test_matches_kafka(case, world, expected, options):
-    world.begin(case.__name__)
-    facts = json.loads(json.dumps(case(world)))
+def test_matches_kafka(case, env, expected, options):
+    env.begin(case.__name__)
+    observed = json.loads(json.dumps(case(env)))
     if options.record:
-        expected[case.__name__] = facts
-    assert comparable(facts) == comparable(expected[case.__name__])
+        expected[case.__name__] = observed
+    assert comparable(observed) == comparable(expected[case.__name__])

@@ -1,5 +1,7 @@
-"""Everything that kafka-consumer-groups.sh can do, on groups of both protocols. Each case gives what the tool says, to be
-compared with what it says on the real Kafka."""
+"""Cases for every operation of kafka-consumer-groups.sh, on groups of both protocols.
+
+Each case returns the tool's output, which is compared with its output on Apache Kafka.
+"""
 
 import datetime
 import os
@@ -10,38 +12,38 @@ from ottla_compat.groups.cases import case, group_of
 
 
 class Tool:
-    """The tool on one group, with what it said under the name of each step."""
+    """Runs the tool on one group, and records its output under the name of each step."""
 
-    def __init__(self, world, group):
-        self.world, self.group, self.facts = world, group, {}
+    def __init__(self, env, group):
+        self.env, self.group, self.observed = env, group, {}
 
     def __call__(self, name, *arguments):
-        said = self.world.tool("groups", arguments[0], "--group", self.group, *arguments[1:])
-        self.facts[name] = [line for line in said if not line.startswith("at ")]
+        output = self.env.tool("groups", arguments[0], "--group", self.group, *arguments[1:])
+        self.observed[name] = [line for line in output if not line.startswith("at ")]
 
     def reset(self, name, *arguments):
-        """Dry, then in earnest; and what the group has then."""
+        """Resets offsets with `--dry-run` and with `--execute`, and then describes the group."""
         self(f"{name}, dry", "--reset-offsets", *arguments, "--dry-run")
         self(name, "--reset-offsets", *arguments, "--execute")
         self(f"{name}, after", "--describe")
 
 
-def read_all(world, topics, group, protocol, count):
-    """The group reads everything once and leaves."""
-    world.start("reader", group, topics=topics, protocol=protocol)
-    world.read(["reader"], count)
-    world.close("reader")
+def read_all(env, topics, group, protocol, count):
+    """Reads `count` records with one member, which then leaves the group."""
+    env.start("reader", group, topics=topics, protocol=protocol)
+    env.read(["reader"], count)
+    env.close("reader")
 
 
-def resets(world, protocol):
-    topic, other, unread = world.topic(3, records=30), world.topic(2, records=10), world.topic(1, records=5)
+def resets(env, protocol):
+    topic, other, unread = env.topic(3, records=30), env.topic(2, records=10), env.topic(1, records=5)
     time.sleep(1.5)
     middle = datetime.datetime.now(datetime.UTC).strftime("%Y-%m-%dT%H:%M:%S.000")
     time.sleep(1.5)
-    world.produce(topic, 30)
-    group = group_of(world)
-    read_all(world, [topic, other], group, protocol, 70)
-    tool = Tool(world, group)
+    env.produce(topic, 30)
+    group = group_of(env)
+    read_all(env, [topic, other], group, protocol, 70)
+    tool = Tool(env, group)
     tool.reset("earliest", "--all-topics", "--to-earliest")
     tool.reset("latest", "--topic", topic, "--to-latest")
     tool.reset("current", "--all-topics", "--to-current")
@@ -60,12 +62,12 @@ def resets(world, protocol):
     tool("a bad datetime", "--reset-offsets", "--topic", topic, "--to-datetime", "soon")
     tool("an unknown topic", "--reset-offsets", "--topic", "no-such-topic", "--to-earliest")
     tool("an unknown partition", "--reset-offsets", "--topic", f"{topic}:9", "--to-earliest", "--execute")
-    # Out to a file and back in.
+    # Export to a file and import it again.
     tool("set for the export", "--reset-offsets", "--all-topics", "--to-offset", "4", "--execute")
-    exported = world.tools.call(
+    exported = env.tools.call(
         "org.apache.kafka.tools.consumer.group.ConsumerGroupCommand",
         "--bootstrap-server",
-        world.address,
+        env.address,
         "--reset-offsets",
         "--group",
         group,
@@ -73,34 +75,34 @@ def resets(world, protocol):
         "--to-current",
         "--export",
     )
-    tool.facts["export"] = world._plain(exported["stdout"])
+    tool.observed["export"] = env._normalize(exported["stdout"])
     tool("moved meanwhile", "--reset-offsets", "--all-topics", "--to-latest", "--execute")
-    with tempfile.TemporaryDirectory() as folder:
-        path = os.path.join(folder, "offsets.csv")
+    with tempfile.TemporaryDirectory() as directory:
+        path = os.path.join(directory, "offsets.csv")
         with open(path, "w") as file:
             file.writelines(line + "\n" for line in exported["stdout"].splitlines() if line.count(",") >= 2)
         tool.reset("import", "--from-file", path)
-    return tool.facts
+    return tool.observed
 
 
 @case
-def the_tool_resets_a_classic_group_in_every_way(world):
-    return resets(world, "classic")
+def tool_resets_offsets_of_classic_group(env):
+    return resets(env, "classic")
 
 
 @case
-def the_tool_resets_a_consumer_group_in_every_way(world):
-    return resets(world, "consumer")
+def tool_resets_offsets_of_consumer_group(env):
+    return resets(env, "consumer")
 
 
-def shows(world, protocol):
-    topic, other = world.topic(4, records=40), world.topic(2, records=20)
-    group = group_of(world)
-    tool = Tool(world, group)
-    world.start("a", group, topics=[topic, other], protocol=protocol)
-    tool.facts["settled"] = world.settled(["a"], 6)
-    world.read(["a"], 60)
-    # What was read is committed every five seconds.
+def shows(env, protocol):
+    topic, other = env.topic(4, records=40), env.topic(2, records=20)
+    group = group_of(env)
+    tool = Tool(env, group)
+    env.start("a", group, topics=[topic, other], protocol=protocol)
+    tool.observed["stable"] = env.stable(["a"], 6)
+    env.read(["a"], 60)
+    # The auto-commit interval is five seconds.
     time.sleep(5.5)
     for name, *more in (
         ["plain"],
@@ -113,38 +115,38 @@ def shows(world, protocol):
     ):
         tool(f"describe {name}", "--describe", *more)
     for name, more in (("state", ["--state"]), ("type", ["--type"]), ("both", ["--state", "--type"])):
-        tool.facts[f"list {name}"] = world.listed("groups", group, *more)
-    tool.facts["list stable"] = len(world.listed("groups", group, "--state", "Stable"))
-    tool.facts["list empty"] = len(world.listed("groups", group, "--state", "Empty"))
-    tool.facts["list of the type"] = len(world.listed("groups", group, "--type", protocol))
+        tool.observed[f"list {name}"] = env.listed("groups", group, *more)
+    tool.observed["list stable"] = len(env.listed("groups", group, "--state", "Stable"))
+    tool.observed["list empty"] = len(env.listed("groups", group, "--state", "Empty"))
+    tool.observed["list of the type"] = len(env.listed("groups", group, "--type", protocol))
     tool("reset while it runs", "--reset-offsets", "--topic", topic, "--to-earliest", "--execute")
     tool("delete while it runs", "--delete")
     tool("delete offsets while it runs", "--delete-offsets", "--topic", topic)
-    world.produce(topic, 8)
-    world.close("a")
+    env.produce(topic, 8)
+    env.close("a")
     tool("describe without members", "--describe", "--members")
     tool("describe the state without members", "--describe", "--state")
-    return tool.facts
+    return tool.observed
 
 
 @case
-def the_tool_shows_a_classic_group(world):
-    return shows(world, "classic")
+def the_tool_shows_a_classic_group(env):
+    return shows(env, "classic")
 
 
 @case
-def the_tool_shows_a_consumer_group(world):
-    return shows(world, "consumer")
+def the_tool_shows_a_consumer_group(env):
+    return shows(env, "consumer")
 
 
 @case
-def the_tool_deletes_offsets_and_groups(world):
-    topic, other = world.topic(2, records=10), world.topic(2, records=10)
-    facts = {}
+def tool_deletes_offsets_and_groups(env):
+    topic, other = env.topic(2, records=10), env.topic(2, records=10)
+    observed = {}
     for protocol in ("classic", "consumer"):
-        group = group_of(world)
-        read_all(world, [topic, other], group, protocol, 20)
-        tool = Tool(world, group)
+        group = group_of(env)
+        read_all(env, [topic, other], group, protocol, 20)
+        tool = Tool(env, group)
         tool("delete offsets of a partition", "--delete-offsets", "--topic", f"{topic}:1")
         tool("after a partition", "--describe")
         tool("delete offsets of a topic", "--delete-offsets", "--topic", topic)
@@ -158,5 +160,5 @@ def the_tool_deletes_offsets_and_groups(world):
         tool("reset no group", "--reset-offsets", "--topic", topic, "--to-latest", "--execute")
         tool("describe what was made", "--describe")
         tool("the state of what was made", "--describe", "--state")
-        facts[protocol] = tool.facts
-    return facts
+        observed[protocol] = tool.observed
+    return observed

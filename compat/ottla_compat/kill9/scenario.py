@@ -1,13 +1,11 @@
-"""kill -9 under load, again and again: no acknowledged record may be missing, doubled, changed or out of order.
+"""Repeated kill -9 under load. No acknowledged record may be lost, duplicated, changed or reordered.
 
-  compat/kill9                                200 cycles on Ottla
-  compat/kill9 --kind kafka --cycles 10       the same on the real Apache Kafka
-  compat/kill9 --seed 7 --dump                another order of moments; at the end Kafka's DumpLogSegments reads the files
+Run it with `python -m ottla_compat.kill9.scenario`.
 
-Idempotent producers with acks=all write numbered records all the time, some straight on the wire and one through
-librdkafka, and note every acknowledgement. The broker is killed at a random moment, sometimes while it still starts, and
-every log, that of the metadata too, gets a torn tail: what a write leaves that was not finished. After each restart all
-is read and compared. Ends with `N passed, N failed`, cycles each.
+Idempotent producers (several on the raw protocol, one with librdkafka) write numbered records with acks=all
+and log every acknowledgment. The broker is killed at a random time, sometimes during startup. Every log,
+including the metadata log, then gets a torn tail. After each restart, the new records are read and checked.
+Each cycle counts as one case.
 """
 
 import argparse
@@ -27,11 +25,11 @@ TOPIC = "numbered"
 
 
 class Load:
-    """The producers, processes of their own, and the acknowledgements that they noted."""
+    """The producer processes and their acknowledgment logs."""
 
-    def __init__(self, options, address, folder):
+    def __init__(self, options, address, directory):
         self.producers, self.read_to = {}, {}
-        self.folder = folder
+        self.directory = directory
         for index in range(options.producers):
             self.start(
                 [sys.executable, "-m", numbered.__name__], f"wire{index}", index % options.partitions, address
@@ -41,18 +39,18 @@ class Load:
             self.start([clients.python(), program], "librdkafka", 0, address)
 
     def start(self, program, name, partition, address):
-        path = os.path.join(self.folder, f"acks-{name}")
+        path = os.path.join(self.directory, f"acks-{name}")
         open(path, "w").close()
         self.producers[name] = subprocess.Popen(
             [*program, address, TOPIC, str(partition), name, path], env=clients.python_environment()
         )
         self.read_to[name] = 0
 
-    def new_acknowledgements(self):
-        """{producer: lines} since the last call; an unfinished line waits."""
+    def new_acknowledgments(self):
+        """Returns `{producer: lines}` with the complete lines written since the last call."""
         new = {}
         for name in self.producers:
-            with open(os.path.join(self.folder, f"acks-{name}"), "rb") as file:
+            with open(os.path.join(self.directory, f"acks-{name}"), "rb") as file:
                 file.seek(self.read_to[name])
                 data = file.read()
             data = data[: data.rfind(b"\n") + 1]
@@ -62,7 +60,7 @@ class Load:
 
     def dead(self):
         return [
-            f"{name} gave up" for name, process in self.producers.items() if process.poll() not in (None, 0)
+            f"{name} failed" for name, process in self.producers.items() if process.poll() not in (None, 0)
         ]
 
     def end(self, timeout=90):
@@ -78,18 +76,18 @@ class Load:
 
 
 def check(reader, load, partitions):
-    """One look at everything new; how many records were acknowledged and found."""
-    acknowledged = load.new_acknowledgements()
+    """Reads and checks the new records. Returns the number of newly acknowledged records."""
+    acknowledged = load.new_acknowledgments()
     for partition in range(partitions):
         reader.read(partition)
     return sum(reader.acknowledged(name, lines) for name, lines in acknowledged.items())
 
 
-def dump(folder):
-    """Kafka's own reader over every log and index; what it finds wrong."""
+def dump(directory):
+    """Runs DumpLogSegments on every segment, index and snapshot. Returns the problems."""
     problems = []
     with javatools.Tools() as tools:
-        for path in sorted(glob.glob(os.path.join(folder, f"{TOPIC}-*", "*.*"))):
+        for path in sorted(glob.glob(os.path.join(directory, f"{TOPIC}-*", "*.*"))):
             extra = {
                 ".log": ["--deep-iteration"],
                 ".index": ["--index-sanity-check"],
@@ -102,10 +100,10 @@ def dump(folder):
             outcome = tools.call(
                 "org.apache.kafka.tools.DumpLogSegments", "--files", path, *extra[suffix], timeout_ms=300_000
             )
-            said = outcome["stdout"] + outcome["stderr"]
+            output = outcome["stdout"] + outcome["stderr"]
             bad = [
                 line
-                for line in said.splitlines()
+                for line in output.splitlines()
                 if "isvalid: false" in line or "Exception" in line or "mismatch" in line.lower()
             ]
             if outcome["exit"] or bad:
@@ -115,41 +113,39 @@ def dump(folder):
     return problems
 
 
-def kill(options, it, chance):
-    """Kills the broker and tears its logs; how many."""
-    it.kill()
-    return (
-        0 if options.no_torn_tails else torn_writes.tear_all(it.data, [TOPIC, "__cluster_metadata"], chance)
-    )
+def kill(options, node, rng):
+    """Kills the broker and appends a torn write to its logs. Returns the number of torn logs."""
+    node.kill()
+    return 0 if options.no_torn_tails else torn_writes.tear_all(node.data, [TOPIC, "__cluster_metadata"], rng)
 
 
-def run_cycles(options, checks, it, chance):
-    reader = numbered.Reader(it.address, TOPIC, options.partitions)
-    with wire.Connection(it.address, timeout=60) as connection:
+def run_cycles(options, checks, node, rng):
+    reader = numbered.Reader(node.address, TOPIC, options.partitions)
+    with wire.Connection(node.address, timeout=60) as connection:
         error, message = wire.create_topic(
             connection, TOPIC, options.partitions, {"segment.bytes": str(options.segment_bytes)}
         )
         if error:
             raise RuntimeError(f"no topic: error {error} {message}")
-    wire.wait_for_leaders(it.address, TOPIC)
-    load = Load(options, it.address, it.folder)
+    wire.wait_for_leaders(node.address, TOPIC)
+    load = Load(options, node.address, node.directory)
     acknowledged, restarts, tails = 0, [], 0
     try:
         for cycle in range(1, options.cycles + 1):
-            time.sleep(chance.uniform(options.up_min, options.up_max))
-            tails += kill(options, it, chance)
-            if chance.random() < 0.15:
-                it.launch()
-                time.sleep(chance.uniform(0, (restarts[-1] if restarts else it.ready_seconds) * 1.2))
-                tails += kill(options, it, chance)
+            time.sleep(rng.uniform(options.up_min, options.up_max))
+            tails += kill(options, node, rng)
+            if rng.random() < 0.15:
+                node.launch()
+                time.sleep(rng.uniform(0, (restarts[-1] if restarts else node.ready_seconds) * 1.2))
+                tails += kill(options, node, rng)
             before = len(reader.problems)
             try:
-                it.start()
+                node.start()
             except broker.StartFailed as error:
                 reader.problems.append(str(error))
                 checks.fail(f"cycle {cycle}: {error}")
                 return reader, acknowledged, restarts
-            restarts.append(it.ready_seconds)
+            restarts.append(node.ready_seconds)
             acknowledged += check(reader, load, options.partitions)
             reader.problems += load.dead()
             good = checks.expect_no_problem(f"cycle {cycle}", "; ".join(reader.problems[before:][:5]))
@@ -161,19 +157,19 @@ def run_cycles(options, checks, it, chance):
                     flush=True,
                 )
     finally:
-        gave_up = load.end()
-    reader.problems += gave_up
+        failed_producers = load.end()
+    reader.problems += failed_producers
     acknowledged += check(reader, load, options.partitions)
-    # The whole of it once more, and once more after a clean stop.
+    # Read everything again, before and after a clean restart.
     for partition in range(options.partitions):
         reader.read(partition, again=True)
-    it.stop()
-    it.start()
+    node.stop()
+    node.start()
     for partition in range(options.partitions):
         reader.read(partition, again=True)
-    it.stop()
+    node.stop()
     if options.dump:
-        reader.problems += dump(it.data)
+        reader.problems += dump(node.data)
     return reader, acknowledged, restarts
 
 
@@ -183,14 +179,14 @@ def parse_options(arguments=None):
     )
     parser.add_argument("--kind", choices=broker.KINDS, default="ottla")
     parser.add_argument("--port", type=int)
-    parser.add_argument("--keep", action="store_true", help="keep the broker's folder")
+    parser.add_argument("--keep", action="store_true", help="keep the broker's directory")
     parser.add_argument("--cycles", type=int, default=200)
     parser.add_argument(
-        "--producers", type=int, default=3, help="producers straight on the wire (default: 3)"
+        "--producers", type=int, default=3, help="number of raw-protocol producers (default: 3)"
     )
     parser.add_argument("--partitions", type=int, default=2)
     parser.add_argument("--no-confluent", action="store_true", help="without the librdkafka producer")
-    parser.add_argument("--no-torn-tails", action="store_true", help="leave the ends of the logs as they are")
+    parser.add_argument("--no-torn-tails", action="store_true", help="do not append torn writes")
     parser.add_argument("--up-min", type=float, default=0.05, help="shortest time between ready and kill, s")
     parser.add_argument("--up-max", type=float, default=0.6, help="longest time between ready and kill, s")
     parser.add_argument(
@@ -205,27 +201,29 @@ def parse_options(arguments=None):
 
 def run(options, checks):
     began = time.monotonic()
-    folder = os.path.join(paths.CACHE, "run", f"kill9-{options.kind}-{os.getpid()}")
-    it = broker.Broker(options.kind, folder, options.port or broker.free_port())
-    it.start()
+    directory = os.path.join(paths.CACHE, "run", f"kill9-{options.kind}-{os.getpid()}")
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port())
+    node.start()
     try:
-        reader, acknowledged, restarts = run_cycles(options, checks, it, random.Random(options.seed))
+        reader, acknowledged, restarts = run_cycles(options, checks, node, random.Random(options.seed))
     finally:
-        if it.pid is not None:
-            it.kill()
+        if node.pid is not None:
+            node.kill()
     late = [text for text in reader.problems if text]
     if late and not checks.failures:
         checks.fail(f"final check: {late[0]}")
     for text in late[-5:]:
         print(f"at the end: {text}")
     if options.keep or late:
-        print(f"the files are in {folder}")
+        print(f"the files are in {directory}")
     else:
-        it.remove()
+        node.remove()
     restarts = restarts or [0.0]
     print(
-        f"seed {options.seed}, {time.monotonic() - began:.0f} s: {len(restarts)} kills, {acknowledged} records acknowledged, "
-        f"{sum(map(len, reader.found.values()))} in the log, {len(late)} problems; restart to first answered Metadata: "
+        f"seed {options.seed}, {time.monotonic() - began:.0f} s: {len(restarts)} kills, "
+        f"{acknowledged} records acknowledged, "
+        f"{sum(map(len, reader.found.values()))} in the log, {len(late)} problems; "
+        "restart to first Metadata response: "
         f"median {statistics.median(restarts) * 1000:.0f} ms, longest {max(restarts) * 1000:.0f} ms"
     )
 

@@ -1,21 +1,24 @@
-"""What is wrong in the histories of clients that send, poll and commit offsets: the checks of Jepsen's Kafka workload, and more.
+"""History checker for clients that send, poll and commit offsets. Extends Jepsen's Kafka workload.
 
-It reads nothing but the lines that it is given. Each client has a history of its own, with one event a line, and before it the time in
-nanoseconds of a clock that all share. Every value is sent once. What a client intends is noted before, what it learns afterwards.
+Each client has its own history with one event per line, preceded by the time in nanoseconds on a shared
+clock. Every value is sent once. A client logs an operation before it starts, and the result afterwards.
 
-  client GROUP ISOLATION           the client starts, or starts again; group `-` reads the whole topic when all is over
-  begin                            a transaction begins; unless `commit` follows, it is aborted
-  commit, committed                a commit is asked for, and answered; without the answer it may have happened or not
-  send PARTITION VALUE             without `acked` it may be in the log or not
+  client GROUP ISOLATION           the client starts or restarts; group `-` is a final full read
+  begin                            a transaction begins; it is aborted unless `commit` follows
+  commit, committed                commit request and response; indeterminate without the response
+  send PARTITION VALUE             indeterminate without `acked`
   acked PARTITION OFFSET VALUE
-  assigned                         the consumer has its partitions anew, and may go on elsewhere
+  assigned                         the consumer has a new assignment, so its positions may change
   polled PARTITION OFFSET VALUE
-  offer PARTITION OFFSET           an offset of the group is to be committed, with the transaction if there is one
-  accepted                         those offered since the last poll were; without this they may be or not
-  ask, told PARTITION OFFSET       the group's offsets are asked for, and what they are; -1 for none
+  offer PARTITION OFFSET           an offset commit request, part of the transaction if there is one
+  accepted                         the offers since the last poll succeeded; indeterminate without it
+  fetch, fetched PARTITION OFFSET  OffsetFetch request and response; -1 means no offset
 
-Apache Kafka lets the records of open transactions interleave, so it has write cycles (G0), and cycles of G1c that need the order of
-writes to close (Jepsen's analyses of Redpanda 21.10.1 and Bufstream 0.1.0). These are counted and are no failure. A cycle of reads alone is.
+Apache Kafka interleaves the records of open transactions, so it permits write cycles (G0) and those G1c
+cycles that include a write-write edge. These are counted but are not failures. A cycle of only write-read
+edges is a failure.
+
+Source: Jepsen's analyses of Redpanda 21.10.1 and Bufstream 0.1.0.
 """
 
 import bisect
@@ -25,7 +28,8 @@ import itertools
 import math
 
 PERMITTED = ("G0", "G1c through the order of writes")
-# No client gives up a request sooner. One that took longer may have been sent twice, and its first copy may arrive at any later time.
+# Lower bound of the clients' request timeouts. A slower request may have been retried, and its first copy may
+# arrive at any later time.
 RESENT_AFTER_NS = 1_000_000_000
 
 
@@ -33,8 +37,8 @@ RESENT_AFTER_NS = 1_000_000_000
 class Transaction:
     name: str
     values: list = dataclasses.field(default_factory=list)
-    commit_asked: float = math.inf
-    # When somebody first knew that it is committed.
+    commit_requested: float = math.inf
+    # The earliest time at which any client knew that the transaction was committed.
     commit_known: float = math.inf
 
 
@@ -56,7 +60,7 @@ class Offer:
 
     @property
     def in_force(self):
-        """From when on it is sure to have taken effect."""
+        """The time from which the offset commit is known to be in effect."""
         return max(self.accepted, self.transaction.commit_known if self.transaction else 0)
 
     @property
@@ -66,25 +70,26 @@ class Offer:
 
 Client = collections.namedtuple("Client", "name group is_read_committed")
 Poll = collections.namedtuple("Poll", "time client assigned transaction partition offset value")
-Told = collections.namedtuple("Told", "asked time offset")
+FetchedOffset = collections.namedtuple("FetchedOffset", "requested time offset")
 
 
 class History:
-    """The histories of all clients: {name: lines}."""
+    """The parsed histories of all clients, built from `{client name: lines}`."""
 
     def __init__(self, histories):
-        # {value: Send} and [Poll], in each client's order; offers and answers by (group, partition).
+        # `{value: Send}` and `[Poll]` are in each client's order. Offers and fetched offsets are keyed by
+        # `(group, partition)`.
         self.sends, self.polls, self.transactions = {}, [], []
-        self.offers, self.told = collections.defaultdict(list), collections.defaultdict(list)
+        self.offers, self.fetched = collections.defaultdict(list), collections.defaultdict(list)
         for name, lines in histories.items():
             self._read(name, lines)
         for poll in self.polls:
             writer = self.writer(poll.value)
-            if writer and poll.client.is_read_committed and poll.time > writer.commit_asked:
+            if writer and poll.client.is_read_committed and poll.time > writer.commit_requested:
                 writer.commit_known = min(writer.commit_known, poll.time)
 
     def _read(self, name, lines):
-        client, transaction, assigned, asked, offers = None, None, 0, 0, []
+        client, transaction, assigned, requested, offers = None, None, 0, 0, []
         for time, *event in map(str.split, lines):
             time = int(time)
             match event:
@@ -103,7 +108,7 @@ class History:
                     transaction = Transaction(f"the transaction of {name} at {time}")
                     self.transactions.append(transaction)
                 case ["commit"]:
-                    transaction.commit_asked = time
+                    transaction.commit_requested = time
                 case ["committed"]:
                     transaction.commit_known = time
                 case ["offer", partition, offset]:
@@ -112,10 +117,12 @@ class History:
                 case ["accepted"]:
                     for offer in offers:
                         offer.accepted = time
-                case ["ask"]:
-                    asked = time
-                case ["told", partition, offset]:
-                    self.told[client.group, int(partition)].append(Told(asked, time, int(offset)))
+                case ["fetch"]:
+                    requested = time
+                case ["fetched", partition, offset]:
+                    self.fetched[client.group, int(partition)].append(
+                        FetchedOffset(requested, time, int(offset))
+                    )
                 case ["assigned"]:
                     assigned = time
                 case ["client", group, isolation]:
@@ -124,16 +131,16 @@ class History:
                     raise ValueError(f"{name}: no event: {event}")
 
     def writer(self, value):
-        """The transaction that sent it, if any did."""
+        """Returns the transaction that sent `value`, or `None`."""
         return self.sends[value].transaction if value in self.sends else None
 
     def is_committed(self, value):
-        """Whether it is known to be for read_committed to see, if it is in the log."""
+        """Returns `True` if `value` must be visible under read_committed, provided that it is in the log."""
         writer = self.writer(value)
         return writer is None or writer.commit_known < math.inf
 
     def records(self):
-        """{(partition, offset, value)} of all that somebody knew to be in the log."""
+        """Returns `(partition, offset, value)` of every record that was acknowledged or polled."""
         acked = {
             (send.partition, send.offset, value)
             for value, send in self.sends.items()
@@ -143,8 +150,8 @@ class History:
 
 
 def find(history):
-    """{kind of anomaly: [what was seen]}, with those of `PERMITTED`."""
-    checks = (_places, _sends, _reads, _polls, _losses, _offsets_told, _offsets_accepted, _cycles)
+    """Returns `{anomaly kind: [description]}`, including the kinds in `PERMITTED`."""
+    checks = (_offsets, _sends, _reads, _polls, _losses, _fetched_offsets, _offsets_accepted, _cycles)
     return _grouped(anomaly for check in checks for anomaly in check(history))
 
 
@@ -155,15 +162,15 @@ def _grouped(pairs):
     return groups
 
 
-def _places(history):
-    """An offset has one value, and a value one offset, whoever looks and whenever."""
+def _offsets(history):
+    """Checks that each offset has one value and each value one offset, across all clients and times."""
     records = sorted(history.records())
     for (partition, offset), values in _grouped((record[:2], record[2]) for record in records).items():
         if len(values) > 1:
             yield "inconsistent offsets", f"offset {offset} of partition {partition} holds {values}"
-    for value, places in _grouped((record[2], record[:2]) for record in records).items():
-        if len(places) > 1:
-            yield "duplicate", f"{value} is at {places}"
+    for value, locations in _grouped((record[2], record[:2]) for record in records).items():
+        if len(locations) > 1:
+            yield "duplicate", f"{value} is at {locations}"
 
 
 def _sends(history):
@@ -180,21 +187,25 @@ def _sends(history):
 
 
 def _reads(history):
-    """Each record that was polled, by itself."""
+    """Checks each polled record against its send."""
     for poll in history.polls:
         send = history.sends.get(poll.value)
         if send is None:
-            yield "changed payload", f"{_seen(poll)}, which nobody sent"
+            yield "changed payload", f"{_seen(poll)}, which was never sent"
             continue
         if send.partition != poll.partition or send.offset not in (None, poll.offset):
             yield (
                 "read offset is not the acked offset",
                 f"{_seen(poll)}, acked at {send.offset} of partition {send.partition}",
             )
-        if poll.client.is_read_committed and send.transaction and poll.time < send.transaction.commit_asked:
+        if (
+            poll.client.is_read_committed
+            and send.transaction
+            and poll.time < send.transaction.commit_requested
+        ):
             if send.transaction is poll.transaction:
                 yield "read of one's own uncommitted record", _seen(poll)
-            elif send.transaction.commit_asked == math.inf:
+            elif send.transaction.commit_requested == math.inf:
                 yield "aborted read", _seen(poll)
             else:
                 yield "uncommitted read", _seen(poll)
@@ -205,9 +216,10 @@ def _seen(poll):
 
 
 def _polls(history):
-    """A consumer goes forward until it is assigned anew; neither it nor its group leaves out what it is to see.
+    """Checks that positions advance within an assignment, and that no consumer or group skips a record.
 
-    Offsets that nobody knows a record of are no gap: transaction markers take offsets, too."""
+    An offset without a known record is not a gap, because transaction markers also occupy offsets.
+    """
     records = sorted(history.records())
     to_see = {
         False: _grouped((partition, offset) for partition, offset, _ in records),
@@ -240,7 +252,7 @@ def _polls(history):
 
 
 def _losses(history):
-    """Who reads the topic in the end finds all that was ever acknowledged or polled, and of a transaction all or nothing."""
+    """Checks that the final reads contain every acknowledged or polled record, and no partial transaction."""
     records = sorted(history.records())
     final = _grouped(
         (poll.client.is_read_committed, poll) for poll in history.polls if poll.client.group == "-"
@@ -262,26 +274,26 @@ def _losses(history):
             yield "torn transaction", f"{transaction.name} lacks {missing}"
 
 
-def _offsets_told(history):
-    """A group is told an offset that it committed, and none that it is known to have replaced."""
-    for (group, partition), answers in history.told.items():
+def _fetched_offsets(history):
+    """Checks that OffsetFetch returns an offset that was committed and is not known to be replaced."""
+    for (group, partition), responses in history.fetched.items():
         offers = [Offer(-1, None, 0, 0, 0), *history.offers[group, partition]]
         possible = _grouped(
             (offer.offset, offer) for offer in offers if offer.may_come_late or offer.in_force < math.inf
         )
-        # Pairs of times: by the first, an offer was in force that began no sooner than the second.
+        # Pairs `(a, b)`: by time `a`, an offer that began at or after time `b` was in effect.
         known = [(offer.in_force, offer.began) for offer in offers]
         known += [
-            (told.time, min(offer.began for offer in possible[told.offset]))
-            for told in answers
-            if told.offset in possible
+            (fetched.time, min(offer.began for offer in possible[fetched.offset]))
+            for fetched in responses
+            if fetched.offset in possible
         ]
         known.sort()
         newest = list(itertools.accumulate((began for _, began in known), max))
-        for told in answers:
-            what = f"group {group} was told offset {told.offset} of partition {partition} at {told.time}"
-            replaced_before = newest[bisect.bisect_right(known, (told.asked, math.inf)) - 1]
-            sources = [offer for offer in possible.get(told.offset, ()) if offer.began < told.time]
+        for fetched in responses:
+            what = f"group {group} fetched offset {fetched.offset} of partition {partition} at {fetched.time}"
+            replaced_before = newest[bisect.bisect_right(known, (fetched.requested, math.inf)) - 1]
+            sources = [offer for offer in possible.get(fetched.offset, ()) if offer.began < fetched.time]
             if not sources:
                 yield "uncommitted group offset", what
             elif not any(offer.may_come_late or offer.in_force >= replaced_before for offer in sources):
@@ -289,7 +301,7 @@ def _offsets_told(history):
 
 
 def _offsets_accepted(history):
-    """A member that has lost a partition cannot take back what its successor committed."""
+    """Checks that a member that lost a partition cannot roll back its successor's committed offset."""
     for (group, partition), offers in history.offers.items():
         in_force = sorted(
             (offer for offer in offers if offer.in_force < math.inf), key=lambda offer: offer.began
@@ -302,12 +314,13 @@ def _offsets_accepted(history):
             ):
                 yield (
                     "group offset going back",
-                    f"group {group} could commit {second.offset} of partition {partition} after {first.offset}",
+                    f"group {group} could commit {second.offset} of partition {partition} after "
+                    f"{first.offset}",
                 )
 
 
 def _cycles(history):
-    """Among committed transactions: one comes before another that writes behind it in a partition, or that reads its record."""
+    """Finds cycles of write-write and write-read dependencies between committed transactions."""
     committed = {transaction for transaction in history.transactions if transaction.commit_known < math.inf}
     log = [(partition, history.writer(value)) for partition, _, value in sorted(history.records())]
     writers = _grouped((partition, writer) for partition, writer in log if writer in committed)
@@ -331,7 +344,7 @@ def _cycles(history):
 
 
 def _components(edges):
-    """{node: one node that stands for its strongly connected component}. Kosaraju's algorithm, without recursion."""
+    """Maps each node to a representative of its strongly connected component (Kosaraju, iterative)."""
     after, before = _grouped(edges), _grouped((other, one) for one, other in edges)
     finished, visited, stack = [], set(), [(node, False) for node in after]
     while stack:

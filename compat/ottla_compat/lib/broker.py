@@ -1,7 +1,7 @@
-"""Starts, stops and kills one broker of either kind on a folder, so that every script here runs against both.
+"""Process control for one broker of either kind, so that every suite can run against both.
 
-Kinds: `kafka` (the real Apache Kafka, one combined broker and controller) and `ottla`. A folder keeps the data, the
-logs and the process id; starting on a folder that has data is a restart.
+The kinds are `ottla` and `kafka` (Apache Kafka as a combined broker and controller). A broker's directory
+holds its data, its log output and its process ID. Starting on an existing directory is a restart.
 """
 
 import fcntl
@@ -19,7 +19,7 @@ from ottla_compat.lib import paths, wire
 KINDS = ("ottla", "kafka")
 CLUSTER_ID = "b3R0bGEtY29tcGF0LTAwMQ"
 
-# One node alone: internal topics with one replica, and groups that do not wait for more members.
+# Configs for a single node: internal topics have one replica, and the first rebalance has no delay.
 COMMON = {
     "offsets.topic.replication.factor": "1",
     "transaction.state.log.replication.factor": "1",
@@ -29,10 +29,10 @@ COMMON = {
     "group.initial.rebalance.delay.ms": "0",
 }
 
-# More shards than a small machine would get, so that requests cross between them. What is measured has as many as it chooses.
+# More shards than a small machine gets by default, so that requests cross shards. Benchmarks opt out.
 MANY_SHARDS = {"ottla.shard.count": os.environ.get("OTTLA_SHARDS", "3")}
 
-# The options with which Kafka's own start script runs a broker.
+# The JVM options of Kafka's own start script.
 KAFKA_JVM = (
     "-server -XX:+UseG1GC -XX:MaxGCPauseMillis=20 -XX:InitiatingHeapOccupancyPercent=35 "
     "-XX:+ExplicitGCInvokesConcurrent -Djava.awt.headless=true"
@@ -44,16 +44,18 @@ class StartFailed(Exception):
 
 
 class Broker:
-    """One broker on one folder. `start` waits for the first answered Metadata and keeps the seconds it took."""
+    """One broker process. `start` waits for a Metadata response and stores the time in `ready_seconds`."""
 
-    def __init__(self, kind, folder, port, settings=None, version=None, release=None, has_many_shards=True):
-        """`version` is that of the real Kafka, if it is not the usual one; `release` what its directory is formatted for."""
+    def __init__(
+        self, kind, directory, port, settings=None, version=None, release=None, has_many_shards=True
+    ):
+        """`version` overrides the Apache Kafka version, and `release` the release it is formatted for."""
         if kind not in KINDS:
-            raise ValueError(f"unknown kind of broker {kind!r}: one of {', '.join(KINDS)}")
+            raise ValueError(f"unknown broker kind {kind!r}: one of {', '.join(KINDS)}")
         self.kind, self.port = kind, port
         self.version, self.release = version, release
-        self.folder = os.path.abspath(folder)
-        self.data = os.path.join(self.folder, "data")
+        self.directory = os.path.abspath(directory)
+        self.data = os.path.join(self.directory, "data")
         self.settings = {**COMMON, **(settings or {})}
         self.has_many_shards = has_many_shards
         self.address = f"127.0.0.1:{port}"
@@ -65,7 +67,7 @@ class Broker:
         if self.process is not None:
             return self.process.pid
         try:
-            with open(os.path.join(self.folder, "pid")) as file:
+            with open(os.path.join(self.directory, "pid")) as file:
                 return int(file.read())
         except (FileNotFoundError, ValueError):
             return None
@@ -77,8 +79,8 @@ class Broker:
         return self
 
     def launch(self):
-        """Starts the process and does not wait; the time at which it was started."""
-        os.makedirs(self.folder, exist_ok=True)
+        """Starts the process without waiting. Returns the start time (`time.monotonic`)."""
+        os.makedirs(self.directory, exist_ok=True)
         if port_is_open(self.port):
             raise StartFailed(f"port {self.port} is in use by another program")
         command, environment = getattr(self, f"_{self.kind}_command")()
@@ -92,17 +94,17 @@ class Broker:
                 start_new_session=True,
                 env=environment,
             )
-        with open(os.path.join(self.folder, "pid"), "w") as file:
+        with open(os.path.join(self.directory, "pid"), "w") as file:
             file.write(str(self.process.pid))
         return began
 
     def _log(self, name):
-        return os.path.join(self.folder, f"{name}.log")
+        return os.path.join(self.directory, f"{name}.log")
 
     def _ottla_command(self):
         command = [paths.ottla_binary(), "serve", "--data-dir", self.data, "--listen", self.address]
         command += ["--controller-listen", f"127.0.0.1:{self.port + 1}"]
-        # The same kind of quorum as the real one has here.
+        # Use a static quorum, like the Apache Kafka broker.
         command += ["--set", f"controller.quorum.voters=1@127.0.0.1:{self.port + 1}"]
         for name, value in {**(MANY_SHARDS if self.has_many_shards else {}), **self.settings}.items():
             command += ["--set", f"{name}={value}"]
@@ -110,7 +112,7 @@ class Broker:
 
     def _kafka_command(self):
         libs = paths.kafka_libs(self.version)
-        properties = os.path.join(self.folder, "server.properties")
+        properties = os.path.join(self.directory, "server.properties")
         controller = self.port + 1
         values = {
             "process.roles": "broker,controller",
@@ -145,13 +147,13 @@ class Broker:
                 text=True,
             )
             if done.returncode:
-                raise StartFailed(f"the real Kafka could not format {self.data}:\n{done.stdout}{done.stderr}")
+                raise StartFailed(f"Apache Kafka could not format {self.data}:\n{done.stdout}{done.stderr}")
         heap = os.environ.get("KAFKA_HEAP_OPTS", "-Xmx1g -Xms1g").split()
         return [
             paths.java(),
             *heap,
             *KAFKA_JVM,
-            f"-Dkafka.logs.dir={self.folder}",
+            f"-Dkafka.logs.dir={self.directory}",
             f"-Dlog4j2.configurationFile={log_configuration('broker')}",
             "-cp",
             f"{libs}/*",
@@ -164,27 +166,27 @@ class Broker:
             if self.process.poll() is not None:
                 code = self.process.returncode
                 self._forget()
-                raise StartFailed(f"{self.kind} ended with {code} at its start: {self._last_words()}")
-            if answers_metadata(self.address):
+                raise StartFailed(f"{self.kind} exited with {code} during startup: {self._log_tail()}")
+            if serves_metadata(self.address):
                 return
             time.sleep(0.0005)
         self.kill()
-        raise StartFailed(f"{self.kind} did not answer Metadata in time: {self._last_words()}")
+        raise StartFailed(f"{self.kind} did not respond to Metadata in time: {self._log_tail()}")
 
-    def _last_words(self):
-        said = ""
+    def _log_tail(self):
+        output = ""
         for path in map(self._log, ("stdout", "stderr", "server")):
             if os.path.exists(path):
                 with open(path, errors="replace") as file:
-                    said += "".join(file.readlines()[-12:])
-        return said or "it said nothing"
+                    output += "".join(file.readlines()[-12:])
+        return output or "no log output"
 
     def stop(self, timeout=60.0):
-        """SIGTERM and wait; seconds it took."""
+        """Sends SIGTERM and waits. Returns the elapsed seconds."""
         return self._end(signal.SIGTERM, timeout)
 
     def kill(self, timeout=30.0):
-        """SIGKILL and wait."""
+        """Sends SIGKILL and waits. Returns the elapsed seconds."""
         return self._end(signal.SIGKILL, timeout)
 
     def _end(self, with_signal, timeout):
@@ -198,7 +200,7 @@ class Broker:
         while is_alive(pid, self.process):
             if time.monotonic() - began > timeout:
                 os.kill(pid, signal.SIGKILL)
-                raise TimeoutError(f"{self.kind} (process {pid}) did not end in {timeout:.0f} s; killed")
+                raise TimeoutError(f"{self.kind} (process {pid}) did not exit in {timeout:.0f} s; killed")
             time.sleep(0.001)
         self._forget()
         return time.monotonic() - began
@@ -206,24 +208,24 @@ class Broker:
     def _forget(self):
         self.process = None
         try:
-            os.remove(os.path.join(self.folder, "pid"))
+            os.remove(os.path.join(self.directory, "pid"))
         except FileNotFoundError:
             pass
 
     def remove(self):
-        """Deletes the folder of a stopped broker."""
-        shutil.rmtree(self.folder, ignore_errors=True)
+        """Deletes the directory of a stopped broker."""
+        shutil.rmtree(self.directory, ignore_errors=True)
 
     def rss_kib(self):
-        """Memory in RAM, KiB."""
+        """Returns the resident memory in KiB."""
         return status_kib(self.pid, "VmRSS")
 
     def rss_peak_kib(self):
-        """The most memory in RAM that the process ever had, KiB."""
+        """Returns the peak resident memory in KiB."""
         return status_kib(self.pid, "VmHWM")
 
     def cpu_seconds(self):
-        """User and system time that the process has used, seconds."""
+        """Returns the user and system CPU time in seconds."""
         with open(f"/proc/{self.pid}/stat") as file:
             fields = file.read().rsplit(")", 1)[1].split()
         return (int(fields[11]) + int(fields[12])) / os.sysconf("SC_CLK_TCK")
@@ -266,7 +268,7 @@ def port_is_open(port):
         return False
 
 
-def answers_metadata(address):
+def serves_metadata(address):
     try:
         with wire.Connection(address, timeout=5.0) as connection:
             brokers, _ = wire.metadata(connection)
@@ -275,13 +277,15 @@ def answers_metadata(address):
         return False
 
 
-# Locks of the ports that this program has, whether its broker is up or not.
+# Lock files of the ports that this process has reserved.
 _ports = []
 
 
 def free_port():
-    """A port that no other run of these scripts has until this program ends, also while its broker is down. The next one is
-    free too: the real Kafka's controller takes it."""
+    """Reserves a port and its successor (for the controller) until this process exits.
+
+    Concurrent test runs do not use them, even while the broker is down.
+    """
     for port in range(25092, 25992, 2):
         lock = open(os.path.join(tempfile.gettempdir(), f"ottla-compat-{port}.lock"), "a")
         try:
@@ -297,15 +301,15 @@ def free_port():
 
 
 class Session:
-    """The broker that a script's options name: a running one, or one started in a fresh folder and removed at the end."""
+    """The broker that the options select: an external one, or one in a temporary directory."""
 
     def __init__(self, arguments, name, settings=None):
-        self.keep, self.broker, self.folder = arguments.keep, None, None
+        self.keep, self.broker, self.directory = arguments.keep, None, None
         if arguments.broker:
             self.address = arguments.broker
             return
-        self.folder = os.path.join(paths.CACHE, "run", f"{name}-{arguments.kind}-{os.getpid()}")
-        self.broker = Broker(arguments.kind, self.folder, arguments.port or free_port(), settings)
+        self.directory = os.path.join(paths.CACHE, "run", f"{name}-{arguments.kind}-{os.getpid()}")
+        self.broker = Broker(arguments.kind, self.directory, arguments.port or free_port(), settings)
         self.address = self.broker.address
 
     def __enter__(self):
@@ -322,6 +326,6 @@ class Session:
             except TimeoutError as late:
                 print(late, file=sys.stderr)
         if self.keep:
-            print(f"the broker's files are in {self.folder}")
+            print(f"the broker's files are in {self.directory}")
         else:
             self.broker.remove()

@@ -1,8 +1,9 @@
-"""The seven clients that move real text: how each is installed, and the command line that runs it.
+"""Installation and command lines of the seven line clients.
 
-All take the same arguments:
-  produce --broker B --topic T --file F --codec C [--acks A] [--idempotent]    one record a line, to partition 0
-  consume --broker B --topic T --count N --out F                               from offset 0, one line a record
+All take the same arguments. Each line of the file is one record of partition 0.
+
+  produce --broker B --topic T --file F --codec C [--acks A] [--idempotent]
+  consume --broker B --topic T --count N --out F
 """
 
 import hashlib
@@ -20,24 +21,24 @@ NAMES = ("java-console", "java", "kcat", "confluent-kafka", "kafka-python", "fra
 
 
 def once(name, sources, build):
-    """Runs `build(folder)` unless the cache holds its outcome for exactly these source files; the folder."""
+    """Runs `build(directory)` unless the cache has its result for these sources. Returns the directory."""
     digest = hashlib.sha256()
     for source in sources:
         with open(source, "rb") as file:
             digest.update(file.read() + b"\0")
-    folder = os.path.join(paths.CACHE, name)
-    stamp = os.path.join(folder, "complete")
-    with paths.one_at_a_time(name):
+    directory = os.path.join(paths.CACHE, name)
+    stamp = os.path.join(directory, "complete")
+    with paths.cache_lock(name):
         if os.path.exists(stamp):
             with open(stamp) as file:
                 if file.read() == digest.hexdigest():
-                    return folder
-        shutil.rmtree(folder, ignore_errors=True)
-        os.makedirs(folder)
-        build(folder)
+                    return directory
+        shutil.rmtree(directory, ignore_errors=True)
+        os.makedirs(directory)
+        build(directory)
         with open(stamp, "w") as file:
             file.write(digest.hexdigest())
-    return folder
+    return directory
 
 
 def run(*command, **options):
@@ -45,7 +46,7 @@ def run(*command, **options):
 
 
 def java_classes():
-    """The compiled Java programs of this folder."""
+    """Compiles the shared Java programs. Returns the class directory."""
     sources = [
         os.path.join(SOURCES, "java", "LineClient.java"),
         os.path.join(SOURCES, "java", "TransactionClient.java"),
@@ -57,18 +58,18 @@ def java_classes():
     return once(
         "java-classes",
         sources,
-        lambda folder: run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, *sources),
+        lambda directory: run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *sources),
     )
 
 
 def python():
-    """The Python of the environment that holds confluent-kafka and kafka-python."""
+    """Returns the interpreter of the virtual environment with confluent-kafka and kafka-python."""
     requirements = os.path.join(SOURCES, "python", "requirements.txt")
 
-    def build(folder):
-        run(sys.executable, "-m", "venv", folder)
+    def build(directory):
+        run(sys.executable, "-m", "venv", directory)
         run(
-            os.path.join(folder, "bin", "pip"),
+            os.path.join(directory, "bin", "pip"),
             "install",
             "--quiet",
             "--disable-pip-version-check",
@@ -90,8 +91,8 @@ def go_client():
         os.path.join(source, name) for name in ("main.go", "member.go", "transactions.go", "go.mod", "go.sum")
     ]
 
-    def build(folder):
-        run(paths.need("go"), "build", "-o", os.path.join(folder, "client"), ".", cwd=source)
+    def build(directory):
+        run(paths.need("go"), "build", "-o", os.path.join(directory, "client"), ".", cwd=source)
 
     return os.path.join(once("go", files, build), "client")
 
@@ -100,10 +101,10 @@ def node_modules():
     source = os.path.join(SOURCES, "kafkajs")
     files = [os.path.join(source, name) for name in ("package.json", "package-lock.json")]
 
-    def build(folder):
+    def build(directory):
         for file in files:
-            shutil.copy(file, folder)
-        run(paths.need("npm"), "ci", "--no-audit", "--no-fund", "--silent", cwd=folder)
+            shutil.copy(file, directory)
+        run(paths.need("npm"), "ci", "--no-audit", "--no-fund", "--silent", cwd=directory)
 
     return os.path.join(once("kafkajs", files, build), "node_modules")
 
@@ -125,7 +126,7 @@ def install(name):
 
 
 def java_job(name, action, broker, topic, **options):
-    """The same as a job of the tool driver (see `javatools`), for the two Java clients."""
+    """Returns the `javatools` job that runs one of the two Java clients."""
     if name == "java":
         arguments = [action, "--broker", broker, "--topic", topic]
         for key, value in options.items():
@@ -173,7 +174,7 @@ def java_job(name, action, broker, topic, **options):
 
 
 def command(name, action, broker, topic, **options):
-    """(command line, environment) of one client as a program of its own; `kcat` consumes to standard output."""
+    """Returns the command line and environment of a client. `kcat` consumes to standard output."""
     environment = dict(os.environ)
     arguments = [action, "--broker", broker, "--topic", topic]
     for key, value in options.items():
@@ -221,8 +222,11 @@ def command(name, action, broker, topic, **options):
 
 
 def member(name, broker, group, protocol, *topics):
-    """(command line, environment) of a consumer in a group, which says what partitions it has whenever that changes, as a line of JSON, and
-    in the end how many records it read. It leaves when its standard input ends. Protocols: classic, consumer."""
+    """Returns the command line and environment of a group member. `protocol` is classic or consumer.
+
+    The member prints its assignment as a JSON line whenever it changes. When its standard input is closed, it
+    leaves the group and prints the number of records read.
+    """
     environment = dict(os.environ)
     if name == "franz-go":
         line = [go_client(), "member"]
@@ -236,7 +240,7 @@ def member(name, broker, group, protocol, *topics):
 
 
 def execute(name, action, broker, topic, timeout=600, **options):
-    """Runs one client as a program of its own; `None`, or what it said when it failed."""
+    """Runs a client in a child process. Returns `None` on success, and otherwise its error output."""
     line, environment = command(name, action, broker, topic, **options)
     # The console producer reads standard input; the console consumer and kcat write to standard output.
     source = options.get("file") if name == "java-console" and action == "produce" else os.devnull
@@ -249,5 +253,5 @@ def execute(name, action, broker, topic, timeout=600, **options):
         except subprocess.TimeoutExpired:
             return f"not done in {timeout} s"
         stderr.seek(0)
-        said = stderr.read().decode(errors="replace").strip()
-    return None if done.returncode == 0 else said or f"exit code {done.returncode}"
+        output = stderr.read().decode(errors="replace").strip()
+    return None if done.returncode == 0 else output or f"exit code {done.returncode}"

@@ -1,6 +1,6 @@
-"""Several nodes on this machine that are one cluster, of either kind and in any role, each with a server.properties of Kafka's keys.
+"""A local cluster whose nodes have any kind and role, each configured by a `server.properties` file.
 
-Node N listens for clients on its port, and for controllers on the port after that.
+A node's client listener is on its port, and its controller listener on the next port.
 """
 
 import contextlib
@@ -17,12 +17,17 @@ METADATA_TOPIC = "__cluster_metadata"
 
 
 class Node(broker.Broker):
-    """One node; `start`, `launch`, `stop` and `kill` as of any broker. `quorum` are the settings that name the controllers, `roles` is
-    the value of process.roles, `first_voters` are the options for a directory that is formatted."""
+    """One cluster node.
 
-    def __init__(self, kind, folder, node_id, port, quorum, settings=None, roles=BOTH_ROLES, first_voters=()):
-        super().__init__(kind, folder, port)
-        # What one node alone needs is not what several need.
+    `quorum` holds the configs that name the controllers, `roles` is the value of `process.roles`, and
+    `first_voters` holds the options for formatting the directory.
+    """
+
+    def __init__(
+        self, kind, directory, node_id, port, quorum, settings=None, roles=BOTH_ROLES, first_voters=()
+    ):
+        super().__init__(kind, directory, port)
+        # Drop the single-node defaults.
         self.settings = dict(settings or {})
         self.node_id, self.quorum, self.roles, self.first_voters = node_id, quorum, roles, first_voters
         self.host = "127.0.0.1"
@@ -54,7 +59,7 @@ class Node(broker.Broker):
             **(broker.MANY_SHARDS if self.kind == "ottla" and self.has_many_shards else {}),
             **self.settings,
         }
-        path = os.path.join(self.folder, "server.properties")
+        path = os.path.join(self.directory, "server.properties")
         with open(path, "w") as file:
             file.writelines(f"{name}={value}\n" for name, value in values.items())
         return path
@@ -83,7 +88,7 @@ class Node(broker.Broker):
             paths.java(),
             *heap,
             *broker.KAFKA_JVM,
-            f"-Dkafka.logs.dir={self.folder}",
+            f"-Dkafka.logs.dir={self.directory}",
             f"-Dlog4j2.configurationFile={broker.log_configuration('broker')}",
             "-cp",
             f"{libs}/*",
@@ -98,19 +103,19 @@ class Node(broker.Broker):
         os.kill(self.pid, signal.SIGCONT)
 
     def quorum_state(self):
-        """(leader, epoch, high watermark) if this controller leads; None if it does not, or does not answer."""
+        """Returns `(leader, epoch, high watermark)` if this controller is reachable and leads, or `None`."""
         with contextlib.suppress(OSError, ValueError, wire.Closed, struct.error):
             return describe_quorum(self.controller_address)
 
 
 class Cluster:
-    """Nodes by their ids, which begin with 1. All controllers vote; with `is_dynamic` the first one does, and who joins it later."""
+    """Nodes by ID, from 1. All controllers are voters; with `is_dynamic`, initially only the first is."""
 
     def __init__(
-        self, folder, members, settings=None, first_port=None, is_dynamic=False, has_many_shards=True
+        self, directory, members, settings=None, first_port=None, is_dynamic=False, has_many_shards=True
     ):
-        """`members`: (kind, roles) of each node. Each takes two ports, from `first_port` on, or free ones."""
-        self.folder, self.is_dynamic = folder, is_dynamic
+        """`members` has `(kind, roles)` per node. Each uses two ports, from `first_port` or free ones."""
+        self.directory, self.is_dynamic = directory, is_dynamic
         ports = [
             first_port + 2 * index if first_port else broker.free_port() for index in range(len(members))
         ]
@@ -118,14 +123,14 @@ class Cluster:
         voters = {
             node_id: f"127.0.0.1:{port + 1}" for node_id, port, _, roles in members if "controller" in roles
         }
-        quorum = quorum_that_grows(voters) if is_dynamic else quorum_of(voters)
+        quorum = dynamic_quorum(voters) if is_dynamic else static_quorum(voters)
         self.nodes = {}
         for node_id, port, kind, roles in members:
             first_voters = []
             if is_dynamic and node_id in voters:
                 first_voters = ["--standalone" if node_id == min(voters) else "--no-initial-controllers"]
-            place = os.path.join(folder, f"node-{node_id}")
-            self.nodes[node_id] = Node(kind, place, node_id, port, quorum, settings, roles, first_voters)
+            node_dir = os.path.join(directory, f"node-{node_id}")
+            self.nodes[node_id] = Node(kind, node_dir, node_id, port, quorum, settings, roles, first_voters)
             self.nodes[node_id].has_many_shards = has_many_shards
 
     @property
@@ -150,7 +155,7 @@ class Cluster:
         return self
 
     def start(self, timeout=120.0):
-        """Starts all nodes at once; the seconds until each broker knows all the others, or None."""
+        """Starts all nodes. Returns the seconds until each broker lists all others, or `None` on timeout."""
         began = time.monotonic()
         self.launch()
         for node in self.brokers:
@@ -160,7 +165,7 @@ class Cluster:
         return None if together is None else time.monotonic() - began
 
     def leader(self, timeout=60.0, other_than=None):
-        """The node that leads the quorum, once a running controller says that it leads itself."""
+        """Waits until a running controller reports that it leads the quorum, and returns it."""
         deadline = time.monotonic() + timeout
         while time.monotonic() < deadline:
             for node in self.running:
@@ -169,12 +174,12 @@ class Cluster:
                     return node
             time.sleep(0.005)
         raise TimeoutError(
-            f"no leader within {timeout:.0f} s; the controllers say "
+            f"no leader within {timeout:.0f} s; quorum states: "
             + ", ".join(f"{node.node_id}: {node.quorum_state()}" for node in self.controllers)
         )
 
     def close(self):
-        """Ends all nodes. The real Kafka's would wait for one another."""
+        """Stops all nodes. Apache Kafka's are killed, because their shutdowns would wait for each other."""
         for node in self.running:
             with contextlib.suppress(OSError):
                 node.resume()
@@ -192,20 +197,20 @@ class Cluster:
         self.close()
 
 
-def quorum_of(voters):
-    """The setting that names controllers that never change: {node id: address}."""
+def static_quorum(voters):
+    """Returns the config of a static quorum, given `{node ID: address}`."""
     return {
         "controller.quorum.voters": ",".join(f"{node_id}@{address}" for node_id, address in voters.items())
     }
 
 
-def quorum_that_grows(voters):
-    """The setting that says where controllers are found that may become others (KIP-853)."""
+def dynamic_quorum(voters):
+    """Returns the config of a dynamic quorum (KIP-853), given `{node ID: address}`."""
     return {"controller.quorum.bootstrap.servers": ",".join(voters.values())}
 
 
 def wait(condition, timeout=30.0):
-    """Waits until the condition holds; the seconds it took, or None if it did not in time."""
+    """Waits until `condition()` is true. Returns the elapsed seconds, or `None` on timeout."""
     began = time.monotonic()
     while time.monotonic() - began < timeout:
         with contextlib.suppress(OSError, ValueError, wire.Closed):
@@ -216,7 +221,7 @@ def wait(condition, timeout=30.0):
 
 
 def _metadata(address, topics):
-    """The reader of a Metadata response (version 1), and its brokers."""
+    """Sends Metadata v1. Returns the reader, positioned at the topics, and the broker IDs."""
     with wire.Connection(address, timeout=5.0) as connection:
         reader = connection.call(wire.METADATA, 1, wire.array([wire.string(topic) for topic in topics]))
     found = reader.array(lambda r: (r.i32(), r.string(), r.i32(), r.string()))
@@ -225,12 +230,12 @@ def _metadata(address, topics):
 
 
 def brokers(address):
-    """Ids of the brokers that this one knows alive."""
+    """Returns the IDs of the live brokers in this broker's metadata."""
     return _metadata(address, [])[1]
 
 
 def partitions(address, topic):
-    """{index: (leader, replicas, in-sync replicas)} as this broker knows them; leader -1 if there is none."""
+    """Returns `{index: (leader, replicas, ISR)}` from this broker's metadata. Leader -1 means none."""
     reader, _ = _metadata(address, [topic])
     found = {}
     for _ in range(reader.i32()):
@@ -243,13 +248,13 @@ def partitions(address, topic):
 
 
 def describe_quorum(address):
-    """Asks a controller: (leader, epoch, high watermark) if it leads, None if it does not."""
+    """Returns `(leader, epoch, high watermark)` if this controller leads, or `None`."""
     described = _quorum(address)
     return described and described[:3]
 
 
 def voters_behind(address):
-    """Ids of the voters that do not have the whole log of this controller, if it leads."""
+    """Returns the IDs of the voters that lag behind this leader. Raises `ValueError` if it does not lead."""
     described = _quorum(address)
     if described is None:
         raise ValueError(f"{address} does not lead")
@@ -262,16 +267,16 @@ def _quorum(address):
     body = wire.uvarint(2) + wire.compact_string(METADATA_TOPIC) + partitions + b"\0" + b"\0"
     with wire.Connection(address, timeout=2.0) as connection:
         connection.send(wire.request(wire.DESCRIBE_QUORUM, 0, body, flexible=True))
-        answer = connection.receive()
-    # Correlation id and tags; error; one topic with its name, which has one partition.
-    (error,) = struct.unpack_from(">h", answer, 5)
+        response = connection.receive()
+    # Skip the correlation ID, tagged fields, error, topic count, topic name and partition count.
+    (error,) = struct.unpack_from(">h", response, 5)
     if error:
         return None
     at = 5 + 2 + 1 + 1 + len(METADATA_TOPIC) + 1
-    _, error, leader, epoch, high_watermark = struct.unpack_from(">ihiiq", answer, at)
+    _, error, leader, epoch, high_watermark = struct.unpack_from(">ihiiq", response, at)
     if error:
         return None
-    reader = wire.Reader(answer[at + 22 :])
+    reader = wire.Reader(response[at + 22 :])
     ends = {}
     for _ in range(reader.uvarint() - 1):
         voter = reader.i32()

@@ -1,4 +1,4 @@
-"""Real text of the wanted size: documentation and library sources that this system has, one record a line."""
+"""A text corpus of a given size, built from this machine's documentation and library sources."""
 
 import gzip
 import hashlib
@@ -33,7 +33,7 @@ LINE_BYTES_MAX = 64 << 10
 
 
 def roots():
-    """Folders with text, those that exist, in a fixed order."""
+    """Returns the existing source directories, in a fixed order."""
     wanted = [
         "/usr/share/doc",
         "/usr/share/common-licenses",
@@ -57,20 +57,19 @@ def roots():
 
 
 def files():
-    """Every text file under the roots. The order looks random, so that a small corpus is varied too, and is always the
-    same on the same system."""
+    """Returns every text file under the roots, in hash order: varied, but stable on one machine."""
     found = {}
     for root in roots():
-        for folder, _, names in os.walk(root):
+        for directory, _, names in os.walk(root):
             for name in names:
-                path = os.path.join(folder, name)
+                path = os.path.join(directory, name)
                 if (name.endswith(TEXT) or root.startswith("/usr/share")) and os.path.isfile(path):
                     found[hashlib.sha256(path.encode()).digest()] = path
     return [found[digest] for digest in sorted(found)]
 
 
 def lines(path):
-    """The printable lines of a file, unpacked when it is gzipped; none when it is not text."""
+    """Yields the printable lines of a plain or gzipped file, and nothing for a binary file."""
     try:
         with (gzip.open if path.endswith(".gz") else open)(path, "rb") as file:
             text = file.read(FILE_BYTES_MAX).decode()
@@ -82,7 +81,7 @@ def lines(path):
 
 
 def make(megabytes):
-    """(path, lines, SHA-256) of a corpus of at least so many MB (of 1,000,000 bytes), kept in the cache."""
+    """Returns `(path, line count, SHA-256)` of a cached corpus of at least `megabytes` * 10^6 bytes."""
     path = os.path.join(paths.CACHE, f"corpus-{megabytes}mb.txt")
     if not os.path.exists(path):
         write(path, int(megabytes * 1_000_000))
@@ -107,8 +106,8 @@ def write(path, size):
                     break
             rounds += 1
             if written == before:
-                raise paths.Missing(
-                    "this system has no documentation and no library sources to make a corpus of"
+                raise paths.MissingDependency(
+                    "this system has no documentation and no library sources for a corpus"
                 )
     if rounds > 1:
         print(f"this system has too little text: it is repeated {rounds} times", file=sys.stderr)

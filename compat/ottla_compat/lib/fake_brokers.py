@@ -1,5 +1,7 @@
-"""Brokers that register with the controllers and say that they are alive, and do nothing else: a quorum can be asked to look after
-any number of partitions without a single log."""
+"""Fake brokers that only register and send heartbeats.
+
+They let a controller quorum manage any number of partitions without any partition log.
+"""
 
 import socket
 import struct
@@ -11,7 +13,7 @@ from ottla_compat.lib import broker, wire
 
 BROKER_REGISTRATION, BROKER_HEARTBEAT = 62, 63
 NOT_CONTROLLER = 41
-# Every level of them: what the cluster has finalized must be among them.
+# The fake brokers support every level of these features, which must include all finalized features.
 FEATURES = (
     "metadata.version",
     "kraft.version",
@@ -24,19 +26,21 @@ FEATURES = (
 HEARTBEAT_S = 0.5
 
 
-class Pretenders:
-    """Brokers with ids from `first_id` on. `leader` says which node leads the quorum."""
+class FakeBrokers:
+    """`count` brokers with IDs from `first_id`. `leader()` returns the node that leads the quorum."""
 
     def __init__(self, leader, count, first_id=101):
-        self.leader, self.address, self.is_over = leader, leader().controller_address, threading.Event()
+        self.leader, self.address, self.stopping = leader, leader().controller_address, threading.Event()
         self.listener = socket.create_server(("127.0.0.1", 0), backlog=100)
         self.epochs = {id: self._register(id) for id in range(first_id, first_id + count)}
-        self.threads = [threading.Thread(target=self._live, args=(id,), daemon=True) for id in self.epochs]
+        self.threads = [
+            threading.Thread(target=self._send_heartbeats, args=(id,), daemon=True) for id in self.epochs
+        ]
         for thread in self.threads:
             thread.start()
 
     def close(self):
-        self.is_over.set()
+        self.stopping.set()
         for thread in self.threads:
             thread.join()
         self.listener.close()
@@ -52,7 +56,7 @@ class Pretenders:
         features = [wire.compact_string(name) + struct.pack(">hh", 0, 1000) + b"\0" for name in FEATURES]
         body = struct.pack(">i", id) + wire.compact_string(broker.CLUSTER_ID) + uuid.uuid4().bytes
         body += wire.uvarint(2) + listener + wire.uvarint(len(features) + 1) + b"".join(features)
-        # No rack, no migration, one log directory, no former life.
+        # No rack, no ZooKeeper migration, one log directory, no previous broker epoch.
         body += b"\0\0" + wire.uvarint(2) + uuid.uuid4().bytes + struct.pack(">q", -1) + b"\0"
         deadline = time.monotonic() + 60
         while True:
@@ -62,15 +66,15 @@ class Pretenders:
             error, epoch = reader.i16(), reader.i64()
             if not error:
                 return epoch
-            # A leader of the quorum is the active controller a moment later.
+            # A new quorum leader becomes the active controller after a short delay.
             if error != NOT_CONTROLLER or time.monotonic() > deadline:
                 raise ValueError(f"broker {id} is not registered: error {error}")
             time.sleep(0.1)
 
-    def _live(self, id):
+    def _send_heartbeats(self, id):
         connection = None
-        while not self.is_over.wait(HEARTBEAT_S):
-            # It always has the newest metadata, and wants to be unfenced.
+        while not self.stopping.wait(HEARTBEAT_S):
+            # Report that the broker is caught up and wants to be unfenced.
             body = struct.pack(">iqqbb", id, self.epochs[id], (1 << 63) - 1, 0, 0) + b"\0"
             try:
                 connection = connection or wire.Connection(self.address, timeout=5.0)

@@ -1,8 +1,8 @@
-"""What producers did to a cluster, and whether the cluster kept it.
+"""Steady producers for cluster tests, and the check that the cluster retained their records.
 
-Kafka's Java producer with its default settings, and librdkafka's, write numbered records at a steady rate; every answer is
-noted with its time. In the end all is read: every acknowledged record must be where it was acknowledged, once and in order. How
-long nothing was acknowledged around an event is in the notes, too.
+Kafka's Java producer (default config) and librdkafka's write numbered records at a fixed rate and log every
+acknowledgment. At the end, every acknowledged record must be at its offset, once and in order. The Java
+producer's timestamps also show how long acknowledgments paused after an event.
 """
 
 import contextlib
@@ -16,17 +16,17 @@ SOURCES = [os.path.join(paths.LIB, "java", name) for name in ("SteadyProducer.ja
 
 
 def classes():
-    """The compiled Java clients."""
+    """Compiles the Java clients. Returns the class directory."""
     libs = paths.kafka_libs()
     return clients.once(
         "cluster-clients",
         SOURCES,
-        lambda folder: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, *SOURCES),
+        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *SOURCES),
     )
 
 
 def java(main):
-    """The command line of one of them, up to its arguments."""
+    """Returns the command line of a Java client, without its arguments."""
     return [
         paths.java(),
         "-Xmx256m",
@@ -39,23 +39,23 @@ def java(main):
     ]
 
 
-class Answer:
-    """How one record fared. `offset` is -1 if it was lost, and its producer knows."""
+class SendResult:
+    """The result of sending one record. `offset` is -1 if the send failed."""
 
-    __slots__ = ("partition", "offset", "number", "due", "answered", "error")
+    __slots__ = ("partition", "offset", "number", "due", "completed", "error")
 
     def __init__(self, line):
         fields = line.split(maxsplit=5)
         self.partition, self.offset, self.number = map(int, fields[:3])
-        self.due, self.answered = (int(ms) / 1000 for ms in fields[3:5])
+        self.due, self.completed = (int(ms) / 1000 for ms in fields[3:5])
         self.error = fields[5] if len(fields) > 5 else None
 
 
 class JavaProducer:
-    """Kafka's producer: default settings, unless others are given. All times are those of time.time()."""
+    """Kafka's Java producer, with its default config plus `settings`. Times are from `time.time()`."""
 
-    def __init__(self, addresses, topic, partitions, rate, folder, name="java", settings=()):
-        self.name, self.partitions, self.path = name, partitions, os.path.join(folder, f"answers-{name}")
+    def __init__(self, addresses, topic, partitions, rate, directory, name="java", settings=()):
+        self.name, self.partitions, self.path = name, partitions, os.path.join(directory, f"results-{name}")
         open(self.path, "w").close()
         line = [
             *java("SteadyProducer"),
@@ -67,20 +67,20 @@ class JavaProducer:
             self.path,
             *settings,
         ]
-        self.errors = open(os.path.join(folder, f"{name}.log"), "ab")
+        self.errors = open(os.path.join(directory, f"{name}.log"), "ab")
         self.process = subprocess.Popen(line, stdin=subprocess.PIPE, stderr=self.errors)
 
-    def answers(self):
+    def results(self):
         with open(self.path, "rb") as file:
             data = file.read()
-        return [Answer(line) for line in data[: data.rfind(b"\n") + 1].decode().splitlines()]
+        return [SendResult(line) for line in data[: data.rfind(b"\n") + 1].decode().splitlines()]
 
     def wait_for_first(self, timeout=30.0):
         if cluster.wait(lambda: os.path.getsize(self.path) > 0, timeout) is None:
             raise TimeoutError(f"{self.name}: nothing acknowledged in {timeout:.0f} s")
 
     def end(self, timeout=150.0):
-        """Waits until all that was sent is answered. What went wrong, or None."""
+        """Stops the producer and waits for its in-flight sends. Returns the problem, or `None`."""
         with contextlib.suppress(OSError):
             self.process.stdin.close()
         try:
@@ -88,30 +88,30 @@ class JavaProducer:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            return f"{self.name}: not all was answered in {timeout:.0f} s"
+            return f"{self.name}: sends still in flight after {timeout:.0f} s"
         finally:
             self.errors.close()
         return f"{self.name} ended with {code}: see {self.errors.name}" if code else None
 
     def acknowledged(self):
-        """{name of the partition's records: lines as `numbered.Reader.acknowledged` takes them}."""
+        """Returns `{record name: lines}` for each partition, as input to `numbered.Reader.acknowledged`."""
         found = {f"{self.name}-{partition}": [] for partition in range(self.partitions)}
-        for answer in self.answers():
-            if answer.offset >= 0:
-                line = f"{answer.partition} {answer.offset} {answer.number} 1"
-                found[f"{self.name}-{answer.partition}"].append(line)
+        for result in self.results():
+            if result.offset >= 0:
+                line = f"{result.partition} {result.offset} {result.number} 1"
+                found[f"{self.name}-{result.partition}"].append(line)
         return found
 
     def lost(self):
-        """Records that the producer gave up."""
-        return [answer for answer in self.answers() if answer.offset < 0]
+        """Returns the results of the failed sends."""
+        return [result for result in self.results() if result.offset < 0]
 
 
 class LibrdkafkaProducer:
-    """confluent-kafka, to one partition."""
+    """A confluent-kafka producer that writes to one partition."""
 
-    def __init__(self, addresses, topic, partition, folder, name="librdkafka"):
-        self.name, self.path = name, os.path.join(folder, f"answers-{name}")
+    def __init__(self, addresses, topic, partition, directory, name="librdkafka"):
+        self.name, self.path = name, os.path.join(directory, f"results-{name}")
         open(self.path, "w").close()
         program = os.path.join(clients.SOURCES, "python", "numbered_confluent.py")
         self.process = subprocess.Popen(
@@ -126,7 +126,7 @@ class LibrdkafkaProducer:
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            return f"{self.name}: not all was answered in {timeout:.0f} s"
+            return f"{self.name}: sends still in flight after {timeout:.0f} s"
         return f"{self.name} ended with {code}" if code else None
 
     def acknowledged(self):
@@ -135,11 +135,11 @@ class LibrdkafkaProducer:
 
 
 class Doubler:
-    """Kafka's Java client takes numbers from one topic and writes their doubles to another, exactly once, in transactions."""
+    """An exactly-once Java client that reads numbers from one topic and writes their doubles to another."""
 
     SOURCE, TARGET, PARTITIONS = "numbers", "doubles", 2
 
-    def __init__(self, nodes, count, folder):
+    def __init__(self, nodes, count, directory):
         self.name, self.count, address = "the transactional client", count, nodes[1].address
         for topic in (self.SOURCE, self.TARGET):
             create_topic(address, topic, self.PARTITIONS, 3)
@@ -154,7 +154,7 @@ class Doubler:
                     if error:
                         raise broker.StartFailed(f"{self.SOURCE} cannot be filled: error {error}")
         self.addresses = ",".join(node.address for node in nodes.values())
-        self.log = os.path.join(folder, "doubler.log")
+        self.log = os.path.join(directory, "doubler.log")
         line = [
             *javatools.jvm(),
             "TransactionClient",
@@ -170,17 +170,17 @@ class Doubler:
             self.process = subprocess.Popen(line, stdout=log, stderr=log, stdin=subprocess.DEVNULL)
 
     def end(self, timeout=300.0):
-        """Waits until it is through. What went wrong, or None."""
+        """Waits until the client has finished. Returns the problem, or `None`."""
         try:
             code = self.process.wait(timeout)
         except subprocess.TimeoutExpired:
             self.process.kill()
             self.process.wait()
-            return f"it is not through in {timeout:.0f} s: see {self.log}"
+            return f"it did not finish in {timeout:.0f} s: see {self.log}"
         return f"it ended with {code}: see {self.log}" if code else None
 
     def problems(self):
-        """Every double must be there once, and in order."""
+        """Checks that every doubled number is present once and in order. Returns the problems."""
         line = [
             *javatools.jvm(),
             "TransactionClient",
@@ -195,7 +195,8 @@ class Doubler:
             found[int(partition)].append(int(value))
         expected = {p: [2 * number for number in range(p, self.count, self.PARTITIONS)] for p in found}
         return [
-            f"partition {p}: {len(found[p])} instead of {len(expected[p])}, {len(set(expected[p]) - set(found[p]))} missing, "
+            f"partition {p}: {len(found[p])} instead of {len(expected[p])}, "
+            f"{len(set(expected[p]) - set(found[p]))} missing, "
             f"{len(found[p]) - len(set(found[p]))} twice"
             for p in found
             if found[p] != expected[p]
@@ -206,7 +207,7 @@ class Reader(numbered.Reader):
     """Reads each partition from its leader."""
 
     def __init__(self, nodes, topic, partitions):
-        """`nodes`: {id: node}, as a cluster has them."""
+        """`nodes` maps node IDs to nodes, like `Cluster.nodes`."""
         super().__init__(None, topic, partitions)
         self.nodes = nodes
 
@@ -228,12 +229,12 @@ class Reader(numbered.Reader):
             return found
 
         if cluster.wait(is_led, 60) is None:
-            raise TimeoutError(f"nobody leads partition {partition}")
+            raise TimeoutError(f"no leader for partition {partition}")
         return found[0]
 
 
 def check(nodes, topic, partitions, producers):
-    """Reads the topic and compares it with what the producers were told: (records acknowledged, problems)."""
+    """Checks the topic against the producers' acknowledgments. Returns `(acknowledged count, problems)`."""
     reader = Reader(nodes, topic, partitions).read_all()
     total = sum(
         reader.acknowledged(name, lines)
@@ -243,16 +244,16 @@ def check(nodes, topic, partitions, producers):
     return total, reader.problems
 
 
-def gap(answers, begin, end):
-    """(seconds, beginning) of the longest time without any acknowledgement between two moments."""
-    times = sorted(a.answered for a in answers if a.offset >= 0 and begin <= a.answered <= end)
+def gap(results, begin, end):
+    """Returns `(seconds, start)` of the longest interval without an acknowledgment from `begin` to `end`."""
+    times = sorted(a.completed for a in results if a.offset >= 0 and begin <= a.completed <= end)
     times = [begin, *times, end]
     return max((after - before, before) for before, after in zip(times, times[1:]))
 
 
-def waits(answers, begin, end):
-    """How long each record took that was due between two moments, in ascending order, seconds."""
-    return sorted(a.answered - a.due for a in answers if a.offset >= 0 and begin <= a.due <= end)
+def waits(results, begin, end):
+    """Returns the sorted latencies, in seconds, of the records scheduled from `begin` to `end`."""
+    return sorted(a.completed - a.due for a in results if a.offset >= 0 and begin <= a.due <= end)
 
 
 def percentile(ascending, share):

@@ -1,4 +1,4 @@
-"""Kafka's own command line tools, run one after another in one JVM (lib/java/ToolDriver.java)."""
+"""Runs Kafka's command-line tools sequentially in one JVM (`java/ToolDriver.java`)."""
 
 import json
 import subprocess
@@ -7,7 +7,7 @@ from ottla_compat.lib import clients, paths
 
 
 def jvm(heap="-Xmx512m", fully_compiled=False):
-    """The command line of a JVM for tools, up to the main class. Only for long work does the optimising compiler pay."""
+    """Returns a JVM command line without the main class. `fully_compiled` enables C2, for long runs."""
     return [
         paths.java(),
         heap,
@@ -22,16 +22,16 @@ def jvm(heap="-Xmx512m", fully_compiled=False):
     ]
 
 
-def alone(main, *arguments, timeout=60, fully_compiled=False):
-    """Runs a tool in a JVM of its own, for those that end the JVM by themselves; its outcome as from `Tools.run`."""
+def run_in_own_jvm(main, *arguments, timeout=60, fully_compiled=False):
+    """Runs a tool that exits the JVM in a process of its own. Returns the same result as `Tools.run`."""
     line = [*jvm(fully_compiled=fully_compiled), main, *map(str, arguments)]
     try:
         done = subprocess.run(
             line, capture_output=True, text=True, encoding="utf-8", timeout=timeout, stdin=subprocess.DEVNULL
         )
     except subprocess.TimeoutExpired as late:
-        said = [(part or b"").decode() for part in (late.stdout, late.stderr)]
-        return {"exit": 0, "stdout": said[0], "stderr": said[1], "timed_out": True}
+        output = [(part or b"").decode() for part in (late.stdout, late.stderr)]
+        return {"exit": 0, "stdout": output[0], "stderr": output[1], "timed_out": True}
     return {"exit": done.returncode, "stdout": done.stdout, "stderr": done.stderr, "timed_out": False}
 
 
@@ -46,7 +46,7 @@ class Tools:
         )
 
     def run(self, job):
-        """Runs one job ({"main", "args", …}); its outcome ({"exit", "stdout", "stderr", "timed_out"})."""
+        """Runs a job `{"main", "args", ...}`. Returns `{"exit", "stdout", "stderr", "timed_out"}`."""
         self.process.stdin.write(json.dumps(job) + "\n")
         self.process.stdin.flush()
         line = self.process.stdout.readline()

@@ -1,6 +1,6 @@
-"""Nodes with a network of their own each: Linux network namespaces on one bridge, whose addresses are loopback addresses.
+"""Nodes in separate Linux network namespaces, connected by a bridge with loopback addresses.
 
-A script calls `enter` first: it goes on in namespaces of its own, of which nothing is left when it ends. It takes root.
+Call `enter` first. It moves the process into new namespaces, which disappear when it exits. Requires root.
 """
 
 import os
@@ -14,7 +14,7 @@ _INSIDE = "OTTLA_COMPAT_NETNS"
 
 
 def is_possible():
-    """Whether this machine lets us."""
+    """Returns `True` if this process may create network namespaces."""
     return (
         os.geteuid() == 0
         and subprocess.run(
@@ -39,7 +39,7 @@ def is_possible():
 
 
 def enter():
-    """Runs the script again where it has its own network; returns there. There is no way out: fetch before what is needed."""
+    """Re-executes the program in new namespaces and returns there. Download all dependencies first."""
     if not os.environ.get(_INSIDE):
         os.environ[_INSIDE] = "1"
         os.execvp("unshare", ["unshare", "--net", "--mount", sys.executable, *sys.orig_argv[1:]])
@@ -47,7 +47,7 @@ def enter():
     run("mount", "-t", "tmpfs", "none", "/run/netns")
     run("ip", "link", "set", "lo", "up")
     run("ip", "link", "add", "bridge", "type", "bridge")
-    _take_address(None, "bridge", address(100))
+    _assign_address(None, "bridge", address(100))
 
 
 def run(*command):
@@ -60,8 +60,8 @@ def address(number):
     return f"127.50.0.{number}"
 
 
-def _take_address(namespace, device, ip):
-    """Loopback addresses are not for wires unless one says so."""
+def _assign_address(namespace, device, ip):
+    """Assigns a loopback address to a device. Routing such addresses requires `route_localnet`."""
     inside = ["ip", "netns", "exec", namespace] if namespace else []
     for name in ("all", "default", device):
         run(*inside, "sh", "-c", f"echo 1 > /proc/sys/net/ipv4/conf/{name}/route_localnet")
@@ -71,10 +71,10 @@ def _take_address(namespace, device, ip):
 
 
 class Node(cluster.Node):
-    """A node in its own namespace, with a disk of its own size."""
+    """A node in its own network namespace, with a tmpfs disk of `disk_mb` MiB."""
 
-    def __init__(self, kind, folder, node_id, quorum, settings, disk_mb):
-        super().__init__(kind, folder, node_id, PORT, quorum, settings)
+    def __init__(self, kind, directory, node_id, quorum, settings, disk_mb):
+        super().__init__(kind, directory, node_id, PORT, quorum, settings)
         self.host = address(node_id)
         self.address = f"{self.host}:{PORT}"
         self.namespace, self.wire = f"node{node_id}", f"wire{node_id}"
@@ -82,7 +82,7 @@ class Node(cluster.Node):
         run("ip", "link", "add", self.wire, "type", "veth", "peer", "name", "wire", "netns", self.namespace)
         run("ip", "link", "set", self.wire, "master", "bridge", "up")
         run("ip", "-n", self.namespace, "link", "set", "lo", "up")
-        _take_address(self.namespace, "wire", self.host)
+        _assign_address(self.namespace, "wire", self.host)
         os.makedirs(self.data)
         run("mount", "-t", "tmpfs", "-o", f"size={disk_mb}m", "none", self.data)
 
@@ -96,8 +96,8 @@ class Node(cluster.Node):
         line, environment = command
         return ["ip", "netns", "exec", self.namespace, *line], environment
 
-    def cut_off(self):
-        """From everybody."""
+    def isolate(self):
+        """Partitions the node from all other nodes and all clients."""
         run("ip", "link", "set", self.wire, "down")
 
     def reconnect(self):
@@ -106,11 +106,11 @@ class Node(cluster.Node):
     def stop_sending_to(self, other):
         run("ip", "-n", self.namespace, "route", "add", "blackhole", other.host)
 
-    def send_again_to(self, other):
+    def resume_sending_to(self, other):
         run("ip", "-n", self.namespace, "route", "del", "blackhole", other.host)
 
     def fill_disk(self):
-        """Leaves no byte."""
+        """Fills the disk to the last byte."""
         with open(os.path.join(self.data, "balloon"), "wb", buffering=0) as file:
             piece = bytes(1 << 20)
             while piece:
@@ -123,10 +123,12 @@ class Node(cluster.Node):
         os.remove(os.path.join(self.data, "balloon"))
 
 
-def nodes(kind, folder, settings, count=3, disk_mb=2000):
-    """{id: node}: brokers and controllers, not started."""
-    quorum = cluster.quorum_of({node_id: f"{address(node_id)}:{PORT + 1}" for node_id in range(1, count + 1)})
+def nodes(kind, directory, settings, count=3, disk_mb=2000):
+    """Returns `{ID: node}` of combined brokers and controllers that are not started yet."""
+    quorum = cluster.static_quorum(
+        {node_id: f"{address(node_id)}:{PORT + 1}" for node_id in range(1, count + 1)}
+    )
     return {
-        node_id: Node(kind, os.path.join(folder, f"node-{node_id}"), node_id, quorum, settings, disk_mb)
+        node_id: Node(kind, os.path.join(directory, f"node-{node_id}"), node_id, quorum, settings, disk_mb)
         for node_id in range(1, count + 1)
     }

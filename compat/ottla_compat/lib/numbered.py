@@ -1,10 +1,11 @@
-"""Numbered records: a producer that never gives up writes them, and a reader knows whether one is missing or doubled.
+"""A producer of numbered records, and a reader that detects lost and duplicate records.
 
-Run as a program this is the producer: idempotent, acks=all, up to five requests in flight, straight on the wire. Its
-producer id, sequences and unanswered batches outlive every death of the broker. Each acknowledgement is one line in a
-file, written as soon as it is known: "partition base_offset first_number count".
+  python -m ottla_compat.lib.numbered HOST:PORT TOPIC PARTITION NAME ACK_FILE
 
-  numbered.py HOST:PORT TOPIC PARTITION NAME ACK_FILE      ends on SIGTERM, when all that it sent is acknowledged
+The producer uses the raw protocol: idempotent, acks=all, up to five requests in flight. It keeps its producer
+ID, sequence numbers and unacknowledged batches across broker restarts. It appends each acknowledgment to
+ACK_FILE immediately, as "partition base_offset first_number count". After SIGTERM, it exits once all its
+batches are acknowledged.
 """
 
 import collections
@@ -18,11 +19,11 @@ from ottla_compat.lib import wire
 
 IN_FLIGHT_MAX = 5
 RECORDS_MAX = 20
-# Bursts of requests in flight, with pauses: the reader must keep up with the producers.
+# The rate is limited by pauses between bursts, so that the reader can keep up.
 RECORDS_PER_SECOND = 2000
-# Errors that pass when the broker has come up; anything else on the oldest batch is the end.
+# Errors that are transient while the broker starts. Any other error for the oldest batch is fatal.
 RETRIABLE = {3, 5, 6, 7, 14, 15, 19, 20, 56}
-PATIENCE_SECONDS = 120.0
+PROGRESS_TIMEOUT_S = 120.0
 
 
 def value(name, number):
@@ -30,7 +31,7 @@ def value(name, number):
 
 
 def parsed(data):
-    """(name, number) of a record, which must be exactly what its producer wrote."""
+    """Returns `(name, number)` of a record. Raises `ValueError` if it differs from the produced value."""
     name, number, _ = data.split(b" ", 2)
     name, number = name.decode(), int(number)
     if data != value(name, number):
@@ -52,8 +53,8 @@ class Producer:
     def run(self):
         self.producer_id, self.epoch = self.until_done(self.new_producer_id)
         while not (self.stopping and not self.waiting):
-            if time.monotonic() - self.last_progress > PATIENCE_SECONDS:
-                sys.exit(f"{self.name}: nothing acknowledged for {PATIENCE_SECONDS:.0f} s")
+            if time.monotonic() - self.last_progress > PROGRESS_TIMEOUT_S:
+                sys.exit(f"{self.name}: nothing acknowledged for {PROGRESS_TIMEOUT_S:.0f} s")
             try:
                 self.step()
             except (OSError, wire.Closed):
@@ -89,7 +90,7 @@ class Producer:
             self.waiting.append(self.next_batch())
             self.send(self.waiting[-1])
         while self.in_flight:
-            self.answer()
+            self.handle_response()
         time.sleep(IN_FLIGHT_MAX * RECORDS_MAX / 2 / RECORDS_PER_SECOND * self.random.uniform(0.5, 1.5))
 
     def next_batch(self):
@@ -120,7 +121,7 @@ class Producer:
         self.in_flight -= 1
         return wire.read_produced(reader)
 
-    def answer(self):
+    def handle_response(self):
         error, base_offset = self.read()
         if error == wire.NONE:
             number, count, _ = self.waiting.popleft()
@@ -129,7 +130,7 @@ class Producer:
             return
         if error not in RETRIABLE:
             sys.exit(f"{self.name}: error {error} for records from {self.waiting[0][0]}")
-        # What is in flight behind a failed batch fails with it; all go again, oldest first.
+        # The in-flight batches after a failed batch also fail. Resend all of them, oldest first.
         while self.in_flight:
             self.read()
         time.sleep(0.01)
@@ -137,7 +138,7 @@ class Producer:
 
 
 class Reader:
-    """Reads partitions further and further, and checks everything that it can check."""
+    """Reads partitions incrementally, and checks CRCs, offsets, values and record numbers."""
 
     def __init__(self, address, topic, partitions):
         self.address, self.topic = address, topic
@@ -150,7 +151,9 @@ class Reader:
         self.problems.append(text)
 
     def read(self, partition, again=False):
-        """Reads to where the high watermark is now. `again`: from offset 0, comparing with what was there before."""
+        """Reads up to the high watermark. With `again`, rereads from offset 0 and compares with earlier
+        reads.
+        """
         seen = self.found[partition]
         at = 0 if again else self.offsets[partition]
         end = None
@@ -201,20 +204,21 @@ class Reader:
                 continue
             due = self.numbers.get(name, 0)
             if number != due:
-                self.problem(f"partition {partition}, offset {offset}: {name} {number} where {due} is due")
+                self.problem(f"partition {partition}, offset {offset}: {name} {number}, expected {due}")
             self.numbers[name] = number + 1
             seen.append((name, number))
         return at
 
     def acknowledged(self, name, lines):
-        """Checks that the acknowledged records stand where they were acknowledged; how many they are."""
+        """Checks that the acknowledged records are at their offsets. Returns their number."""
         total = 0
         for line in lines:
             partition, base_offset, number, count = map(int, line.split())
             there = self.found[partition][base_offset : base_offset + count]
             if there != [(name, number + i) for i in range(count)]:
                 self.problem(
-                    f"lost: {name} {number} to {number + count - 1}, acknowledged at {partition}:{base_offset}"
+                    f"lost: {name} {number} to {number + count - 1}, "
+                    f"acknowledged at {partition}:{base_offset}"
                 )
             total += count
         return total

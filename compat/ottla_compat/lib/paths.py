@@ -1,4 +1,4 @@
-"""Where things are, and what to say when they are missing."""
+"""Paths of the checkout, the cache and external programs."""
 
 import contextlib
 import fcntl
@@ -15,7 +15,7 @@ CACHE = os.path.abspath(os.environ.get("OTTLA_CACHE") or os.path.join(COMPAT, ".
 HINTS = {
     "java": "a Java runtime, 17 or newer (Debian: apt-get install openjdk-17-jdk-headless)",
     "javac": "a Java compiler, 17 or newer (Debian: apt-get install openjdk-17-jdk-headless)",
-    "mvn": "Apache Maven, which fetches the real Kafka (Debian: apt-get install maven)",
+    "mvn": "Apache Maven, which downloads Apache Kafka (Debian: apt-get install maven)",
     "go": "the Go toolchain, 1.24 or newer (https://go.dev/dl/)",
     "node": "Node.js, 18 or newer (Debian: apt-get install nodejs npm)",
     "npm": "npm (Debian: apt-get install npm)",
@@ -24,13 +24,13 @@ HINTS = {
 }
 
 
-class Missing(Exception):
-    """Something outside this repository is needed and is not there; the text says how to get it."""
+class MissingDependency(Exception):
+    """An external dependency is missing. The message explains how to install it."""
 
 
 @contextlib.contextmanager
-def one_at_a_time(name):
-    """Scripts that run at once fetch and build the same thing once."""
+def cache_lock(name):
+    """Holds a file lock, so that concurrent test runs download or build `name` only once."""
     os.makedirs(CACHE, exist_ok=True)
     with open(os.path.join(CACHE, f"{name}.lock"), "a") as lock:
         fcntl.flock(lock, fcntl.LOCK_EX)
@@ -38,10 +38,10 @@ def one_at_a_time(name):
 
 
 def need(tool):
-    """The path of a program, or `Missing` with the way to get it."""
+    """Returns the path of a program. Raises `MissingDependency` if it is not installed."""
     path = shutil.which(tool)
     if path is None:
-        raise Missing(f"{tool} is missing: {HINTS.get(tool, 'please install it')}")
+        raise MissingDependency(f"{tool} is missing: {HINTS.get(tool, 'please install it')}")
     return path
 
 
@@ -51,10 +51,10 @@ def java():
 
 
 def kafka_libs(version=None):
-    """The folder of the real Kafka's jars, fetched when it is not there yet; of another version than the usual one if asked."""
+    """Returns the directory of Apache Kafka's jars (by default 4.3.1), and downloads them if necessary."""
     need("java")
     environment = dict(os.environ, KAFKA_VERSION=version or "")
-    with one_at_a_time("kafka-libs"):
+    with cache_lock("kafka-libs"):
         subprocess.run(
             [os.path.join(COMPAT, "kafka", "install")], check=True, stdout=sys.stderr, env=environment
         )
@@ -65,20 +65,20 @@ def kafka_libs(version=None):
 
 
 def ottla_binary():
-    """The program under test: $OTTLA_BIN, else the release build of this checkout."""
+    """Returns the binary under test: `$OTTLA_BIN`, or the release build of this checkout."""
     path = os.environ.get("OTTLA_BIN") or os.path.join(
         os.environ.get("CARGO_TARGET_DIR") or os.path.join(ROOT, "target"), "release", "ottla"
     )
     if not os.access(path, os.X_OK):
-        raise Missing(f"no program at {path}: run `cargo build --release`, or set OTTLA_BIN")
+        raise MissingDependency(f"no program at {path}: run `cargo build --release`, or set OTTLA_BIN")
     return path
 
 
 def main(function):
-    """Runs a script's main function; what is missing is said in one line, with exit code 2."""
+    """Runs a program's main function. Reports a missing dependency in one line, with exit code 2."""
     try:
         sys.exit(function())
-    except Missing as missing:
+    except MissingDependency as missing:
         print(missing, file=sys.stderr)
         sys.exit(2)
     except KeyboardInterrupt:

@@ -1,5 +1,4 @@
-"""Leaves at the end of logs what a write leaves that the machine did not finish: the beginning of one more batch, zeros, or
-anything at all. For use between a kill and the next start."""
+"""Simulated torn writes: appends a partial batch, zeros or random bytes to the logs of a killed broker."""
 
 import glob
 import os
@@ -11,7 +10,7 @@ LOG_OVERHEAD = 12
 
 
 def last_batch(data):
-    """(position, end, next offset) of the last whole batch, or None."""
+    """Returns `(position, end, next offset)` of the last complete batch, or `None`."""
     position, last = 0, None
     while position + HEAD.size <= len(data):
         base, length, _, magic, _, _, delta = HEAD.unpack_from(data, position)
@@ -23,33 +22,33 @@ def last_batch(data):
     return last
 
 
-def tear(path, chance):
-    """Appends an unfinished write to a segment; what kind, or None if the segment is empty."""
+def tear(path, rng):
+    """Appends a torn write to a segment. Returns its kind, or `None` if the segment is empty."""
     with open(path, "rb+") as file:
         data = file.read()
         found = last_batch(data)
         if found is None:
             return None
         position, end, next_offset = found
-        dice = chance.random()
-        if dice < 0.7:
+        draw = rng.random()
+        if draw < 0.7:
             kind, batch = "batch", struct.pack(">q", next_offset) + data[position + 8 : end]
-            rest = batch[: chance.randrange(1, len(batch))]
-        elif dice < 0.85:
-            kind, rest = "zeros", bytes(chance.randrange(1, 8192))
+            rest = batch[: rng.randrange(1, len(batch))]
+        elif draw < 0.85:
+            kind, rest = "zeros", bytes(rng.randrange(1, 8192))
         else:
-            kind, rest = "noise", chance.randbytes(chance.randrange(1, 8192))
+            kind, rest = "noise", rng.randbytes(rng.randrange(1, 8192))
         file.seek(0, os.SEEK_END)
         file.write(rest)
         return kind
 
 
-def tear_all(data_dir, topics, chance):
-    """Tears the newest segment of every partition of these topics; how many were torn."""
+def tear_all(data_dir, topics, rng):
+    """Appends a torn write to the active segment of each partition of `topics`. Returns their number."""
     count = 0
     for topic in topics:
-        for folder in glob.glob(os.path.join(data_dir, f"{topic}-*")):
-            segments = sorted(glob.glob(os.path.join(folder, "*.log")))
-            if segments and folder[len(data_dir) + len(topic) + 2 :].isdigit():
-                count += tear(segments[-1], chance) is not None
+        for directory in glob.glob(os.path.join(data_dir, f"{topic}-*")):
+            segments = sorted(glob.glob(os.path.join(directory, "*.log")))
+            if segments and directory[len(data_dir) + len(topic) + 2 :].isdigit():
+                count += tear(segments[-1], rng) is not None
     return count

@@ -1,6 +1,6 @@
-"""Kafka's wire protocol, just enough of it and nothing hidden: requests can be built wrong on purpose.
+"""A minimal Kafka protocol client that can also build invalid requests.
 
-Only fixed-width ("non-flexible") versions are spoken, except where a caller builds the bytes itself.
+It encodes only non-flexible versions. For flexible versions, the caller builds the body.
 """
 
 import gzip
@@ -31,7 +31,7 @@ _TABLE = _crc32c_table()
 
 
 def crc32c(data):
-    """CRC-32C (Castagnoli), the checksum of record batches."""
+    """Returns the CRC-32C (Castagnoli), the checksum of record batches."""
     crc, table = 0xFFFFFFFF, _TABLE
     for byte in data:
         crc = table[(crc ^ byte) & 0xFF] ^ (crc >> 8)
@@ -48,7 +48,7 @@ def uvarint(value):
 
 
 def varint(value):
-    """Zigzag, as in records."""
+    """Encodes a zigzag varint, as used in records."""
     return uvarint((value << 1) ^ (value >> 63))
 
 
@@ -69,7 +69,7 @@ def array(items):
 
 
 def request(key, version, body, correlation=1, client_id=CLIENT_ID, flexible=False):
-    """A whole request with its length: header version 1, or 2 (with empty tags) when `flexible`."""
+    """Returns a length-prefixed request with header v1, or v2 without tagged fields if `flexible`."""
     head = struct.pack(">hhi", key, version, correlation) + string(client_id)
     return framed(head + (b"\0" if flexible else b"") + body)
 
@@ -89,7 +89,7 @@ def record(index, value, key=None, timestamp_delta=0, headers=(), attributes=0):
 
 
 def batch(values, **fields):
-    """A record batch of these values; see `batch_of` for the fields."""
+    """Returns a record batch of `values`. See `batch_of` for the fields."""
     return batch_of(b"".join(record(i, v) for i, v in enumerate(values)), len(values), **fields)
 
 
@@ -109,7 +109,7 @@ def batch_of(
     crc=None,
     length=None,
 ):
-    """A record batch around the given bytes of records; any field can be given a wrong value."""
+    """Returns a record batch of the encoded `records`. Every header field can be overridden."""
     now = int(time.time() * 1000) if timestamp is None else timestamp
     tail = struct.pack(
         ">hiqqqhii",
@@ -129,7 +129,7 @@ def batch_of(
 
 
 def batches(data):
-    """(header, records bytes) of every whole batch in fetched bytes; a cut last one is left out."""
+    """Yields `(header, encoded records)` of each complete batch, ignoring a truncated last batch."""
     at = 0
     while at + 61 <= len(data):
         base_offset, length, epoch, magic, crc = struct.unpack_from(">qiibI", data, at)
@@ -148,12 +148,12 @@ def batches(data):
 
 
 def records(header, data):
-    """(offset, key, value) of every record of one batch; only uncompressed and gzip ones are understood."""
+    """Yields `(offset, key, value)` of each record of an uncompressed or gzip batch."""
     codec = header["attributes"] & 7
     if codec == 1:
         data = gzip.decompress(data)
     elif codec:
-        raise ValueError(f"codec {codec} is not understood here")
+        raise ValueError(f"codec {codec} is not supported")
     reader = Reader(data)
     for _ in range(header["count"]):
         reader.varint()
@@ -172,7 +172,7 @@ class Reader:
 
     def take(self, count):
         if count < 0 or self.at + count > len(self.data):
-            raise ValueError(f"answer ends early: {count} bytes wanted at {self.at} of {len(self.data)}")
+            raise ValueError(f"truncated response: {count} bytes wanted at {self.at} of {len(self.data)}")
         self.at += count
         return self.data[self.at - count : self.at]
 
@@ -259,31 +259,31 @@ class Connection:
         return bytes(out)
 
     def receive(self):
-        """The next answer, from its correlation id on."""
+        """Returns the next response, starting at its correlation ID."""
         return self._exactly(struct.unpack(">i", self._exactly(4))[0])
 
     def call(self, key, version, body, flexible=False):
-        """Sends a request; the answer's body comes back as a `Reader`."""
+        """Sends a request. Returns a `Reader` of the response body."""
         self.correlation += 1
         self.send(request(key, version, body, self.correlation, flexible=flexible))
         reader = Reader(self.receive())
         correlation = reader.i32()
         if correlation != self.correlation:
-            raise ValueError(f"answer {correlation} to request {self.correlation}")
+            raise ValueError(f"correlation ID {correlation} in the response to request {self.correlation}")
         if flexible and key != API_VERSIONS:
             reader.uvarint()
         return reader
 
 
 def produce_body(topic, partition, data, acks=-1, timeout_ms=30000):
-    """Produce, versions 3 to 8."""
+    """Returns the body of a Produce request, versions 3 to 8."""
     part = struct.pack(">i", partition)
     part += struct.pack(">i", -1) if data is None else struct.pack(">i", len(data)) + data
     return string(None) + struct.pack(">hi", acks, timeout_ms) + array([string(topic) + array([part])])
 
 
 def read_produced(reader, version=7):
-    """(error, base offset) of the only partition in a Produce answer."""
+    """Returns `(error, base offset)` of the only partition in a Produce response."""
     reader.i32(), reader.string(), reader.i32(), reader.i32()
     error, base_offset = reader.i16(), reader.i64()
     return error, base_offset
@@ -296,7 +296,7 @@ def produce(connection, topic, partition, data, acks=-1, version=7):
 
 
 def fetch(connection, topic, partition, offset, max_bytes=1 << 20, wait_ms=500, min_bytes=1):
-    """(error, high watermark, record bytes or None) of a Fetch, version 4."""
+    """Sends Fetch v4. Returns `(error, high watermark, record bytes or None)`."""
     body = struct.pack(">iiiib", -1, wait_ms, min_bytes, max_bytes, 0)
     body += array([string(topic) + array([struct.pack(">iqi", partition, offset, max_bytes)])])
     reader = connection.call(FETCH, 4, body)
@@ -312,7 +312,7 @@ def fetch(connection, topic, partition, offset, max_bytes=1 << 20, wait_ms=500, 
 
 
 def list_offset(connection, topic, partition, timestamp):
-    """(error, offset) of a ListOffsets, version 1."""
+    """Sends ListOffsets v1. Returns `(error, offset)`."""
     body = struct.pack(">i", -1) + array([string(topic) + array([struct.pack(">iq", partition, timestamp)])])
     reader = connection.call(LIST_OFFSETS, 1, body)
     reader.i32(), reader.string(), reader.i32(), reader.i32()
@@ -322,7 +322,7 @@ def list_offset(connection, topic, partition, timestamp):
 
 
 def create_topic(connection, topic, partitions=1, configs=(), replication=1):
-    """(error, message) of a CreateTopics, version 2."""
+    """Sends CreateTopics v2. Returns `(error, message)`."""
     settings = array([string(name) + string(value) for name, value in dict(configs).items()])
     body = array([string(topic) + struct.pack(">ih", partitions, replication) + array([]) + settings])
     reader = connection.call(CREATE_TOPICS, 2, body + struct.pack(">ib", 30000, 0))
@@ -337,14 +337,14 @@ def delete_topic(connection, topic):
 
 
 def init_producer_id(connection):
-    """(error, producer id, epoch) of an InitProducerId, version 0, without a transaction."""
+    """Sends InitProducerId v0 without a transactional ID. Returns `(error, producer ID, epoch)`."""
     reader = connection.call(INIT_PRODUCER_ID, 0, string(None) + struct.pack(">i", 60000))
     reader.i32()
     return reader.i16(), reader.i64(), reader.i16()
 
 
 def metadata(connection, topics=()):
-    """(number of brokers, {topic: (error, [leader of each partition])}) of a Metadata, version 1."""
+    """Sends Metadata v1. Returns `(broker count, {topic: (error, [leader of each partition])})`."""
     reader = connection.call(METADATA, 1, array([string(topic) for topic in topics]))
     brokers = reader.array(lambda r: (r.i32(), r.string(), r.i32(), r.string()))
     reader.i32()

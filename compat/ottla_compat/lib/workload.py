@@ -1,7 +1,8 @@
-"""Clients that send to one topic, poll it and commit offsets, all at once, and note their histories for `anomalies`.
+"""Concurrent clients that send, poll and commit offsets on one topic, and log histories for `anomalies`.
 
-Kafka's Java client and librdkafka each play two roles. The plain ones read uncommitted records, too; the transactional ones read what
-is committed, in transactions of which they abort one in four. The two of a role are one group, which is rebalanced now and then.
+Kafka's Java client and librdkafka each run in two roles. Plain clients use read_uncommitted. Transactional
+clients use read_committed and abort one transaction in four. The two clients of a role form one group, which
+rebalances occasionally.
 """
 
 import collections
@@ -13,20 +14,21 @@ import subprocess
 from ottla_compat.lib import anomalies, clients, history
 
 TOPIC, PARTITIONS = "history", 4
-# The least that each client must get done in a minute of faults. Without faults it takes some 100 steps of 2.5 records.
-PLAIN_A_MINUTE = {"acked": 20, "polled": 20, "offsets committed": 4, "offsets told": 16, "starts": 0}
+# Minimum progress of each client per minute of faults. Without faults, a client performs about 100 steps of
+# 2.5 records per minute.
+PLAIN_A_MINUTE = {"acked": 20, "polled": 20, "offsets committed": 4, "offsets fetched": 16, "starts": 0}
 TRANSACTIONAL_A_MINUTE = {**PLAIN_A_MINUTE, "transactions committed": 5, "transactions aborted": 0.5}
 STALL_S_MAX = 120
 
 
 class Workload:
-    def __init__(self, addresses, folder):
-        self.addresses, self.folder, self.processes, self.least = addresses, folder, {}, {}
+    def __init__(self, addresses, directory):
+        self.addresses, self.directory, self.processes, self.minimums = addresses, directory, {}, {}
         librdkafka = [clients.python(), os.path.join(clients.SOURCES, "python", "history_confluent.py")]
         for kind, program in (("java", history.java("HistoryClient")), ("librdkafka", librdkafka)):
-            for role, least in (("plain", PLAIN_A_MINUTE), ("transactional", TRANSACTIONAL_A_MINUTE)):
+            for role, minimums in (("plain", PLAIN_A_MINUTE), ("transactional", TRANSACTIONAL_A_MINUTE)):
                 self._start(program, f"{kind}-{role}", role)
-                self.least[f"{kind}-{role}"] = least
+                self.minimums[f"{kind}-{role}"] = minimums
 
     def _start(self, program, name, role):
         line = [*program, self.addresses, TOPIC, str(PARTITIONS), name, role]
@@ -36,10 +38,10 @@ class Workload:
             )
 
     def _path(self, name):
-        return os.path.join(self.folder, f"history-{name}")
+        return os.path.join(self.directory, f"history-{name}")
 
     def end(self, timeout=150.0):
-        """Ends the clients, then reads the whole topic in both ways. What went wrong."""
+        """Stops the clients, then reads the whole topic at both isolation levels. Returns the problems."""
         self._wait(timeout)
         for isolation in ("read_committed", "read_uncommitted"):
             self._start(history.java("HistoryClient"), isolation, isolation)
@@ -71,30 +73,30 @@ class Workload:
         return anomalies.History({name: self._lines(name) for name in self.processes})
 
     def progress(self, began_ns, ended_ns):
-        """For each client: (its name, {what it did between two moments: how often}, in what that falls short)."""
+        """Yields `(name, {operation: count}, missed minimums)` for each client in the given interval."""
         minutes = (ended_ns - began_ns) / 60e9
-        for name, least in self.least.items():
+        for name, minimums in self.minimums.items():
             events = [
                 (int(time), event)
                 for time, event, *_ in map(str.split, self._lines(name))
                 if began_ns <= int(time) <= ended_ns
             ]
             done = _done(collections.Counter(event for _, event in events))
-            lacks = [f"too few {what}" for what in least if done[what] < int(least[what] * minutes)]
+            missed = [f"too few {what}" for what in minimums if done[what] < int(minimums[what] * minutes)]
             commits = [began_ns, *(time for time, event in events if event == "accepted"), ended_ns]
             stall_s = max(after - before for before, after in itertools.pairwise(commits)) / 1e9
             if stall_s > STALL_S_MAX:
-                lacks.append(f"no offset committed for {stall_s:.0f} s")
-            yield name, {what: done[what] for what in least}, lacks
+                missed.append(f"no offset committed for {stall_s:.0f} s")
+            yield name, {what: done[what] for what in minimums}, missed
 
 
 def _done(events):
-    """A client's first start may fall into the time of the faults, too."""
+    """Counts operations. `starts` includes a client's first start if that falls into the interval."""
     return {
         "acked": events["acked"],
         "polled": events["polled"],
         "offsets committed": events["accepted"],
-        "offsets told": events["told"],
+        "offsets fetched": events["fetched"],
         "transactions committed": events["committed"],
         "transactions aborted": events["begin"] - events["commit"],
         "starts": events["client"],

@@ -1,11 +1,4 @@
-"""Limits of connections and of the memory they hold: who comes in, who waits, who is turned away.
-
-  compat/limits                       against Ottla
-  compat/limits --kind kafka          against the real Apache Kafka (the cases of memory are Ottla's own)
-  compat/limits --only address        only cases whose name has this text
-
-Each case starts a broker with limits of its own. Ends with `N passed, N failed`.
-"""
+"""Connection limits and the memory budget for requests. Each test starts a broker with its own limits."""
 
 import contextlib
 import socket
@@ -36,25 +29,25 @@ def connect(node):
     return socket.create_connection((host, int(port)), 5)
 
 
-def ask(client, seconds):
-    """What comes of a request: `answered`, `closed`, or `silence`."""
+def ping(client, seconds):
+    """Sends ApiVersions. Returns `served`, `closed` or `timeout`."""
     client.settimeout(seconds)
     try:
         client.sendall(PING)
-        return "answered" if client.recv(4) else "closed"
+        return "served" if client.recv(4) else "closed"
     except TimeoutError:
-        return "silence"
+        return "timeout"
     except OSError:
         return "closed"
 
 
 def hold(node, count):
-    """So many clients that are answered. Whoever asked before them may be on its way out still."""
+    """Returns `count` served connections. Retries, because earlier connections may still be closing."""
     clients, end = [], time.monotonic() + 20
     while len(clients) < count:
         client = connect(node)
-        outcome = ask(client, 10)
-        if outcome == "answered":
+        outcome = ping(client, 10)
+        if outcome == "served":
             clients.append(client)
         else:
             client.close()
@@ -62,46 +55,46 @@ def hold(node, count):
     return clients
 
 
-def until_answered(node, seconds):
-    """Asks on new connections until there is an answer."""
+def wait_until_served(node, seconds):
+    """Sends requests on new connections until one gets a response."""
     end, outcome = time.monotonic() + seconds, None
-    while outcome != "answered" and time.monotonic() < end:
-        with connect(node) as asking:
-            outcome = ask(asking, max(0.1, end - time.monotonic()))
-    assert outcome == "answered", f"{outcome} after {seconds} s"
+    while outcome != "served" and time.monotonic() < end:
+        with connect(node) as client:
+            outcome = ping(client, max(0.1, end - time.monotonic()))
+    assert outcome == "served", f"{outcome} after {seconds} s"
 
 
 @pytest.mark.settings({"max.connections.per.ip": "3"})
-def test_too_many_of_one_address_are_closed(node):
+def test_connections_over_per_ip_limit_are_closed(node):
     clients = hold(node, 3)
-    outcome = ask(connect(node), 10)
+    outcome = ping(connect(node), 10)
     assert outcome == "closed", f"the fourth: {outcome}"
     clients.pop().close()
-    until_answered(node, 10)
+    wait_until_served(node, 10)
 
 
 @pytest.mark.settings({"max.connections.per.ip": "0", "max.connections.per.ip.overrides": "127.0.0.1:2"})
-def test_an_address_has_its_own_limit(node):
+def test_per_ip_override_applies(node):
     held = hold(node, 2)
-    outcome = ask(connect(node), 10)
+    outcome = ping(connect(node), 10)
     assert outcome == "closed", f"the third beside {len(held)}: {outcome}"
 
 
 @pytest.mark.settings({"listener.name.plaintext.max.connections": "4"})
-def test_a_full_listener_lets_wait_and_takes_who_waits_when_one_leaves(node):
+def test_full_listener_accepts_waiting_connection_after_close(node):
     clients = hold(node, 4)
     waiting = connect(node)
-    outcome = ask(waiting, 2)
-    assert outcome == "silence", f"the fifth: {outcome}"
+    outcome = ping(waiting, 2)
+    assert outcome == "timeout", f"the fifth: {outcome}"
     clients.pop().close()
     waiting.settimeout(10)
-    assert waiting.recv(4), "it was closed when one had left"
+    assert waiting.recv(4), "the waiting connection was closed instead of accepted"
 
 
 @pytest.mark.settings({})
-def test_limits_change_while_the_broker_runs(node):
+def test_limit_is_updated_dynamically(node):
     def alter(*change):
-        said = javatools.alone(
+        output = javatools.run_in_own_jvm(
             CONFIGS,
             "--bootstrap-server",
             node.address,
@@ -111,26 +104,26 @@ def test_limits_change_while_the_broker_runs(node):
             "--alter",
             *change,
         )
-        assert said["exit"] == 0, f"kafka-configs: {said['stdout']}{said['stderr']}"
+        assert output["exit"] == 0, f"kafka-configs: {output['stdout']}{output['stderr']}"
 
     held = hold(node, 4)
     alter("--add-config", "max.connections.per.ip=4")
     end = time.monotonic() + 20
-    while (outcome := ask(connect(node), 10)) != "closed":
+    while (outcome := ping(connect(node), 10)) != "closed":
         assert time.monotonic() < end, f"the fifth beside {len(held)}: {outcome}"
 
 
-# Half of what every client sends would be four times what all together may hold.
+# Limits far below the total size of the requests that the clients send.
 SMALL = {"queued.max.request.bytes": str(16 * MIB), "socket.request.max.bytes": str(32 * MIB)}
 
 
-def grown(node, before):
+def growth_mib(node, before):
     return (node.rss_peak_kib() - before) / 1024
 
 
 @pytest.mark.ottla_only
 @pytest.mark.settings(SMALL)
-def test_clients_that_stop_in_the_middle_of_large_requests_hold_a_bounded_memory(node):
+def test_stalled_large_requests_use_bounded_memory(node):
     before = node.rss_kib()
     stalled = []
     for _ in range(40):
@@ -150,14 +143,14 @@ def test_clients_that_stop_in_the_middle_of_large_requests_hold_a_bounded_memory
             left[client] = data
             if not data:
                 del left[client]
-    # The first in the queue goes on past the budget with its one frame, and its buffer doubles as it fills.
-    assert grown(node, before) < 40, f"memory rose by {grown(node, before):.0f} MiB"
-    until_answered(node, 60)
+    # The first connection in the queue may exceed the budget by one frame, whose buffer grows by doubling.
+    assert growth_mib(node, before) < 40, f"memory rose by {growth_mib(node, before):.0f} MiB"
+    wait_until_served(node, 60)
 
 
 @pytest.mark.ottla_only
 @pytest.mark.settings(SMALL)
-def test_many_large_requests_are_all_answered_in_a_bounded_memory(node):
+def test_many_large_requests_complete_in_bounded_memory(node):
     with wire.Connection(node.address, timeout=30.0) as admin:
         wire.create_topic(admin, "large", 1, {"max.message.bytes": str(8 * MIB)})
     before = node.rss_kib()
@@ -165,11 +158,11 @@ def test_many_large_requests_are_all_answered_in_a_bounded_memory(node):
     produce = wire.request(wire.PRODUCE, 7, body)
     clients = [connect(node) for _ in range(30)]
     left = {client: produce for client in clients}
-    # The next request of a client that has sent a large one is read in another way.
+    # After a large request, the broker reads a connection's next request through a different code path.
     again = set(clients)
     for client in clients:
         client.setblocking(False)
-    answered, end = 0, time.monotonic() + 120
+    served, end = 0, time.monotonic() + 120
     waiting = list(clients)
     while waiting and time.monotonic() < end:
         for client in list(waiting):
@@ -179,7 +172,7 @@ def test_many_large_requests_are_all_answered_in_a_bounded_memory(node):
                     if not left[client]:
                         del left[client]
                 elif client.recv(4096):
-                    answered += 1
+                    served += 1
                     if client in again:
                         again.remove(client)
                         left[client] = produce
@@ -189,23 +182,23 @@ def test_many_large_requests_are_all_answered_in_a_bounded_memory(node):
                     raise AssertionError("a connection was closed")
             except BlockingIOError:
                 continue
-    assert answered == 60, f"{answered} of 60 were answered"
+    assert served == 60, f"{served} of 60 requests got a response"
     # The budget, one frame beyond it, and the cache of read buffers.
-    assert grown(node, before) < 96, f"memory rose by {grown(node, before):.0f} MiB, of 240 sent"
+    assert growth_mib(node, before) < 96, f"memory rose by {growth_mib(node, before):.0f} MiB, of 240 sent"
 
 
 @contextlib.contextmanager
 def trickling(node, count):
-    """So many clients that send most of a Produce of 4 MiB as fast as it is taken, and then ten bytes a second."""
+    """Runs `count` clients that send 3 MiB of a 4 MiB Produce request at full speed, then 10 bytes/s."""
     begun = memoryview(struct.pack(">ih", 4 * MIB, wire.PRODUCE) + bytes(3 * MIB))
     left = {connect(node): begun for _ in range(count)}
     over = threading.Event()
 
     def send():
-        """Returns whether anybody has got on by more than a byte."""
+        """Returns `True` if any client sent more than one byte."""
         most = 0
         for client, data in left.items():
-            # Its socket is full, or it was closed.
+            # The socket may be full or closed.
             with contextlib.suppress(OSError):
                 sent = client.send(data or b"\0")
                 left[client], most = data[sent:], max(most, sent)
@@ -218,7 +211,7 @@ def trickling(node, count):
     for client in left:
         client.setblocking(False)
     while send():
-        # Requests of others give the broker time to take what it will.
+        # Other requests give the broker time to read as much as its budget allows.
         for client in hold(node, 30):
             client.close()
     thread = threading.Thread(target=trickle)
@@ -245,12 +238,13 @@ def produce_beside_slow_clients(node, size, count, seconds):
 @pytest.mark.ottla_only
 @pytest.mark.settings(SMALL)
 def test_requests_within_their_share_do_not_wait_for_slow_clients(node):
-    # No slow client is closed in less than three seconds.
+    # The timeout is below the three seconds after which the broker closes a slow connection.
     produce_beside_slow_clients(node, 64 * 1024, count=30, seconds=2.5)
 
 
 @pytest.mark.ottla_only
 @pytest.mark.settings(SMALL)
-def test_slow_clients_make_way_for_large_requests(node):
-    # Each waits for the slow client whose turn it is, four seconds at most, and keeps its own turn when that one's memory comes free.
+def test_slow_clients_are_closed_for_large_requests(node):
+    # Each request waits at most four seconds for the slow client at the head of the queue, and keeps its
+    # position when that client's memory is released.
     produce_beside_slow_clients(node, 2 * MIB, count=2, seconds=10)

@@ -1,12 +1,7 @@
-"""One data directory, used in turn by Ottla and by the real Apache Kafka: each must find what the other left.
+"""Ottla and Apache Kafka alternate on one metadata log, and each must load the state that the other left.
 
-  compat/metadata/run                        every case
-  compat/metadata/run --case ottla-first     one case
-  compat/metadata/run --port 26092           clients' port (the controller takes the next one)
-
-Each case starts one broker after the other on the same directory. After each life the metadata log, its snapshots and
-bootstrap.checkpoint are read by Kafka's DumpLogSegments, and each broker must show the same topics, configs, quotas
-and features as the one before it, and take a change of its own. Ends with `N passed, N failed`.
+Each broker must show the same topics, configs, quotas and features as its predecessor, and then makes its own
+changes. After each broker, DumpLogSegments reads the metadata log, its snapshots and `bootstrap.checkpoint`.
 """
 
 import glob
@@ -24,37 +19,43 @@ FEATURES = "org.apache.kafka.tools.FeatureCommand"
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
 STORAGE = "kafka.tools.StorageTool"
 
-# A snapshot after every few changes, so that what a broker reads is a snapshot and a log behind it.
+# Frequent snapshots, so that a broker loads a snapshot and then replays the log after it.
 SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "2000"}
 
 
-class Life:
-    """What one broker does with the directory: `kind`, how it ends, and the settings that it has of its own."""
+class Incarnation:
+    """One run of a broker on the directory: its kind, how it ends (`stop` or `kill`), and its configs."""
 
     def __init__(self, kind, end="stop", settings=None):
         self.kind, self.end, self.settings = kind, end, settings or {}
 
 
-OTTLA, KAFKA = Life("ottla"), Life("kafka")
+OTTLA, KAFKA = Incarnation("ottla"), Incarnation("kafka")
 
 CASES = {
     "ottla-first": [OTTLA, KAFKA, OTTLA],
     "kafka-first": [KAFKA, OTTLA, KAFKA],
     "kafka-first-standalone": ["standalone", KAFKA, OTTLA, KAFKA],
     "snapshots": [
-        Life("ottla", settings=SNAPSHOTS),
-        Life("kafka", settings=SNAPSHOTS),
-        Life("ottla", settings=SNAPSHOTS),
+        Incarnation("ottla", settings=SNAPSHOTS),
+        Incarnation("kafka", settings=SNAPSHOTS),
+        Incarnation("ottla", settings=SNAPSHOTS),
         KAFKA,
     ],
-    "killed": [Life("ottla", "kill"), Life("kafka", "kill"), Life("ottla", "kill"), OTTLA, KAFKA],
+    "killed": [
+        Incarnation("ottla", "kill"),
+        Incarnation("kafka", "kill"),
+        Incarnation("ottla", "kill"),
+        OTTLA,
+        KAFKA,
+    ],
 }
 
 
 class Case:
-    def __init__(self, tools, folder, port):
-        self.tools, self.folder, self.port = tools, folder, port
-        self.data = os.path.join(folder, "data")
+    def __init__(self, tools, directory, port):
+        self.tools, self.directory, self.port = tools, directory, port
+        self.data = os.path.join(directory, "data")
         self.created = 0
 
     def call(self, main, *arguments):
@@ -63,19 +64,19 @@ class Case:
             raise AssertionError(f"{main} {' '.join(arguments)}: {outcome['stdout']}{outcome['stderr']}")
         return outcome["stdout"]
 
-    def ask(self, main, *arguments):
+    def call_tool(self, main, *arguments):
         return self.call(main, "--bootstrap-server", f"127.0.0.1:{self.port}", *arguments)
 
     def wait_for_topic(self, name):
-        """Kafka's broker learns of a topic a little after its controller has said that it is created."""
+        """Waits until the topic is listed. Kafka's broker applies the creation asynchronously."""
         deadline = time.monotonic() + 10
-        while name not in self.ask(TOPICS, "--list").split():
+        while name not in self.call_tool(TOPICS, "--list").split():
             if time.monotonic() > deadline:
                 raise AssertionError(f"{name} was created and is not listed")
 
     def format_standalone(self):
-        """Kafka's own way to a dynamic quorum of one."""
-        properties = os.path.join(self.folder, "format.properties")
+        """Formats a dynamic quorum with one voter, using Kafka's storage tool."""
+        properties = os.path.join(self.directory, "format.properties")
         with open(properties, "w") as file:
             file.write(
                 "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n"
@@ -83,17 +84,17 @@ class Case:
                 f"listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{self.port + 1}\n"
                 f"log.dirs={self.data}\n"
             )
-        outcome = javatools.alone(
+        outcome = javatools.run_in_own_jvm(
             STORAGE, "format", "-t", broker.CLUSTER_ID, "-c", properties, "--standalone"
         )
         if outcome["exit"]:
             raise AssertionError(f"kafka-storage format: {outcome['stdout']}{outcome['stderr']}")
 
     def change(self):
-        """Every kind of change that both understand, another one each time."""
+        """Makes one change of every kind that both brokers support, with new values in each call."""
         self.created += 1
         name = f"topic-{self.created}"
-        self.ask(
+        self.call_tool(
             TOPICS,
             "--create",
             "--topic",
@@ -103,22 +104,22 @@ class Case:
             "--config",
             f"retention.ms={1000 * self.created}",
         )
-        self.ask(TOPICS, "--create", "--topic", f"gone-{self.created}", "--partitions", "1")
+        self.call_tool(TOPICS, "--create", "--topic", f"gone-{self.created}", "--partitions", "1")
         self.wait_for_topic(f"gone-{self.created}")
-        self.ask(TOPICS, "--delete", "--topic", f"gone-{self.created}")
+        self.call_tool(TOPICS, "--delete", "--topic", f"gone-{self.created}")
         if self.created > 1:
-            self.ask(TOPICS, "--alter", "--topic", "topic-1", "--partitions", str(10 + self.created))
-        self.ask(
+            self.call_tool(TOPICS, "--alter", "--topic", "topic-1", "--partitions", str(10 + self.created))
+        self.call_tool(
             CONFIGS, "--alter", "--topic", name, "--add-config", f"max.message.bytes={5000 + self.created}"
         )
-        self.ask(
+        self.call_tool(
             CONFIGS,
             "--alter",
             "--broker-defaults",
             "--add-config",
             f"log.retention.ms={100000 * self.created}",
         )
-        self.ask(
+        self.call_tool(
             CONFIGS,
             "--alter",
             "--client",
@@ -128,17 +129,17 @@ class Case:
         )
 
     def state(self):
-        """What the broker shows of the cluster, less what differs between lives."""
-        topics = self.ask(TOPICS, "--describe")
+        """Returns the cluster's topics, configs and features, without the values that differ between runs."""
+        topics = self.call_tool(TOPICS, "--describe")
         configs = [
-            self.ask(CONFIGS, "--describe", *entity)
+            self.call_tool(CONFIGS, "--describe", *entity)
             for entity in (["--entity-type", "topics"], ["--broker-defaults"], ["--entity-type", "clients"])
         ]
-        features = re.sub(r"\s+Epoch: \d+", "", self.ask(FEATURES, "describe"))
+        features = re.sub(r"\s+Epoch: \d+", "", self.call_tool(FEATURES, "describe"))
         return ["\n".join(sorted(text.strip().splitlines())) for text in (topics, *configs, features)]
 
     def changed_state(self):
-        """The state with the last of every kind of change: Kafka's broker learns of each after its controller has said that it is made."""
+        """Returns the state once it shows the last changes. Kafka's broker applies them asynchronously."""
         last = (
             f"Topic: topic-{self.created}\t",
             f"max.message.bytes={5000 + self.created}",
@@ -155,7 +156,7 @@ class Case:
                 raise AssertionError(f"what was changed does not show: {missing}")
 
     def check_files(self):
-        """Kafka's own reader takes every file of metadata; how many batches it read."""
+        """Runs DumpLogSegments on every metadata file. Returns the numbers of files and batches."""
         log = os.path.join(self.data, "__cluster_metadata-0")
         files = (
             glob.glob(f"{log}/*.log")
@@ -167,17 +168,17 @@ class Case:
         )
         batches = [line for line in text.splitlines() if line.startswith("baseOffset:")]
         bad = [line for line in batches if "isvalid: true" not in line]
-        wrong = [
+        problems = [
             line for line in text.splitlines() if "Error" in line or "Could not" in line or "unable" in line
         ]
-        if bad or wrong or not batches:
-            raise AssertionError(f"DumpLogSegments: {(bad + wrong)[:3] or 'no batches'}")
+        if bad or problems or not batches:
+            raise AssertionError(f"DumpLogSegments: {(bad + problems)[:3] or 'no batches'}")
         return len(files), len(batches)
 
-    def live(self, life, expected):
-        """One life: finds what is expected, changes something, ends. What the next one must find."""
-        it = broker.Broker(life.kind, self.folder, self.port, life.settings)
-        it.start()
+    def run_incarnation(self, incarnation, expected):
+        """Runs one broker, checks `expected`, and makes changes. Returns the new state."""
+        node = broker.Broker(incarnation.kind, self.directory, self.port, incarnation.settings)
+        node.start()
         try:
             found = self.state()
             if expected is not None and found != expected:
@@ -186,10 +187,10 @@ class Case:
             self.change()
             expected = self.changed_state()
         finally:
-            getattr(it, life.end)()
+            getattr(node, incarnation.end)()
         files, batches = self.check_files()
         print(
-            f"    {life.kind:5} {life.end}  ready after {it.ready_seconds * 1000:6.0f} ms, "
+            f"    {incarnation.kind:5} {incarnation.end}  ready after {node.ready_seconds * 1000:6.0f} ms, "
             f"{len(expected[0].splitlines())} lines of topics, {batches} batches in {files} files"
         )
         return expected
@@ -199,8 +200,8 @@ class Case:
 @pytest.mark.parametrize("name", CASES)
 def test_next_broker_finds_same_metadata(name, options, tools, work_dir):
     case, expected = Case(tools, work_dir, options.port or broker.free_port()), None
-    for life in CASES[name]:
-        if life == "standalone":
+    for incarnation in CASES[name]:
+        if incarnation == "standalone":
             case.format_standalone()
         else:
-            expected = case.live(life, expected)
+            expected = case.run_incarnation(incarnation, expected)

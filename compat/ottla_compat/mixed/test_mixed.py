@@ -1,16 +1,12 @@
-"""Brokers and controllers apart, and Ottla's and the real Apache Kafka's in one cluster.
+"""Clusters with dedicated controllers and with brokers of both Ottla and Apache Kafka.
 
-  compat/cluster/mixed                            every case
-  compat/cluster/mixed --case kafka-controller    brokers of both kinds under a controller of the real Kafka's
-  compat/cluster/mixed --case ottla-controllers   brokers of both kinds under three controllers of Ottla's
-  compat/cluster/mixed --quick                    only one broker is killed; without --case, Ottla's nodes alone
+Topics have three replicas, on brokers of both kinds. Each broker (in the quick test, one broker) is killed
+while VerifiableProducer writes with acks=all. It restarts, catches up, and leads again after a preferred
+leader election. A consumer group must read every acknowledged record once, regardless of the kind of its
+coordinator. Transactions commit across both kinds.
 
-Topics have three replicas, on brokers of both kinds. Each broker in turn is killed (kill -9) while Kafka's
-VerifiableProducer writes with acks=all; it comes back, follows, and leads again when kafka-leader-election says so. A
-group of consumers reads on meanwhile: every acknowledged record once, whichever kind keeps its offsets. Transactions
-commit over both kinds. A broker of each kind hands its directory to the other kind and gets it back, under load.
-kafka-reassign-partitions moves partitions between the brokers, and in the end all replicas of a partition hold the same
-bytes. Ends with `N passed, N failed`.
+Under load, one broker of each kind hands its log directory to the other kind and gets it back.
+kafka-reassign-partitions moves partitions between brokers. At the end, all replicas must be identical.
 """
 
 import collections
@@ -52,7 +48,7 @@ SETTINGS = {
     "group.initial.rebalance.delay.ms": "0",
     "broker.session.timeout.ms": "4000",
     "broker.heartbeat.interval.ms": "500",
-    # Who was away for a while finds the metadata log cut, and fetches a snapshot.
+    # A node that was down finds the start of the metadata log deleted, and must fetch a snapshot.
     "metadata.log.max.record.bytes.between.snapshots": "3000",
     "metadata.max.retention.bytes": "6000",
 }
@@ -71,7 +67,7 @@ class Case:
         self.sent, self.read, self.loads = set(), [], 0
 
     def tool(self, name, *arguments, at=None, timeout=60):
-        """What a tool says, through one broker or all."""
+        """Runs a tool against broker `at`, or all brokers. Returns its output."""
         server = ["--bootstrap-server", at.address if at else self.members.addresses]
         outcome = self.tools.call(TOOLS[name], *server, *arguments, timeout_ms=timeout * 1000)
         return outcome["stdout"] + outcome["stderr"]
@@ -81,7 +77,7 @@ class Case:
         return cluster.partitions((at or running[0]).address, topic)
 
     def is_in_sync(self, topic):
-        """Whether every broker says that every replica is in sync."""
+        """Returns `True` if every broker reports that all replicas are in sync."""
         found = [self.partitions(topic, node).values() for node in self.brokers]
         return all(
             seen and all(sorted(isr) == sorted(replicas) for _, replicas, isr in seen) for seen in found
@@ -92,17 +88,17 @@ class Case:
         self.check("every broker knows all others", together, [node.node_id for node in self.members.running])
         if together is None:
             return
-        said = self.tool("quorum", "describe", "--replication")
+        output = self.tool("quorum", "describe", "--replication")
         seen = all(
-            any(line.split()[:1] == [str(i)] for line in said.splitlines()) for i in self.members.nodes
+            any(line.split()[:1] == [str(i)] for line in output.splitlines()) for i in self.members.nodes
         )
-        self.check("kafka-metadata-quorum sees every node follow the metadata log", seen, said)
+        self.check("kafka-metadata-quorum sees every node follow the metadata log", seen, output)
         self.create()
         self.transactions()
         for node in self.brokers[:1] if self.is_quick else self.brokers:
-            self.lose(node)
+            self.kill_under_load(node)
         if {node.kind for node in self.brokers} == {"ottla", "kafka"}:
-            # The first two are one of each.
+            # The first two brokers are of different kinds.
             for node in self.brokers[:2]:
                 self.exchange(node)
         self.move()
@@ -110,20 +106,20 @@ class Case:
 
     def create(self):
         for topic, node in zip((LOAD, MOVED, TRANSACTIONS), self.brokers):
-            said = self.tool(
+            output = self.tool(
                 "topics", "--create", "--topic", topic, "--partitions", 6, "--replication-factor", 3, at=node
             )
             self.check(
                 f"kafka-topics creates {topic} through {node.kind} {node.node_id}",
-                "Created topic" in said,
-                said,
+                "Created topic" in output,
+                output,
             )
             self.check("all replicas are in sync", cluster.wait(lambda: self.is_in_sync(topic), 60))
 
     def transactions(self):
-        """Their coordinators lie on brokers of both kinds, and so do the partitions that they write to."""
+        """Runs transactions whose coordinators and partitions are on brokers of both kinds."""
         for number in range(3):
-            said = self.tool(
+            output = self.tool(
                 "produce",
                 "--topic",
                 TRANSACTIONS,
@@ -138,12 +134,12 @@ class Case:
                 "--transaction-duration-ms",
                 50,
             )
-            self.check(f"transactions of t-{number} commit", "500 records sent" in said, said)
-        said = self.consume(TRANSACTIONS, "--from-beginning", "--isolation-level", "read_committed")
-        self.check("their records are there once", len(said) == 1500, len(said))
+            self.check(f"transactions of t-{number} commit", "500 records sent" in output, output)
+        output = self.consume(TRANSACTIONS, "--from-beginning", "--isolation-level", "read_committed")
+        self.check("their records are present once", len(output) == 1500, len(output))
 
     def consume(self, topic, *arguments):
-        """The lines that a consumer prints until nothing comes for a while."""
+        """Returns the lines that a console consumer prints until it times out."""
         line = [
             "--bootstrap-server",
             self.members.addresses,
@@ -156,11 +152,11 @@ class Case:
         return self.tools.call(TOOLS["consume"], *line, timeout_ms=90_000)["stdout"].split()
 
     def under_load(self, what, act):
-        """Acts while a producer writes with acks=all: everything must be acknowledged."""
+        """Calls `act` while a producer writes with acks=all. Every record must be acknowledged."""
         self.loads += 1
-        retries = os.path.join(self.members.folder, "producer.properties")
+        retries = os.path.join(self.members.directory, "producer.properties")
         with open(retries, "w") as file:
-            # The tool would give up at the first failure.
+            # By default, the tool does not retry.
             file.write("retries=2147483647\n")
         producer = subprocess.Popen(
             [
@@ -205,28 +201,28 @@ class Case:
             f"{len(sent)} were, {len(failed)} not, such as {failed[:1]}",
         )
 
-    def lose(self, node):
-        """Kills a broker under load, and lets it come back."""
+    def kill_under_load(self, node):
+        """Kills a broker under load, and restarts it."""
         self.under_load(f"{node.kind} {node.node_id} is killed", node.kill)
         others = cluster.wait(
             lambda: not {node.node_id, -1} & {leader for leader, *_ in self.partitions(LOAD).values()}
         )
-        self.check("others lead", others, self.partitions(LOAD))
+        self.check("other brokers lead", others, self.partitions(LOAD))
         self.follow_group()
         node.launch()
         self.leads_again()
 
     def leads_again(self):
-        self.check("it comes back into sync", cluster.wait(lambda: self.is_in_sync(LOAD), 90))
-        said = self.tool("elect", "--election-type", "preferred", "--all-topic-partitions")
+        self.check("it rejoins the ISR", cluster.wait(lambda: self.is_in_sync(LOAD), 90))
+        output = self.tool("elect", "--election-type", "preferred", "--all-topic-partitions")
 
         def preferred():
             return all(leader == replicas[0] for leader, replicas, _ in self.partitions(LOAD).values())
 
-        self.check("kafka-leader-election lets it lead again", cluster.wait(preferred), said)
+        self.check("kafka-leader-election makes it the leader again", cluster.wait(preferred), output)
 
     def exchange(self, node):
-        """The other kind carries on a broker's directory, under its id, in the running cluster; and gives it back."""
+        """Replaces a broker with the other kind, on the same directory and node ID, and then swaps back."""
         own, other = node.kind, "ottla" if node.kind == "kafka" else "kafka"
         for former, kind in ((own, other), (other, own)):
 
@@ -235,12 +231,12 @@ class Case:
                 node.kind = kind
                 node.launch()
 
-            self.under_load(f"{former} {node.node_id} stops, and {kind} carries on its directory", act)
+            self.under_load(f"{former} {node.node_id} stops, and {kind} takes over its directory", act)
             self.leads_again()
             self.follow_group()
 
     def follow_group(self):
-        """The group goes on from where it was, whoever coordinates it."""
+        """Checks that the group resumes from its committed offsets, on whichever broker coordinates it."""
         self.read += self.consume(LOAD, "--group", GROUP, "--command-property", "auto.offset.reset=earliest")
         missing, doubled = len(self.sent - set(self.read)), len(self.read) - len(set(self.read))
         self.check(
@@ -249,20 +245,20 @@ class Case:
             f"{missing} missing, {doubled} doubled of {len(self.sent)}, such as "
             f"{[value for value, count in collections.Counter(self.read).items() if count > 1][:40]}",
         )
-        said = self.tool("groups", "--describe", "--group", GROUP)
-        rows = [line.split() for line in said.splitlines() if line.startswith(GROUP)]
+        output = self.tool("groups", "--describe", "--group", GROUP)
+        rows = [line.split() for line in output.splitlines() if line.startswith(GROUP)]
         self.check(
-            "kafka-consumer-groups sees no lag", len(rows) == 6 and all(row[5] == "0" for row in rows), said
+            "kafka-consumer-groups sees no lag", len(rows) == 6 and all(row[5] == "0" for row in rows), output
         )
 
     def move(self):
-        """Partitions with one replica go round, so that each leaves one kind for the other or its next node."""
+        """Reassigns each partition to a single replica, and then to the next broker, of either kind."""
         following = dict(zip(self.ids, self.ids[1:] + self.ids[:1]))
-        said = self.tool(
+        output = self.tool(
             "produce", "--topic", MOVED, "--num-records", 3000, "--record-size", 100, "--throughput", -1
         )
-        self.check("records are written", "3000 records sent" in said, said)
-        plan = os.path.join(self.members.folder, "plan.json")
+        self.check("records are written", "3000 records sent" in output, output)
+        plan = os.path.join(self.members.directory, "plan.json")
         for target in (
             {p: [self.ids[p % 3]] for p in range(6)},
             {p: [following[self.ids[p % 3]]] for p in range(6)},
@@ -270,21 +266,23 @@ class Case:
             moves = [{"topic": MOVED, "partition": p, "replicas": replicas} for p, replicas in target.items()]
             with open(plan, "w") as file:
                 json.dump({"version": 1, "partitions": moves}, file)
-            said = self.tool("reassign", "--reassignment-json-file", plan, "--execute")
+            output = self.tool("reassign", "--reassignment-json-file", plan, "--execute")
 
             def arrived():
                 return {p: list(found[1]) for p, found in self.partitions(MOVED).items()} == target
 
             self.check(
-                f"kafka-reassign-partitions moves to {list(target.values())}", cluster.wait(arrived, 60), said
+                f"kafka-reassign-partitions moves to {list(target.values())}",
+                cluster.wait(arrived, 60),
+                output,
             )
-        said = self.tool("reassign", "--reassignment-json-file", plan, "--verify")
-        self.check("it finds every move complete", said.count("is completed") == 6, said)
+        output = self.tool("reassign", "--reassignment-json-file", plan, "--verify")
+        self.check("it finds every move complete", output.count("is completed") == 6, output)
         read = self.consume(MOVED, "--from-beginning")
-        self.check("nothing was lost on the way", len(read) == 3000, len(read))
+        self.check("no record was lost", len(read) == 3000, len(read))
 
     def compare(self):
-        """Every replica of a partition is the same, byte by byte."""
+        """Checks that all replicas of each partition are identical, byte for byte."""
         for node in self.brokers:
             node.stop()
         for topic in (LOAD, TRANSACTIONS):
@@ -299,12 +297,12 @@ class Case:
 
 
 def log_of(node, partition):
-    """The records of a replica. Zeros behind the last batch are room for the next."""
-    folder = os.path.join(node.data, partition)
-    segments = sorted(name for name in os.listdir(folder) if name.endswith(".log"))
+    """Returns the bytes of a replica's segments, without trailing preallocated zeros."""
+    directory = os.path.join(node.data, partition)
+    segments = sorted(name for name in os.listdir(directory) if name.endswith(".log"))
     content = b""
     for name in segments:
-        with open(os.path.join(folder, name), "rb") as file:
+        with open(os.path.join(directory, name), "rb") as file:
             content += file.read().rstrip(b"\0")
     return content
 

@@ -1,16 +1,12 @@
-"""Controller quorums of three voters, Ottla's alone and mixed with the real Apache Kafka's.
+"""Controller quorums of three voters: Ottla only, and mixed with Apache Kafka.
 
-  compat/quorum/run                     every case
-  compat/quorum/run --case mixed-2-1    one case
-  compat/quorum/run --quick             Ottla's alone, which grow from one
+Each voter is killed (kill -9) and restarted, the leader first. The others must elect a leader and commit
+config changes, and the restarted voter must catch up from the log or a snapshot. kafka-metadata-quorum must
+report the expected leader, voters and lag.
 
-In each case every voter in turn is killed (kill -9) and comes back, the leader first. Each time the others elect a leader,
-take a change of the cluster's configs, and the one that comes back has it, from the log or from a snapshot. Kafka's
-kafka-metadata-quorum must see the same leader, voters and logs.
-
-The `grown` ones begin with one voter (KIP-853): the second joins by itself, the third by `kafka-metadata-quorum
-add-controller`, and in the end the leader is taken out by `remove-controller`. `upgraded` begins with three fixed ones, which
-`kafka-features upgrade` makes changeable. Ends with `N passed, N failed`.
+The `grown` cases start with one voter (KIP-853). The second joins automatically, the third is added with
+`add-controller`, and finally the leader is removed with `remove-controller`. The `upgraded` case starts with
+a static quorum, which `kafka-features upgrade` makes dynamic.
 """
 
 import os
@@ -27,7 +23,7 @@ FEATURES = "org.apache.kafka.tools.FeatureCommand"
 QUORUM = "org.apache.kafka.tools.MetadataQuorumCommand"
 
 OTTLA, KAFKA = ("ottla", "controller"), ("kafka", "controller")
-# A snapshot after every few changes, so that whoever was away long enough must fetch one.
+# Frequent snapshots, so that a voter that was down long enough must fetch one.
 SNAPSHOTS = {
     "metadata.log.max.record.bytes.between.snapshots": "1500",
     "metadata.max.retention.bytes": "3000",
@@ -46,19 +42,19 @@ QUICK = ["ottla-grown"]
 
 
 def registered_controllers(address):
-    """How many controllers DescribeCluster names."""
+    """Returns the number of controllers in the DescribeCluster response."""
     with wire.Connection(address) as connection:
-        answer = connection.call(60, 1, b"\0\2\0", flexible=True)
-        answer.i32(), answer.i16(), answer.take(max(answer.uvarint() - 1, 0))
-        answer.i8(), answer.take(answer.uvarint() - 1), answer.i32()
-        return answer.uvarint() - 1
+        response = connection.call(60, 1, b"\0\2\0", flexible=True)
+        response.i32(), response.i16(), response.take(max(response.uvarint() - 1, 0))
+        response.i8(), response.take(response.uvarint() - 1), response.i32()
+        return response.uvarint() - 1
 
 
 class Case:
     def __init__(self, tools, quorum):
         self.tools, self.quorum, self.changes = tools, quorum, 0
 
-    def ask(self, main, node, *arguments):
+    def call_tool(self, main, node, *arguments):
         outcome = self.tools.call(main, "--bootstrap-controller", node.controller_address, *arguments)
         if outcome["exit"] or outcome["timed_out"]:
             raise AssertionError(f"{main} {' '.join(arguments)}: {outcome['stdout']}{outcome['stderr']}")
@@ -68,7 +64,7 @@ class Case:
         """Changes a config through the leader."""
         for _ in range(count):
             self.changes += 1
-            self.ask(
+            self.call_tool(
                 CONFIGS,
                 node,
                 "--alter",
@@ -80,7 +76,7 @@ class Case:
             )
 
     def first_change(self, leader, timeout=60):
-        """The first one may have to wait until the new cluster's features are known."""
+        """Makes the first change, with retries until the new cluster's features are finalized."""
         deadline = time.monotonic() + timeout
         while True:
             try:
@@ -90,11 +86,11 @@ class Case:
                     raise
                 time.sleep(0.5)
 
-    def check_all_know(self, leader):
-        """Every running voter has the leader's whole log, as kafka-metadata-quorum sees it."""
+    def check_caught_up(self, leader):
+        """Waits until kafka-metadata-quorum reports no lag for any running voter."""
         deadline = time.monotonic() + 90
         while True:
-            table = self.ask(QUORUM, leader, "describe", "--replication")
+            table = self.call_tool(QUORUM, leader, "describe", "--replication")
             rows = [line.split() for line in table.splitlines()[1:] if line.strip()]
             lags = {int(row[0]): int(row[3]) for row in rows}
             running = {node.node_id for node in self.quorum.running}
@@ -102,33 +98,35 @@ class Case:
                 break
             if time.monotonic() > deadline:
                 raise AssertionError(f"replicas lag behind:\n{table}")
-        status = self.ask(QUORUM, leader, "describe", "--status")
+        status = self.call_tool(QUORUM, leader, "describe", "--status")
         found = dict(re.findall(r"^(\w+):\s+(.*)$", status, re.M))
         if int(found["LeaderId"]) != leader.node_id:
             raise AssertionError(f"leader {leader.node_id} is not seen:\n{status}")
-        said = self.ask(CONFIGS, leader, "--describe", "--entity-type", "brokers", "--entity-default")
-        if self.changes and f"log.retention.ms={100000 + self.changes} " not in said:
-            raise AssertionError(f"the last change is gone: {said}")
+        output = self.call_tool(CONFIGS, leader, "--describe", "--entity-type", "brokers", "--entity-default")
+        if self.changes and f"log.retention.ms={100000 + self.changes} " not in output:
+            raise AssertionError(f"the last change is gone: {output}")
 
     def await_registrations(self, leader):
-        """Kafka's controllers register late. If one leads that has not yet, Kafka's admin client looks for it in vain."""
+        """Waits for Kafka's late controller registrations. Its admin client cannot find an unregistered
+        leader.
+        """
         deadline, wanted = time.monotonic() + 60, len(self.quorum.running)
         while (found := registered_controllers(leader.controller_address)) < wanted:
             if time.monotonic() > deadline:
                 raise AssertionError(f"{found} of {wanted} controllers are registered")
             time.sleep(0.1)
 
-    def lose(self, node):
-        """Kills a voter, and lets it come back after changes that it has missed."""
+    def kill_voter(self, node):
+        """Kills a voter, commits changes, and restarts it."""
         was_leader = self.quorum.leader().node_id == node.node_id
         node.kill()
         began = time.monotonic()
         leader = self.quorum.leader(other_than=node.node_id)
         gap = time.monotonic() - began
         self.change(leader, 12)
-        self.check_all_know(leader)
+        self.check_caught_up(leader)
         node.launch()
-        self.check_all_know(self.quorum.leader())
+        self.check_caught_up(self.quorum.leader())
         print(
             f"    {node.kind} {node.node_id} {'(the leader) ' if was_leader else ''}was killed: "
             f"{node.kind if not was_leader else leader.kind} {leader.node_id} leads after {gap * 1000:.0f} ms"
@@ -146,20 +144,21 @@ class Case:
             self.grow()
         leader = self.quorum.leader(60)
         self.first_change(leader)
-        self.check_all_know(leader)
+        self.check_caught_up(leader)
         self.await_registrations(leader)
         first = leader.node_id
         for node in sorted(self.quorum.controllers, key=lambda node: node.node_id != first):
-            self.lose(node)
+            self.kill_voter(node)
         if name.endswith("upgraded"):
             self.upgrade()
         if self.quorum.is_dynamic or name.endswith("upgraded"):
-            self.take_out()
+            self.remove_leader()
 
     def replicas(self, leader):
-        """{node: (directory, what it is)} as the leader sees them."""
+        """Returns `{node ID: (directory ID, role)}` as the leader reports them."""
         rows = [
-            line.split() for line in self.ask(QUORUM, leader, "describe", "--replication").splitlines()[1:]
+            line.split()
+            for line in self.call_tool(QUORUM, leader, "describe", "--replication").splitlines()[1:]
         ]
         return {int(row[0]): (row[1], row[-1]) for row in rows if row}
 
@@ -171,7 +170,7 @@ class Case:
             time.sleep(0.2)
 
     def grow(self):
-        """From one voter to three: the second joins by itself, the third when an administrator says so."""
+        """Grows the quorum to three voters: the second joins automatically, the third by `add-controller`."""
         first, second, third = self.quorum.controllers
         first.launch()
         leader = self.quorum.leader(60)
@@ -180,39 +179,40 @@ class Case:
         second.settings["controller.quorum.auto.join.enable"] = "true"
         second.launch()
         self.await_roles(leader, {1: "Leader", 2: "Follower"})
-        # In its next life it shall not come back when it is taken out.
+        # After its next restart, it must not rejoin automatically when it is removed.
         del second.settings["controller.quorum.auto.join.enable"]
         third.launch()
         self.await_roles(leader, {1: "Leader", 2: "Follower", 3: "Observer"})
-        # The tool reads of the node's own configuration who it is.
-        properties = os.path.join(third.folder, "server.properties")
-        said = self.ask(QUORUM, leader, "--command-config", properties, "add-controller")
+        # The tool reads the node's identity from its config file.
+        properties = os.path.join(third.directory, "server.properties")
+        output = self.call_tool(QUORUM, leader, "--command-config", properties, "add-controller")
         self.await_roles(leader, {1: "Leader", 2: "Follower", 3: "Follower"})
         print(
-            f"    {second.kind} 2 has joined {first.kind} 1, and {third.kind} 3 was added: {said.strip()[:100]}"
+            f"    {second.kind} 2 has joined {first.kind} 1, and {third.kind} 3 was added: "
+            f"{output.strip()[:100]}"
         )
 
     def upgrade(self):
         leader, deadline = self.quorum.leader(), time.monotonic() + 20
         while True:
             try:
-                said = self.ask(FEATURES, leader, "upgrade", "--feature", "kraft.version=1")
+                output = self.call_tool(FEATURES, leader, "upgrade", "--feature", "kraft.version=1")
                 break
             except AssertionError:
-                # The leader must have heard from every voter that it supports the level.
+                # The leader must first learn that every voter supports this version.
                 if time.monotonic() > deadline:
                     raise
                 time.sleep(0.5)
-        print(f"    {said.strip()}")
-        shown = self.ask(FEATURES, leader, "describe")
+        print(f"    {output.strip()}")
+        shown = self.call_tool(FEATURES, leader, "describe")
         if not re.search(r"kraft.version.*FinalizedVersionLevel: 1", shown):
             raise AssertionError(f"the level is not shown:\n{shown}")
 
-    def take_out(self):
-        """The leader leaves the quorum; the two others go on."""
+    def remove_leader(self):
+        """Removes the leader from the quorum. The other two voters must continue."""
         leader = self.quorum.leader()
         directory, _ = self.replicas(leader)[leader.node_id]
-        self.ask(
+        self.call_tool(
             QUORUM,
             leader,
             "remove-controller",
@@ -223,11 +223,12 @@ class Case:
         )
         following = self.quorum.leader(other_than=leader.node_id)
         self.change(following)
-        self.check_all_know(following)
+        self.check_caught_up(following)
         roles = {node.node_id: "Follower" for node in self.quorum.controllers}
         self.await_roles(following, {**roles, leader.node_id: "Observer", following.node_id: "Leader"})
         print(
-            f"    {leader.kind} {leader.node_id} (the leader) was taken out: {following.kind} {following.node_id} leads"
+            f"    {leader.kind} {leader.node_id} (the leader) was removed: "
+            f"{following.kind} {following.node_id} leads"
         )
 
 

@@ -1,4 +1,4 @@
-"""What is compared with the real Kafka: each case gives facts as plain JSON."""
+"""Cases for share groups. Each returns observations as JSON, which are compared with Apache Kafka's."""
 
 import json
 import time
@@ -7,257 +7,257 @@ CONSOLE = "org.apache.kafka.tools.consumer.ConsoleShareConsumer"
 VERIFIABLE = "org.apache.kafka.tools.VerifiableShareConsumer"
 
 
-def accepted_records_are_done_with(world):
-    topic, group = world.topic(), world.group()
-    world.produce(topic, 10)
-    world.start("a", group, topic)
-    facts = [world.poll("a")]
-    world.say("a", "accept", 0, 9)
-    facts += [world.commit("a"), world.offsets(group, lag=0)]
-    world.close("a")
-    world.start("b", group, topic)
-    facts.append(world.poll("b", seconds=2))
-    world.produce(topic, 5)
-    facts.append(world.poll("b"))
-    world.close("b")
-    # What nobody has spoken of is for the next.
-    world.start("c", group, topic)
-    facts.append(world.poll("c"))
-    world.close("c")
-    return facts
+def accepted_records_are_not_redelivered(env):
+    topic, group = env.topic(), env.group()
+    env.produce(topic, 10)
+    env.start("a", group, topic)
+    observed = [env.poll("a")]
+    env.acknowledge("a", "accept", 0, 9)
+    observed += [env.commit("a"), env.offsets(group, lag=0)]
+    env.close("a")
+    env.start("b", group, topic)
+    observed.append(env.poll("b", seconds=2))
+    env.produce(topic, 5)
+    observed.append(env.poll("b"))
+    env.close("b")
+    # Unacknowledged records are delivered to the next member.
+    env.start("c", group, topic)
+    observed.append(env.poll("c"))
+    env.close("c")
+    return observed
 
 
-def a_member_says_what_it_thinks_of_each(world):
-    topic, group = world.topic(), world.group()
-    world.produce(topic, 10)
-    world.start("a", group, topic)
-    facts = [world.poll("a")]
-    world.say("a", "accept", 0, 2)
-    world.say("a", "release", 3, 5)
-    world.say("a", "reject", 6, 9)
-    facts += [world.commit("a"), world.poll("a")]
-    world.say("a", "accept", 3, 5)
-    facts += [world.commit("a"), world.poll("a", seconds=1), world.offsets(group, lag=0)]
-    world.close("a")
-    return facts
+def accept_release_and_reject_apply_per_record(env):
+    topic, group = env.topic(), env.group()
+    env.produce(topic, 10)
+    env.start("a", group, topic)
+    observed = [env.poll("a")]
+    env.acknowledge("a", "accept", 0, 2)
+    env.acknowledge("a", "release", 3, 5)
+    env.acknowledge("a", "reject", 6, 9)
+    observed += [env.commit("a"), env.poll("a")]
+    env.acknowledge("a", "accept", 3, 5)
+    observed += [env.commit("a"), env.poll("a", seconds=1), env.offsets(group, lag=0)]
+    env.close("a")
+    return observed
 
 
-def implicit_acknowledgement(world):
-    topic, group = world.topic(), world.group()
-    world.produce(topic, 10, 10)
-    world.start("a", group, topic, share_acknowledgement_mode="implicit", max_poll_records="10")
-    facts = [world.poll("a", 20), world.poll("a", seconds=1)]
-    world.close("a")
-    return [*facts, world.offsets(group, lag=0)]
+def implicit_acknowledgement(env):
+    topic, group = env.topic(), env.group()
+    env.produce(topic, 10, 10)
+    env.start("a", group, topic, share_acknowledgement_mode="implicit", max_poll_records="10")
+    observed = [env.poll("a", 20), env.poll("a", seconds=1)]
+    env.close("a")
+    return [*observed, env.offsets(group, lag=0)]
 
 
-def a_record_is_delivered_only_so_often(world):
-    topic, group = world.topic(), world.group(share_delivery_count_limit="2")
-    world.produce(topic, 4)
-    world.start("a", group, topic)
-    facts = []
+def delivery_count_is_limited(env):
+    topic, group = env.topic(), env.group(share_delivery_count_limit="2")
+    env.produce(topic, 4)
+    env.start("a", group, topic)
+    observed = []
     for _ in range(2):
-        facts.append(world.poll("a"))
-        world.say("a", "release", 0, 3)
-        facts.append(world.commit("a"))
-    facts += [world.poll("a", seconds=1), world.offsets(group, lag=0)]
-    world.close("a")
-    return facts
+        observed.append(env.poll("a"))
+        env.acknowledge("a", "release", 0, 3)
+        observed.append(env.commit("a"))
+    observed += [env.poll("a", seconds=1), env.offsets(group, lag=0)]
+    env.close("a")
+    return observed
 
 
-def records_that_fail_come_with_fewer_others(world):
-    topic, group = world.topic(), world.group(share_delivery_count_limit="5")
-    world.produce(topic, 64)
-    world.start("a", group, topic)
-    facts = []
+def redelivery_batches_shrink(env):
+    topic, group = env.topic(), env.group(share_delivery_count_limit="5")
+    env.produce(topic, 64)
+    env.start("a", group, topic)
+    observed = []
     for _ in range(5):
-        facts.append(world.poll("a"))
-        world.say("a", "release", 0, 63)
-        world.commit("a")
-    world.close("a")
-    return facts
+        observed.append(env.poll("a"))
+        env.acknowledge("a", "release", 0, 63)
+        env.commit("a")
+    env.close("a")
+    return observed
 
 
-def a_lock_expires(world):
-    topic, group = world.topic(), world.group(share_record_lock_duration_ms="4000")
-    world.produce(topic, 6)
-    world.start("a", group, topic)
-    world.start("b", group, topic)
-    facts = [world.poll("a"), world.poll("b")]
-    world.say("a", "accept", 0, 5)
-    facts.append(world.commit("a"))
-    world.say("b", "accept", 0, 5)
-    facts += [world.commit("b"), world.offsets(group, lag=0)]
-    world.close("a")
-    world.close("b")
-    return facts
+def acquisition_lock_expires(env):
+    topic, group = env.topic(), env.group(share_record_lock_duration_ms="4000")
+    env.produce(topic, 6)
+    env.start("a", group, topic)
+    env.start("b", group, topic)
+    observed = [env.poll("a"), env.poll("b")]
+    env.acknowledge("a", "accept", 0, 5)
+    observed.append(env.commit("a"))
+    env.acknowledge("b", "accept", 0, 5)
+    observed += [env.commit("b"), env.offsets(group, lag=0)]
+    env.close("a")
+    env.close("b")
+    return observed
 
 
-def a_lock_is_renewed(world):
-    topic, group = world.topic(), world.group(share_record_lock_duration_ms="4000")
-    world.produce(topic, 6)
-    world.start("a", group, topic)
-    facts = [world.poll("a")]
+def acquisition_lock_is_renewed(env):
+    topic, group = env.topic(), env.group(share_record_lock_duration_ms="4000")
+    env.produce(topic, 6)
+    env.start("a", group, topic)
+    observed = [env.poll("a")]
     for _ in range(3):
         time.sleep(2)
-        world.say("a", "renew", 0, 5)
-        # Renewed records come again with the next poll, without being delivered again.
-        facts += [world.commit("a"), world.poll("a")]
-    world.start("b", group, topic)
-    facts.append(world.poll("b", seconds=1))
-    world.say("a", "accept", 0, 5)
-    facts += [world.commit("a"), world.offsets(group, lag=0)]
-    world.close("a")
-    world.close("b")
-    return facts
+        env.acknowledge("a", "renew", 0, 5)
+        # The next poll returns renewed records again, with an unchanged delivery count.
+        observed += [env.commit("a"), env.poll("a")]
+    env.start("b", group, topic)
+    observed.append(env.poll("b", seconds=1))
+    env.acknowledge("a", "accept", 0, 5)
+    observed += [env.commit("a"), env.offsets(group, lag=0)]
+    env.close("a")
+    env.close("b")
+    return observed
 
 
-def members_share_a_partition(world):
-    topic, group = world.topic(), world.group()
-    world.produce(topic, *[10] * 20)
+def members_share_one_partition(env):
+    topic, group = env.topic(), env.group()
+    env.produce(topic, *[10] * 20)
     names, seen = ["a", "b", "c"], []
     for name in names:
-        world.start(name, group, topic, max_poll_records="10")
+        env.start(name, group, topic, max_poll_records="10")
     deadline = time.monotonic() + 40
     while len(seen) < 200 and time.monotonic() < deadline:
         for name in names:
-            got = world.must(op="poll", name=f"{world.prefix}/{name}", ms=200, count=1)["records"]
+            got = env.request(op="poll", name=f"{env.prefix}/{name}", ms=200, count=1)["records"]
             seen += got
             if got:
-                world.say(name, "accept", 0, 199)
-                world.commit(name)
+                env.acknowledge(name, "accept", 0, 199)
+                env.commit(name)
     for name in names:
-        world.close(name)
+        env.close(name)
     return {
         "records": len(seen),
         "offsets": sorted(offset for _, offset, _ in seen) == list(range(200)),
-        "left": {one.split()[-1] for one in world.offsets(group, lag=0).values()} == {"0"},
+        "left": {one.split()[-1] for one in env.offsets(group, lag=0).values()} == {"0"},
     }
 
 
-def only_so_many_records_are_in_flight(world):
-    topic, group = world.topic(), world.group(share_partition_max_record_locks="100")
-    world.produce(topic, *[50] * 5)
-    world.start("a", group, topic)
-    world.start("b", group, topic)
-    facts = [world.poll("a"), world.poll("b", seconds=1)]
-    world.say("a", "accept", 0, 99)
-    facts += [world.commit("a"), world.poll("b")]
-    world.close("a")
-    world.close("b")
-    return facts
+def in_flight_records_are_limited(env):
+    topic, group = env.topic(), env.group(share_partition_max_record_locks="100")
+    env.produce(topic, *[50] * 5)
+    env.start("a", group, topic)
+    env.start("b", group, topic)
+    observed = [env.poll("a"), env.poll("b", seconds=1)]
+    env.acknowledge("a", "accept", 0, 99)
+    observed += [env.commit("a"), env.poll("b")]
+    env.close("a")
+    env.close("b")
+    return observed
 
 
-def exactly_as_many_records_as_asked_for(world):
-    topic, group = world.topic(), world.group()
-    world.produce(topic, 20)
-    world.start("a", group, topic, share_acquire_mode="record_limit", max_poll_records="7")
-    facts = []
+def record_limit_mode_is_exact(env):
+    topic, group = env.topic(), env.group()
+    env.produce(topic, 20)
+    env.start("a", group, topic, share_acquire_mode="record_limit", max_poll_records="7")
+    observed = []
     for first in (0, 7, 14):
-        facts.append(world.poll("a"))
-        world.say("a", "accept", first, first + 6)
-        facts.append(world.commit("a"))
-    world.close("a")
-    return facts
+        observed.append(env.poll("a"))
+        env.acknowledge("a", "accept", first, first + 6)
+        observed.append(env.commit("a"))
+    env.close("a")
+    return observed
 
 
-def transactions(world):
-    topic = world.topic()
-    world.produce(topic, 3)
-    world.produce(topic, 4, end="abort")
-    world.produce(topic, 5, end="commit")
-    facts = {}
+def transactions(env):
+    topic = env.topic()
+    env.produce(topic, 3)
+    env.produce(topic, 4, end="abort")
+    env.produce(topic, 5, end="commit")
+    observed = {}
     for level in ("read_committed", "read_uncommitted"):
-        group = world.group(level, share_isolation_level=level)
-        world.start(level, group, topic)
+        group = env.group(level, share_isolation_level=level)
+        env.start(level, group, topic)
         got = []
-        while records := world.poll(level, seconds=3):
+        while records := env.poll(level, seconds=3):
             got += records
-            world.say(level, "accept", 0, 99)
-            world.commit(level)
-        world.close(level)
-        facts[level] = [got, world.offsets(group, lag=0)]
-    return facts
+            env.acknowledge(level, "accept", 0, 99)
+            env.commit(level)
+        env.close(level)
+        observed[level] = [got, env.offsets(group, lag=0)]
+    return observed
 
 
-def a_group_begins_where_its_config_says(world):
-    topic, facts = world.topic(), {}
-    world.produce(topic, 5)
+def start_offset_follows_auto_offset_reset(env):
+    topic, observed = env.topic(), {}
+    env.produce(topic, 5)
     time.sleep(12)
-    world.produce(topic, 5)
+    env.produce(topic, 5)
     for reset in ("by_duration:PT10S", "by_duration:PT1H", "earliest", "latest"):
         name = reset.replace(":", "-")
-        group = world.group(name, share_auto_offset_reset=reset)
-        world.start(name, group, topic)
-        facts[reset] = world.poll(name, seconds=2 if reset == "latest" else 20)
-    world.produce(topic, 2)
-    facts["latest"] += world.poll("latest")
-    for reset in facts:
-        world.close(reset.replace(":", "-"))
-    return facts
+        group = env.group(name, share_auto_offset_reset=reset)
+        env.start(name, group, topic)
+        observed[reset] = env.poll(name, seconds=2 if reset == "latest" else 20)
+    env.produce(topic, 2)
+    observed["latest"] += env.poll("latest")
+    for reset in observed:
+        env.close(reset.replace(":", "-"))
+    return observed
 
 
-def several_partitions_and_topics(world):
-    topics, group = [world.topic(3), world.topic(2)], world.group()
+def several_partitions_and_topics(env):
+    topics, group = [env.topic(3), env.topic(2)], env.group()
     for topic, partitions in zip(topics, (3, 2)):
         for partition in range(partitions):
-            world.produce(topic, 4, partition=partition)
-    world.start("a", group, *topics, share_acknowledgement_mode="implicit")
-    world.start("b", group, *topics, share_acknowledgement_mode="implicit")
+            env.produce(topic, 4, partition=partition)
+    env.start("a", group, *topics, share_acknowledgement_mode="implicit")
+    env.start("b", group, *topics, share_acknowledgement_mode="implicit")
     total, deadline = 0, time.monotonic() + 30
     while total < 20 and time.monotonic() < deadline:
         for name in ("a", "b"):
-            total += len(world.must(op="poll", name=f"{world.prefix}/{name}", ms=300, count=1)["records"])
-    facts = [total, world.tool("share-groups", "--describe", "--group", group, "--state")]
-    members = world.tool("share-groups", "--describe", "--group", group, "--members")
-    facts.append(len(members))
-    world.close("a")
-    world.close("b")
-    return [*facts, len(world.tool("share-groups", "--describe", "--group", group))]
+            total += len(env.request(op="poll", name=f"{env.prefix}/{name}", ms=300, count=1)["records"])
+    observed = [total, env.tool("share-groups", "--describe", "--group", group, "--state")]
+    members = env.tool("share-groups", "--describe", "--group", group, "--members")
+    observed.append(len(members))
+    env.close("a")
+    env.close("b")
+    return [*observed, len(env.tool("share-groups", "--describe", "--group", group))]
 
 
-def tools(world):
-    topic, group = world.topic(2), world.group()
-    world.produce(topic, 10)
-    world.produce(topic, 10, partition=1)
-    world.start("a", group, topic, share_acknowledgement_mode="implicit")
-    facts = {"read": world.poll("a", 20)}
+def tools(env):
+    topic, group = env.topic(2), env.group()
+    env.produce(topic, 10)
+    env.produce(topic, 10, partition=1)
+    env.start("a", group, topic, share_acknowledgement_mode="implicit")
+    observed = {"read": env.poll("a", 20)}
 
     def groups(*arguments):
-        return world.tool("share-groups", *arguments)
+        return env.tool("share-groups", *arguments)
 
-    facts["listed"] = [line for line in groups("--list") if group in line]
-    facts["listed with state"] = [line for line in groups("--list", "--state") if group in line]
-    facts["among all"] = [line for line in world.tool("groups", "--list") if line.startswith(group + " ")]
-    facts["members"] = groups("--describe", "--group", group, "--members", "--verbose")
-    facts["with members"] = [
+    observed["listed"] = [line for line in groups("--list") if group in line]
+    observed["listed with state"] = [line for line in groups("--list", "--state") if group in line]
+    observed["among all"] = [line for line in env.tool("groups", "--list") if line.startswith(group + " ")]
+    observed["members"] = groups("--describe", "--group", group, "--members", "--verbose")
+    observed["with members"] = [
         groups("--delete", "--group", group),
         groups("--delete-offsets", "--group", group, "--topic", topic),
         groups("--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute"),
     ]
-    world.close("a")
-    facts["offsets"] = groups("--describe", "--group", group, "--offsets", "--verbose")
-    facts["planned"] = groups(
+    env.close("a")
+    observed["offsets"] = groups("--describe", "--group", group, "--offsets", "--verbose")
+    observed["planned"] = groups(
         "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--dry-run"
     )
-    facts["reset"] = groups(
+    observed["reset"] = groups(
         "--reset-offsets", "--group", group, "--topic", topic, "--to-earliest", "--execute"
     )
-    facts["after reset"] = groups("--describe", "--group", group)
-    world.start("b", group, topic, share_acknowledgement_mode="implicit")
-    facts["read again"] = world.poll("b", 20)
-    world.close("b")
-    facts["forgotten"] = groups("--delete-offsets", "--group", group, "--topic", topic)
-    facts["after that"] = groups("--describe", "--group", group)
-    facts["deleted"] = groups("--delete", "--group", group)
-    facts["gone"] = groups("--describe", "--group", group)
-    return facts
+    observed["after reset"] = groups("--describe", "--group", group)
+    env.start("b", group, topic, share_acknowledgement_mode="implicit")
+    observed["read again"] = env.poll("b", 20)
+    env.close("b")
+    observed["forgotten"] = groups("--delete-offsets", "--group", group, "--topic", topic)
+    observed["after that"] = groups("--describe", "--group", group)
+    observed["deleted"] = groups("--delete", "--group", group)
+    observed["gone"] = groups("--describe", "--group", group)
+    return observed
 
 
-def console_share_consumer(world):
-    topic, group = world.topic(), world.group()
-    world.produce(topic, 5)
-    outcome = world.program(
+def console_share_consumer(env):
+    topic, group = env.topic(), env.group()
+    env.produce(topic, 5)
+    outcome = env.program(
         CONSOLE,
         "--topic",
         topic,
@@ -270,21 +270,21 @@ def console_share_consumer(world):
         "--formatter-property",
         "print.delivery=true",
     )
-    facts = [outcome["exit"], outcome["stdout"].splitlines(), world.plain(outcome["stderr"])]
-    rejecting = ("--topic", topic, "--group", world.group("r"), "--max-messages", 5, "--reject")
-    return [*facts, world.program(CONSOLE, *rejecting)["exit"], world.offsets(group, lag=0)]
+    observed = [outcome["exit"], outcome["stdout"].splitlines(), env.normalize(outcome["stderr"])]
+    rejecting = ("--topic", topic, "--group", env.group("r"), "--max-messages", 5, "--reject")
+    return [*observed, env.program(CONSOLE, *rejecting)["exit"], env.offsets(group, lag=0)]
 
 
-def verifiable_share_consumer(world):
-    topic, facts = world.topic(), {}
-    world.produce(topic, 50)
+def verifiable_share_consumer(env):
+    topic, observed = env.topic(), {}
+    env.produce(topic, 50)
     for mode in ("auto", "sync", "async"):
-        outcome = world.program(
+        outcome = env.program(
             VERIFIABLE,
             "--topic",
             topic,
             "--group-id",
-            f"{world.prefix}-{mode}",
+            f"{env.prefix}-{mode}",
             "--max-messages",
             50,
             "--acknowledgement-mode",
@@ -296,23 +296,23 @@ def verifiable_share_consumer(world):
         counts = {}
         for event in events:
             counts[event["name"]] = counts.get(event["name"], 0) + event.get("count", 0)
-        facts[mode] = [outcome["exit"], counts]
-    return facts
+        observed[mode] = [outcome["exit"], counts]
+    return observed
 
 
 CASES = [
-    accepted_records_are_done_with,
-    a_member_says_what_it_thinks_of_each,
+    accepted_records_are_not_redelivered,
+    accept_release_and_reject_apply_per_record,
     implicit_acknowledgement,
-    a_record_is_delivered_only_so_often,
-    records_that_fail_come_with_fewer_others,
-    a_lock_expires,
-    a_lock_is_renewed,
-    members_share_a_partition,
-    only_so_many_records_are_in_flight,
-    exactly_as_many_records_as_asked_for,
+    delivery_count_is_limited,
+    redelivery_batches_shrink,
+    acquisition_lock_expires,
+    acquisition_lock_is_renewed,
+    members_share_one_partition,
+    in_flight_records_are_limited,
+    record_limit_mode_is_exact,
     transactions,
-    a_group_begins_where_its_config_says,
+    start_offset_follows_auto_offset_reset,
     several_partitions_and_topics,
     tools,
     console_share_consumer,

@@ -1,4 +1,4 @@
-"""The broker under test as the cases see it: share consumers in a JVM, Kafka's tools, and a few short words for both."""
+"""Harness for the share group tests: share consumers in one JVM, and Kafka's tools."""
 
 import contextlib
 import json
@@ -17,7 +17,7 @@ TOOLS = {
     "groups": "org.apache.kafka.tools.GroupsCommand",
     "configs": "kafka.admin.ConfigCommand",
 }
-# Frequent heartbeats and short locks, so that nothing takes long.
+# Short heartbeat intervals and lock durations keep the tests fast.
 SETTINGS = {
     "group.share.heartbeat.interval.ms": "500",
     "group.share.min.heartbeat.interval.ms": "500",
@@ -35,13 +35,13 @@ def driver_classes():
     return clients.once(
         "share-driver",
         [source],
-        lambda folder: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, source),
+        lambda directory: clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, source),
     )
 
 
 @contextlib.contextmanager
 def consumers(address, name):
-    """The JVM of the consumers. What they complain of goes to a file: it is of use only when a case fails."""
+    """Starts the consumers' JVM. Its log goes to a file, because it is only useful after a failure."""
     os.makedirs(os.path.join(paths.CACHE, "run"), exist_ok=True)
     command = javatools.jvm()
     command[command.index("-cp") + 1] += f":{driver_classes()}"
@@ -62,7 +62,7 @@ def consumers(address, name):
 
 
 def ranges(records):
-    """[[partition, offset, deliveries], …] as short text: `0:0-9 x1`."""
+    """Formats `[[partition, offset, delivery count], ...]` as ranges such as `0:0-9 x1`."""
     shown = []
     for partition, offset, count in sorted(map(tuple, records)):
         if shown and shown[-1][0] == partition and shown[-1][2] == offset - 1 and shown[-1][3] == count:
@@ -72,16 +72,16 @@ def ranges(records):
     return [f"{partition}:{first}-{last} x{count}" for partition, first, last, count in shown]
 
 
-class World:
+class Harness:
     def __init__(self, address, driver, tools):
         self.address, self.driver, self.tools = address, driver, tools
         self.topics, self.prefix = 0, ""
 
     def begin(self, name):
-        """Groups, consumers and topics of this case are its own."""
+        """Starts a case, with its own namespace for groups, consumers and topics."""
         self.prefix, self.topics = name, 0
 
-    def ask(self, **job):
+    def send_job(self, **job):
         self.driver.stdin.write(json.dumps(job) + "\n")
         self.driver.stdin.flush()
         line = self.driver.stdout.readline()
@@ -89,8 +89,8 @@ class World:
             raise RuntimeError(f"the consumers' JVM ended with {self.driver.wait()}")
         return json.loads(line)
 
-    def must(self, **job):
-        outcome = self.ask(**job)
+    def request(self, **job):
+        outcome = self.send_job(**job)
         if "error" in outcome:
             raise RuntimeError(f"{job}: {outcome['error']}")
         return outcome
@@ -113,43 +113,45 @@ class World:
         return name
 
     def produce(self, topic, *counts, partition=0, end=""):
-        """A batch for each count."""
+        """Produces one batch of each size in `counts`."""
         for count in counts:
-            self.must(op="produce", topic=topic, partition=partition, count=count, end=end)
+            self.request(op="produce", topic=topic, partition=partition, count=count, end=end)
 
     def group(self, name="g", **settings):
-        """A group that begins with the first record, unless its settings say otherwise."""
+        """Configures a group and returns its ID. By default, it starts at the earliest offset."""
         group = f"{self.prefix}-{name}"
         settings = {"share_auto_offset_reset": "earliest", **settings}
         settings = {key.replace("_", "."): value for key, value in settings.items()}
-        self.must(op="config", group=group, settings=settings)
+        self.request(op="config", group=group, settings=settings)
         return group
 
     def start(self, name, group, *topics, **settings):
         settings = {key.replace("_", "."): value for key, value in settings.items()}
-        self.must(
+        self.request(
             op="start", name=f"{self.prefix}/{name}", group=group, topics=list(topics), settings=settings
         )
 
     def poll(self, name, count=1, seconds=20):
         return ranges(
-            self.must(op="poll", name=f"{self.prefix}/{name}", ms=int(seconds * 1000), count=count)["records"]
+            self.request(op="poll", name=f"{self.prefix}/{name}", ms=int(seconds * 1000), count=count)[
+                "records"
+            ]
         )
 
-    def say(self, name, kind, first, last):
-        self.must(op="say", name=f"{self.prefix}/{name}", type=kind, **{"from": first, "to": last})
+    def acknowledge(self, name, kind, first, last):
+        self.request(op="acknowledge", name=f"{self.prefix}/{name}", type=kind, **{"from": first, "to": last})
 
     def commit(self, name):
-        return sorted(self.must(op="commit", name=f"{self.prefix}/{name}")["results"])
+        return sorted(self.request(op="commit", name=f"{self.prefix}/{name}")["results"])
 
     def close(self, name):
-        self.must(op="close", name=f"{self.prefix}/{name}")
+        self.request(op="close", name=f"{self.prefix}/{name}")
 
     def offsets(self, group, lag=None, seconds=5):
-        """Where the group is by partition; waits until it has so much left of each."""
+        """Returns the group's start offset and lag by partition, after waiting for the given `lag`."""
         deadline = time.monotonic() + seconds
         while True:
-            found = self.must(op="offsets", group=group)["partitions"]
+            found = self.request(op="offsets", group=group)["partitions"]
             if (
                 lag is None
                 or all(one.endswith(f" lag {lag}") for one in found.values())
@@ -160,20 +162,22 @@ class World:
 
     def tool(self, name, *arguments):
         outcome = self.tools.call(TOOLS[name], "--bootstrap-server", self.address, *arguments)
-        return self.plain(outcome["stdout"] + outcome["stderr"])
+        return self.normalize(outcome["stdout"] + outcome["stderr"])
 
     def program(self, main, *arguments, timeout=60):
-        """A tool in a JVM of its own."""
+        """Runs a tool in a JVM of its own."""
         with tempfile.TemporaryDirectory():
-            outcome = javatools.alone(main, "--bootstrap-server", self.address, *arguments, timeout=timeout)
+            outcome = javatools.run_in_own_jvm(
+                main, "--bootstrap-server", self.address, *arguments, timeout=timeout
+            )
         return outcome
 
-    def plain(self, text):
-        """Without what differs from run to run, in order of lines."""
+    def normalize(self, text):
+        """Returns the sorted lines of `text`, with the values that differ between runs masked."""
         text = text.replace(self.address, "<broker>").replace("/127.0.0.1", "<host>")
         text = re.sub(r"127\.0\.0\.1:\d+", "<broker>", text)
         text = re.sub(r"(?<![\w-])[\w-]{22}(?![\w-])", "<member>", text)
-        # The client numbers its consumers.
+        # The client library numbers its consumers.
         text = re.sub(r"(consumer-[\w-]+)-\d+", r"\1-N", text)
         text = re.sub(r"\[\d{4}-\d\d-\d\d [\d:,]+\] ", "", text)
         lines = [" ".join(line.split()) for line in text.splitlines()]

@@ -1,13 +1,8 @@
-"""kill -9 while share consumers work: nothing that was accepted is delivered again, nothing is lost.
+"""kill -9 under share consumer load. No record may be lost, or redelivered after it was accepted.
 
-  compat/share/kill9                          30 kills on Ottla
-  compat/share/kill9 --kind kafka --kills 5   the same on the real Apache Kafka
-  compat/share/kill9 --seed 7                 another order of moments
-
-Between two kills some consumers of one group accept whatever they get, and note what they got, tried to accept, and were told is
-accepted. The broker dies at a random moment meanwhile. In the end they work until there is nothing left. Then every record was
-delivered, none after it was accepted, and none was left that nobody tried to accept. Ends with `N passed, N failed`: kills, and what
-was found at the end.
+The consumers of one group accept every record. They log each delivery, each attempt to acknowledge, and each
+confirmed acknowledgment, while the broker is killed at random times. After the last kill, they drain the
+topic. Each kill and the final check count as one case.
 """
 
 import random
@@ -24,8 +19,8 @@ PARTITIONS, CONSUMERS = 2, 3
 BATCHES = 20
 
 
-class Judge:
-    """What is known of each record: (partition, offset)."""
+class DeliveryChecker:
+    """Tracks the last event of each record, keyed by `(partition, offset)`."""
 
     def __init__(self):
         self.last, self.accepted, self.problems = {}, set(), []
@@ -33,8 +28,8 @@ class Judge:
     def take(self, events, round_number):
         for kind, partition, offset in events:
             record = (partition, offset)
-            if kind == "got" and record in self.accepted:
-                self.problems.append(f"round {round_number}: {record} was accepted and came again")
+            if kind == "delivered" and record in self.accepted:
+                self.problems.append(f"round {round_number}: {record} was redelivered after it was accepted")
             if kind == "accepted":
                 self.accepted.add(record)
             self.last[record] = kind
@@ -43,20 +38,21 @@ class Judge:
         missing = [record for record in written if record not in self.last]
         if missing:
             self.problems.append(f"{len(missing)} records were never delivered, {missing[0]} among them")
-        left = [record for record, kind in self.last.items() if kind == "got"]
+        left = [record for record, kind in self.last.items() if kind == "delivered"]
         if left:
             self.problems.append(
-                f"{len(left)} records were delivered, not accepted, and never came again, {left[0]} among them"
+                f"{len(left)} records were delivered, not accepted, and never redelivered, "
+                f"{left[0]} among them"
             )
 
 
-def run(world, session, kills, seed, checks):
-    topic, group = world.topic(PARTITIONS), world.group(share_delivery_count_limit="10")
-    ends, judge = [0] * PARTITIONS, Judge()
-    chance = random.Random(seed)
+def run(env, session, kills, seed, checks):
+    topic, group = env.topic(PARTITIONS), env.group(share_delivery_count_limit="10")
+    ends, checker = [0] * PARTITIONS, DeliveryChecker()
+    rng = random.Random(seed)
 
     def work(ms):
-        outcome = world.must(
+        outcome = env.request(
             op="work",
             group=group,
             topic=topic,
@@ -68,28 +64,29 @@ def run(world, session, kills, seed, checks):
 
     for number in range(1, kills + 1):
         for partition in range(PARTITIONS):
-            world.produce(topic, *[20] * BATCHES, partition=partition)
+            env.produce(topic, *[20] * BATCHES, partition=partition)
             ends[partition] += 20 * BATCHES
-        known = len(judge.problems)
-        killer = threading.Timer(chance.uniform(0.3, 2.5), session.broker.kill)
+        known = len(checker.problems)
+        killer = threading.Timer(rng.uniform(0.3, 2.5), session.broker.kill)
         killer.start()
-        judge.take(work(3000), number)
+        checker.take(work(3000), number)
         killer.join()
         session.broker.start()
-        checks.expect_no_problem(f"kill {number}", judge.problems[known:][:20])
+        checks.expect_no_problem(f"kill {number}", checker.problems[known:][:20])
     for _ in range(20):
         events = work(4000)
-        judge.take(events, "last")
+        checker.take(events, "last")
         if not events:
             break
-    judge.at_end(
+    checker.at_end(
         [(partition, offset) for partition in range(PARTITIONS) for offset in range(ends[partition])]
     )
-    unsure = sum(kind == "tries" for kind in judge.last.values())
+    unsure = sum(kind == "sent" for kind in checker.last.values())
     print(
-        f"{len(judge.last)} records delivered, {len(judge.accepted)} known to be accepted, {unsure} whose answer was lost"
+        f"{len(checker.last)} records delivered, {len(checker.accepted)} known to be accepted, "
+        f"{unsure} whose response was lost"
     )
-    checks.expect_no_problem("final state", judge.problems[-20:])
+    checks.expect_no_problem("final state", checker.problems[-20:])
 
 
 @pytest.mark.parametrize("kills", [compat_tier(5), full_tier(30)])
@@ -99,6 +96,6 @@ def test_accepted_records_are_not_redelivered_after_kills(kills, options, tools,
         broker.Session(options, "share-kill9", harness.SETTINGS) as session,
         harness.consumers(session.address, f"kill9-{options.kind}") as driver,
     ):
-        world = harness.World(session.address, driver, tools)
-        world.begin("kill9")
-        run(world, session, kills, options.seed, checks)
+        env = harness.Harness(session.address, driver, tools)
+        env.begin("kill9")
+        run(env, session, kills, options.seed, checks)

@@ -1,13 +1,4 @@
-"""Share groups (KIP-932) by the Java client and Kafka's tools. What happens is compared with what happens on the real Kafka.
-
-  compat/share/run                           against Ottla; differences as unified diffs
-  compat/share/run --kind kafka              against the real Apache Kafka (should find no difference)
-  compat/share/run --kind kafka --record     writes expected.json anew
-  compat/share/run --case NAME,NAME          only cases whose name has one of these in it
-  compat/share/run --broker HOST:PORT        against a broker that runs already
-
-Ends with `N passed, N failed`.
-"""
+"""Share groups (KIP-932) with the Java client and Kafka's tools, compared with Apache Kafka."""
 
 import json
 import os
@@ -22,12 +13,12 @@ EXPECTED = os.path.join(HERE, "expected.json")
 
 
 @pytest.fixture(scope="module")
-def world(options, tools):
+def env(options, tools):
     with (
         broker.Session(options, "share", harness.SETTINGS) as session,
         harness.consumers(session.address, options.kind) as driver,
     ):
-        yield harness.World(session.address, driver, tools)
+        yield harness.Harness(session.address, driver, tools)
 
 
 @pytest.fixture(scope="module")
@@ -38,9 +29,9 @@ def expected(options):
 
 @pytest.mark.compat
 @pytest.mark.parametrize("case", cases.CASES)
-def test_matches_kafka(case, world, expected, options):
-    world.begin(case.__name__.replace("_", "-"))
-    facts = json.loads(json.dumps(case(world)))
+def test_matches_kafka(case, env, expected, options):
+    env.begin(case.__name__.replace("_", "-"))
+    observed = json.loads(json.dumps(case(env)))
     if options.record:
-        expected[case.__name__] = facts
-    assert facts == expected[case.__name__]
+        expected[case.__name__] = observed
+    assert observed == expected[case.__name__]

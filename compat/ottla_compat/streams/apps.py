@@ -1,4 +1,4 @@
-"""The Kafka Streams programs of this folder: built once, run as processes."""
+"""Builds the Kafka Streams applications in `java/`, and runs them as child processes."""
 
 import os
 import shutil
@@ -12,7 +12,7 @@ SOURCES = [
     for name in ("pom.xml", "java/Program.java", "java/WordCount.java", "java/Join.java")
 ]
 
-# Sessions and heartbeats of streams groups are the broker's to set.
+# The broker sets the session timeout and heartbeat interval of streams groups.
 SETTINGS = {
     "group.streams.min.session.timeout.ms": "2000",
     "group.streams.session.timeout.ms": "6000",
@@ -23,10 +23,10 @@ SETTINGS = {
 
 
 def class_path():
-    """The class path of the programs and what they need."""
+    """Builds the applications. Returns their class path, including dependencies."""
 
-    def build(folder):
-        libs = os.path.join(folder, "libs")
+    def build(directory):
+        libs = os.path.join(directory, "libs")
         clients.run(
             paths.need("mvn"),
             "--quiet",
@@ -38,18 +38,18 @@ def class_path():
             "-DincludeScope=runtime",
             f"-DoutputDirectory={libs}",
         )
-        clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", folder, *SOURCES[1:])
+        clients.run(paths.need("javac"), "-cp", f"{libs}/*", "-d", directory, *SOURCES[1:])
 
-    folder = clients.once("streams", SOURCES, build)
-    return f"{folder}:{folder}/libs/*"
+    directory = clients.once("streams", SOURCES, build)
+    return f"{directory}:{directory}/libs/*"
 
 
 class App:
-    """One program, a process of its own."""
+    """One application in a child process."""
 
-    def __init__(self, program, protocol, address, folder):
-        self.state = os.path.join(folder, "state")
-        self.log = os.path.join(folder, "app.log")
+    def __init__(self, program, protocol, address, directory):
+        self.state = os.path.join(directory, "state")
+        self.log = os.path.join(directory, "app.log")
         self.line = [
             paths.java(),
             "-Xmx512m",

@@ -1,15 +1,10 @@
-"""Kafka Streams works exactly once, while it and the broker are killed.
+"""Exactly-once processing with Kafka Streams while the application and the broker are killed.
 
-  compat/streams/run                              the word count on Ottla
-  compat/streams/run --program join               a join of two streams
-  compat/streams/run --protocol streams           as a group of KIP-1071, whose tasks the broker assigns
-  compat/streams/run --kind kafka --kills 2       the real Apache Kafka
-  compat/streams/run --seed 7                     another order of moments
+Run it with `python -m ottla_compat.streams.scenario`.
 
-The programs run on Kafka Streams 4.3.1 with processing.guarantee=exactly_once_v2. The word count writes every change of a
-count: for a word that comes n times, the committed records are its counts 1, 2, ... n, each once and in order. The join
-writes every pair of records of the same key once. So it is, whatever was killed in between.
-Ends with `N passed, N failed`: kills, and words or keys.
+The applications use Kafka Streams 4.3.1 with processing.guarantee=exactly_once_v2. The word count emits every
+update: for a word that occurs n times, the committed output must be 1, 2, ... n, once and in order. The join
+must emit every pair of records with the same key once. Each kill and each key count as one case.
 """
 
 import argparse
@@ -32,18 +27,18 @@ SETTINGS = {
 }
 
 
-def create(it, *topics):
-    with wire.Connection(it.address, timeout=60) as connection:
+def create(node, *topics):
+    with wire.Connection(node.address, timeout=60) as connection:
         for topic in topics:
             error, message = wire.create_topic(connection, topic, PARTITIONS)
             if error:
                 raise RuntimeError(f"no topic {topic}: error {error} {message}")
     for topic in topics:
-        wire.wait_for_leaders(it.address, topic)
+        wire.wait_for_leaders(node.address, topic)
 
 
-def produce(it, topic, lines):
-    with wire.Connection(it.address, timeout=60) as connection:
+def produce(node, topic, lines):
+    with wire.Connection(node.address, timeout=60) as connection:
         for at in range(0, len(lines), 500):
             batch = wire.batch([line.encode() for line in lines[at : at + 500]])
             error, _ = wire.produce(connection, topic, at // 500 % PARTITIONS, batch)
@@ -52,21 +47,21 @@ def produce(it, topic, lines):
 
 
 class Words:
-    """Lines of words are counted."""
+    """The word count workload."""
 
     program, results = "WordCount", "counts"
 
-    def fill(self, it, chance, count):
-        """{word: its counts}"""
+    def fill(self, node, rng, count):
+        """Produces the input. Returns `{word: expected counts}`."""
         expected = dict.fromkeys(WORDS, 0)
-        create(it, "lines", "counts")
+        create(node, "lines", "counts")
         lines = []
         for _ in range(count):
-            words = chance.choices(WORDS, k=5)
+            words = rng.choices(WORDS, k=5)
             for word in words:
                 expected[word] += 1
             lines.append(" ".join(words))
-        produce(it, "lines", lines)
+        produce(node, "lines", lines)
         return {word: [str(number + 1) for number in range(count)] for word, count in expected.items()}
 
     @staticmethod
@@ -75,32 +70,32 @@ class Words:
 
 
 class Pairs:
-    """Records of the same key are joined."""
+    """The stream-stream join workload."""
 
     program, results = "Join", "pairs"
 
-    def fill(self, it, chance, count):
-        """{key: its pairs}. Every key has as many records on both sides."""
-        create(it, "left", "right", "pairs")
+    def fill(self, node, rng, count):
+        """Produces equally many records per key on both sides. Returns `{key: expected pairs}`."""
+        create(node, "left", "right", "pairs")
         each = max(2, round((count / len(WORDS)) ** 0.5))
         for topic in ("left", "right"):
             lines = [f"{word} {number}" for word in WORDS for number in range(each)]
-            chance.shuffle(lines)
-            produce(it, topic, lines)
+            rng.shuffle(lines)
+            produce(node, topic, lines)
         return {word: sorted(f"{a} {b}" for a in range(each) for b in range(each)) for word in WORDS}
 
     @staticmethod
     def in_order(found):
-        # Which side came first is chance.
+        # The order of the pairs depends on which side arrived first.
         return {key: sorted(pairs) for key, pairs in found.items()}
 
 
 PROGRAMS = {"words": Words, "join": Pairs}
 
 
-def read(it, topic):
-    """The committed results of each key, in order."""
-    line = [*javatools.jvm(), "TransactionClient", it.address, "read", topic, str(PARTITIONS)]
+def read(node, topic):
+    """Returns the committed results of each key, in order."""
+    line = [*javatools.jvm(), "TransactionClient", node.address, "read", topic, str(PARTITIONS)]
     done = subprocess.run(line, capture_output=True, text=True, timeout=120)
     if done.returncode:
         raise RuntimeError(f"the results cannot be read: {done.stderr[-300:]}")
@@ -111,17 +106,17 @@ def read(it, topic):
     return found
 
 
-def run_with_kills(options, it, app, work, chance):
-    expected = work.fill(it, chance, options.lines)
+def run_with_kills(options, node, app, work, rng):
+    expected = work.fill(node, rng, options.lines)
     app.start()
     kills = 0
     time.sleep(options.up_max)
     while kills < options.kills:
-        time.sleep(chance.uniform(options.up_min, options.up_max))
-        what = chance.random()
+        time.sleep(rng.uniform(options.up_min, options.up_max))
+        what = rng.random()
         if what < 0.6:
-            it.kill()
-            it.start()
+            node.kill()
+            node.start()
         else:
             app.kill()
             if what > 0.9:
@@ -130,14 +125,14 @@ def run_with_kills(options, it, app, work, chance):
         kills += 1
     deadline, total = time.monotonic() + options.timeout, sum(map(len, expected.values()))
     while time.monotonic() < deadline:
-        if sum(map(len, read(it, work.results).values())) >= total:
+        if sum(map(len, read(node, work.results).values())) >= total:
             break
         time.sleep(1)
     app.kill()
-    it.kill()
-    it.start()
-    found = work.in_order(read(it, work.results))
-    it.stop()
+    node.kill()
+    node.start()
+    found = work.in_order(read(node, work.results))
+    node.stop()
     return kills, expected, found
 
 
@@ -157,26 +152,26 @@ def parse_options(arguments=None):
     parser.add_argument("--lines", type=int, default=60_000, help="lines of five words, or pairs")
     parser.add_argument("--up-min", type=float, default=2.0, help="shortest time between kills, s")
     parser.add_argument("--up-max", type=float, default=6.0, help="longest time between kills, s")
-    parser.add_argument("--timeout", type=float, default=240, help="seconds for the rest after the last kill")
+    parser.add_argument("--timeout", type=float, default=240, help="seconds to finish after the last kill")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--keep", action="store_true", help="keep the broker's folder")
+    parser.add_argument("--keep", action="store_true", help="keep the broker's directory")
     return parser.parse_args(arguments)
 
 
 def run(options, checks):
     began, work = time.monotonic(), PROGRAMS[options.program]()
-    folder = os.path.join(paths.CACHE, "run", f"streams-{options.kind}-{os.getpid()}")
+    directory = os.path.join(paths.CACHE, "run", f"streams-{options.kind}-{os.getpid()}")
     apps.class_path()
-    it = broker.Broker(options.kind, folder, options.port or broker.free_port(), SETTINGS)
-    it.start()
-    app = apps.App(work.program, options.protocol, it.address, it.folder)
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), SETTINGS)
+    node.start()
+    app = apps.App(work.program, options.protocol, node.address, node.directory)
     try:
-        kills, expected, found = run_with_kills(options, it, app, work, random.Random(options.seed))
+        kills, expected, found = run_with_kills(options, node, app, work, random.Random(options.seed))
     finally:
         if app.process is not None:
             app.kill()
-        if it.pid is not None:
-            it.kill()
+        if node.pid is not None:
+            node.kill()
     # Each kill after which the broker and the program restarted counts as one case.
     checks.passed += kills
     for key, results in expected.items():
@@ -184,12 +179,14 @@ def run(options, checks):
         detail = f"{len(seen)} results instead of {len(results)}, {len(seen) - len(set(seen))} duplicates"
         checks.expect(key, seen == results, f"{detail}, last {seen[-1:]}")
     if options.keep or checks.failures:
-        print(f"the files are in {folder}")
+        print(f"the files are in {directory}")
     else:
-        it.remove()
+        node.remove()
     print(
-        f"{options.program}, {options.protocol} group, seed {options.seed}, {time.monotonic() - began:.0f} s: {kills} kills, the "
-        f"program was started {app.starts} times, {sum(map(len, expected.values()))} results, {sum(map(len, found.values()))} found"
+        f"{options.program}, {options.protocol} group, seed {options.seed}, "
+        f"{time.monotonic() - began:.0f} s: {kills} kills, the "
+        f"program was started {app.starts} times, {sum(map(len, expected.values()))} results, "
+        f"{sum(map(len, found.values()))} found"
     )
 
 

@@ -1,12 +1,4 @@
-"""kafka-streams-groups.sh on the group of a running word count, and after it has stopped: what it says is compared with what
-it says on the real Kafka.
-
-  compat/streams/tool                           against Ottla; differences as unified diffs
-  compat/streams/tool --kind kafka              against the real Apache Kafka (should find no difference)
-  compat/streams/tool --kind kafka --record     writes expected-tool.json anew
-
-Ends with `N passed, N failed`.
-"""
+"""kafka-streams-groups.sh on a running and a stopped word count, compared with its output on Apache Kafka."""
 
 import difflib
 import os
@@ -35,7 +27,7 @@ RUNNING = {
     "describe state verbose": ["--describe", *GROUP, "--state", "--verbose"],
     "describe members": ["--describe", *GROUP, "--members"],
     "describe members verbose": ["--describe", *GROUP, "--members", "--verbose"],
-    "describe an unknown group": ["--describe", "--group", "nobody"],
+    "describe an unknown group": ["--describe", "--group", "absent"],
     "reset while it runs": ["--reset-offsets", *GROUP, "--all-input-topics", "--to-earliest", "--execute"],
     "delete while it runs": ["--delete", *GROUP],
     "delete offsets while it runs": ["--delete-offsets", *GROUP, "--all-input-topics"],
@@ -62,22 +54,22 @@ STOPPED = {
 }
 
 
-def plain(text, address):
-    """Without what differs from run to run, in order of lines."""
+def normalize(text, address):
+    """Returns the sorted lines of `text`, with the values that differ between runs masked."""
     text = text.replace(address, "<broker>")
     text = re.sub(r"[\w.-]*[0-9a-f]{8}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{4}-[0-9a-f]{12}[\w-]*", "<id>", text)
     text = re.sub(r"/?127\.0\.0\.1(:\d+)?", "<host>", text)
     text = re.sub(r"\[\d{4}-\d\d-\d\d [\d:,]+\] ", "", text)
-    # Ends of transactions count too: how many there are depends on timing.
+    # Offsets include transaction markers, whose number depends on timing.
     text = re.sub(r"^(word-count +\S+ +\d+ +)\d+ +\d+ +\d+", r"\1<offsets>", text, flags=re.M)
-    # Which of two members has which tasks is chance.
+    # The assignment of tasks to members is not deterministic.
     text = re.sub(r"\b\d+:\[[\d,]+\](; ?)?", "<tasks>", text)
     lines = [masked(" ".join(line.split())) for line in text.splitlines()]
     return sorted(line for line in lines if line and not line.startswith(("WARN", "INFO", "at ")))
 
 
 def masked(line):
-    """Without ids of members, and without epochs: how many there were depends on timing."""
+    """Masks member IDs and epochs, which depend on timing."""
     line = re.sub(r"(?<![\w.-])[\w-]{22}(?![\w-])", "<member>", line)
     line = re.sub(r"\bStable \d+ \d+ ", "Stable <epochs> ", line)
     return re.sub(
@@ -85,20 +77,20 @@ def masked(line):
     )
 
 
-def wait_until_stable(tools, address, patience=90):
-    """The program has come to its last assignment, and has read everything."""
-    deadline, said = time.monotonic() + patience, ""
+def wait_until_stable(tools, address, timeout_s=90):
+    """Waits until the group is stable and the application has processed all input."""
+    deadline, output = time.monotonic() + timeout_s, ""
     while time.monotonic() < deadline:
-        said = tools.call(MAIN, "--bootstrap-server", address, "--describe", *GROUP, "--state")["stdout"]
+        output = tools.call(MAIN, "--bootstrap-server", address, "--describe", *GROUP, "--state")["stdout"]
         with wire.Connection(address) as connection:
             ends = [
                 wire.list_offset(connection, "counts", partition, wire.LATEST)[1] for partition in range(2)
             ]
-        if "Stable" in said and sum(ends) >= LINES * WORDS:
+        if "Stable" in output and sum(ends) >= LINES * WORDS:
             time.sleep(1)
             return
         time.sleep(0.3)
-    raise TimeoutError(f"the group does not settle: {said}")
+    raise TimeoutError(f"the group did not become stable: {output}")
 
 
 @pytest.mark.compat
@@ -115,21 +107,21 @@ def test_streams_groups_tool_matches_kafka(options, tools, checks):
             for partition in range(2):
                 wire.produce(connection, "lines", partition, wire.batch([b"a b c d"] * (LINES // 2)))
 
-        def ask(cases):
+        def run_cases(cases):
             for name, arguments in cases.items():
                 outcome = tools.call(MAIN, "--bootstrap-server", session.address, *arguments)
-                outputs[name] = plain(outcome["stdout"] + outcome["stderr"], session.address)
+                outputs[name] = normalize(outcome["stdout"] + outcome["stderr"], session.address)
 
         app = apps.App(
-            "WordCount", "streams", session.address, os.path.join(session.folder or paths.CACHE, "app")
+            "WordCount", "streams", session.address, os.path.join(session.directory or paths.CACHE, "app")
         )
         os.makedirs(os.path.dirname(app.log), exist_ok=True)
         app.start()
         try:
             wait_until_stable(tools, session.address)
-            ask(RUNNING)
+            run_cases(RUNNING)
             app.stop()
-            ask(STOPPED)
+            run_cases(STOPPED)
         finally:
             if app.process.poll() is None:
                 app.kill()

@@ -1,10 +1,6 @@
-"""Real text goes in by every client with every codec and must come out by every other client with the same SHA-256.
+"""Every client produces a text corpus with every codec, and every client must read back the same SHA-256.
 
-  compat/text-matrix                               2 MB, every producer x codec x consumer, against Ottla
-  compat/text-matrix --size 100 --consumers 2      100 MB, each topic read by two consumers that rotate
-  compat/text-matrix --kind kafka                  the same against the real Apache Kafka
-
-Ends with `N passed, N failed`; a pair that cannot run here (a client that is not installed) counts as failed.
+Each combination of producer, codec and consumer counts as one case. A missing client is a failure.
 """
 
 import os
@@ -30,7 +26,9 @@ class Matrix:
         self.units = queue.Queue()
 
     def plan(self):
-        """Each producer x codec once; its consumers: all, or some that rotate so that all have a turn with each codec."""
+        """Returns `(producer, codec, consumers)` per topic. Subsets rotate, so each consumer reads each
+        codec.
+        """
         names, units = clients.NAMES, []
         for row, producer in enumerate(names):
             for column, codec in enumerate(clients.CODECS):
@@ -77,13 +75,13 @@ class Matrix:
         # Half of the codecs go through the idempotent producer.
         idempotent = clients.CODECS.index(codec) % 2 == 1
         began = time.monotonic()
-        said = self.client(
+        output = self.client(
             tools, producer, "produce", topic, file=self.path, codec=codec, idempotent=idempotent
         )
         produced = time.monotonic() - began
         for reader in readers:
-            outcome, began = said and f"produce: {said}", time.monotonic()
-            if not said:
+            outcome, began = output and f"produce: {output}", time.monotonic()
+            if not output:
                 outcome = self.consume(tools, reader, topic)
             with self.lock:
                 self.results[producer, codec, reader] = (outcome, time.monotonic() - began)
@@ -95,9 +93,9 @@ class Matrix:
 
     def consume(self, tools, reader, topic):
         with tempfile.NamedTemporaryFile(dir=paths.CACHE, prefix="read-") as file:
-            said = self.client(tools, reader, "consume", topic, count=self.count, out=file.name)
-            if said:
-                return said
+            output = self.client(tools, reader, "consume", topic, count=self.count, out=file.name)
+            if output:
+                return output
             digest = corpus.sha256(file.name)
             return None if digest == self.digest else f"SHA-256 differs: {digest}"
 

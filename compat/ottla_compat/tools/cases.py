@@ -1,6 +1,7 @@
-"""What Kafka's command line tools are asked to do, in this order, on one fresh broker.
+"""Invocations of Kafka's command-line tools, which run in this order against one new broker.
 
-A line of a table: name of the case | arguments. `--bootstrap-server` is added. {name} stands for a file of FILES.
+Each table row is `case name | arguments`. The runner adds `--bootstrap-server` and replaces `{name}` with the
+path of that entry of `FILES`.
 """
 
 import shlex
@@ -31,8 +32,8 @@ TOOLS = {
     "client-metrics": "org.apache.kafka.tools.ClientMetricsCommand",
 }
 
-# These finish their work in a shutdown hook of the JVM.
-ALONE = {"verifiable-producer"}
+# Tools that need their own JVM, because they finish their work in a shutdown hook.
+OWN_JVM = {"verifiable-producer"}
 
 FILES = {
     "delete_some": '{"partitions":[{"topic":"records","partition":0,"offset":2},{"topic":"records","partition":1,"offset":-1}],"version":1}',
@@ -46,7 +47,7 @@ FILES = {
     "delete_broken": '{"partitions":[{"topic"',
     "elect": '{"partitions":[{"topic":"first","partition":0}]}',
     "payload": "one\ntwo\nthree and some more\n",
-    "impatient": "default.api.timeout.ms=4000\nrequest.timeout.ms=3000\n",
+    "short_timeouts": "default.api.timeout.ms=4000\nrequest.timeout.ms=3000\n",
     "config_file": "retention.ms=123456\nsegment.bytes=2097152\n",
 }
 
@@ -244,10 +245,10 @@ DELETE_RECORDS = """
 some | --offset-json-file {delete_some}
 again, further back | --offset-json-file {delete_back}
 out of range | --offset-json-file {delete_far}
-unknown topic | --offset-json-file {delete_unknown} --command-config {impatient}
-unknown partition | --offset-json-file {delete_partition} --command-config {impatient}
+unknown topic | --offset-json-file {delete_unknown} --command-config {short_timeouts}
+unknown partition | --offset-json-file {delete_partition} --command-config {short_timeouts}
 compacted topic | --offset-json-file {delete_compacted}
-one good and one unknown | --offset-json-file {delete_mixed} --command-config {impatient}
+one good and one unknown | --offset-json-file {delete_mixed} --command-config {short_timeouts}
 a partition twice | --offset-json-file {delete_twice}
 broken file | --offset-json-file {delete_broken}
 """
@@ -268,7 +269,7 @@ describe | --describe --group tools-group
 describe offsets | --describe --group tools-group --offsets
 describe members | --describe --group tools-group --members
 describe state | --describe --group tools-group --state
-describe unknown | --describe --group nobody
+describe unknown | --describe --group absent
 describe all | --describe --all-groups
 reset, dry | --reset-offsets --group tools-group --topic console --to-earliest --dry-run
 reset | --reset-offsets --group tools-group --topic console:0 --to-offset 3 --execute
@@ -276,12 +277,12 @@ describe after the reset | --describe --group tools-group
 reset unknown topic | --reset-offsets --group tools-group --topic nowhere --to-earliest --execute
 delete offsets | --delete-offsets --group tools-group --topic console
 delete | --delete --group tools-group
-delete unknown | --delete --group nobody
+delete unknown | --delete --group absent
 list at the end | --list
 """
 
-# What coordinators keep is read from the partition of the group or the transaction: its name's hash, modulo 50.
-KEPT = """
+# Coordinator records are in the partition given by the hash of the group or transactional ID, modulo 50.
+INTERNAL_TOPICS = """
 offsets | --topic __consumer_offsets --partition 48 --formatter org.apache.kafka.tools.consumer.OffsetsMessageFormatter
 groups | --topic __consumer_offsets --partition 48 --formatter org.apache.kafka.tools.consumer.GroupMetadataMessageFormatter
 transactions | --topic __transaction_state --partition 49 --formatter org.apache.kafka.tools.consumer.TransactionLogMessageFormatter
@@ -312,7 +313,7 @@ ADMIN = {
     "leader-election": "preferred, one | --election-type preferred --path-to-json-file {elect}\npreferred, all | --election-type preferred --all-topic-partitions\nunclean | --election-type unclean --topic first --partition 0",
     "reassign": "list | --list",
     "all-groups": "list | --list",
-    "transactions": "list | list\nfind hanging | find-hanging --broker-id 1\ndescribe unknown | describe --transactional-id nobody",
+    "transactions": "list | list\nfind hanging | find-hanging --broker-id 1\ndescribe unknown | describe --transactional-id absent",
     "client-metrics": "list | --list\ndescribe | --describe",
     "acls": "list | --list",
 }
@@ -332,7 +333,7 @@ def table(area, tool, text, view="text"):
 
 
 def everything():
-    """All cases in the order in which they must run."""
+    """Yields all cases in the order in which they must run."""
     yield from table("topics", "topics", CREATE_AND_LIST)
     yield from table("configs", "configs", CONFIGS)
     for name, arguments, stdin in PRODUCE:
@@ -484,6 +485,6 @@ def everything():
         shlex.split("--topic kept --group kept-group --from-beginning --max-messages 10"),
         view="perf",
     )
-    for case in table("kept", "consume", KEPT, view="kept"):
+    for case in table("kept", "consume", INTERNAL_TOPICS, view="kept"):
         case.arguments += shlex.split("--offset earliest --timeout-ms 1500")
         yield case

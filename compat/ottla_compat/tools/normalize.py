@@ -1,11 +1,11 @@
-"""Makes a tool's output comparable: what differs from run to run or by the machine becomes a word."""
+"""Normalizes tool output by masking the values that differ between runs or machines."""
 
 import json
 import re
 
 RANDOM_GROUP = re.compile(r"(console-consumer|perf-consumer|test-group)-\d+")
 MASKS = [
-    # The tools catch the exit that ends their job (see ToolDriver) and report it.
+    # Some tools catch and print the exception with which `ToolDriver` intercepts their exit.
     (re.compile(r"^exit\nToolDriver\$ExitRequested: exit$", re.M), ""),
     (re.compile(r"^\[\d{4}-\d\d-\d\d [^]]*\] (WARN|INFO) .*$", re.M), ""),
     (re.compile(r"^\[\d{4}-\d\d-\d\d [^]]*\] ERROR ", re.M), "ERROR "),
@@ -19,7 +19,7 @@ MASKS = [
         ),
         r"<\1>",
     ),
-    # One id in thirty has no digit, and is known by its place alone.
+    # One ID in thirty has no digit, and can only be recognized by its context.
     (
         re.compile(
             r'(TopicId: |Cluster ID: |ClusterId: +|"directoryId": "|^\d+ +\t)[\w-]{22}(?![\w-])', re.M
@@ -38,26 +38,26 @@ MASKS = [
     (re.compile(r"\bEpoch: \d+$", re.M), "Epoch: <n>"),
 ]
 # A config that only Ottla has.
-OURS = re.compile(r"^  ack\.durability=.*\n?", re.M)
+OTTLA_ONLY_CONFIG = re.compile(r"^  ack\.durability=.*\n?", re.M)
 TOPIC_CONFIGS = re.compile(r"(?<=\tConfigs: ).*$", re.M)
 NUMBER = re.compile(r"\d+(\.\d+)?")
 
 
 def comparable(outcome, view, replacements):
-    """Exit code, standard output (through the view of that name) and standard error, in words that can be compared."""
+    """Returns the normalized exit code, standard output (filtered by `view`) and standard error."""
     parts = [f"exit {outcome['exit']}" + (" (time is up)" if outcome["timed_out"] else "")]
     for stream in ("stdout", "stderr"):
-        said = outcome[stream]
+        output = outcome[stream]
         for old, new in replacements:
-            said = said.replace(old, new)
+            output = output.replace(old, new)
         if stream == "stdout":
-            said = "\n".join(VIEWS[view](said.splitlines()))
+            output = "\n".join(VIEWS[view](output.splitlines()))
         for pattern, new in MASKS:
-            said = pattern.sub(new, said)
-        said = TOPIC_CONFIGS.sub(in_order, OURS.sub("", said))
-        kept = [line.rstrip() for line in said.splitlines() if line.strip()]
+            output = pattern.sub(new, output)
+        output = TOPIC_CONFIGS.sub(in_order, OTTLA_ONLY_CONFIG.sub("", output))
+        kept = [line.rstrip() for line in output.splitlines() if line.strip()]
         if view == "kept":
-            # It counts the groups of random names too.
+            # The total includes the records of groups with random names.
             kept = [line for line in kept if not line.startswith("Processed a total of")]
         if view == "sorted":
             kept.sort()
@@ -66,12 +66,12 @@ def comparable(outcome, view, replacements):
 
 
 def in_order(configs):
-    """The configs of a topic come in the order of a hash table."""
+    """Sorts a topic's configs, which the tool prints in hash order."""
     return ",".join(sorted(re.split(r",(?=[a-z.]+=)", configs[0])))
 
 
 def perf(lines):
-    """Counts of records stay, measured numbers go, lines about windows of time go."""
+    """Keeps record counts, masks measurements, and drops the periodic progress lines."""
     kept = []
     for line in lines:
         if "records/sec" in line and "99th" not in line:
@@ -79,14 +79,14 @@ def perf(lines):
         counted = re.match(r"\d+ records sent", line)
         start = counted.end() if counted else 0
         line = line[:start] + NUMBER.sub("<n>", line[start:])
-        # How many lines of the same form there are depends on speed.
+        # The number of repeated lines depends on the speed.
         if not kept or kept[-1] != line:
             kept.append(line)
     return kept
 
 
 def events(lines):
-    """What a verifiable client said, without the times, the order and the grouping that depend on time."""
+    """Returns the events of a verifiable client, without timestamps, order and batching."""
     kept, counts, committed = [], {}, {}
     for line in lines:
         try:
@@ -112,7 +112,7 @@ def events(lines):
 
 
 def kept(lines):
-    """What a coordinator has kept at last under each key. Groups whose names are random are in the same partition by chance."""
+    """Returns the last coordinator record of each key, ignoring groups with random names."""
     text, at, found = "".join(lines), 0, {}
     while at < len(text):
         record, at = json.JSONDecoder().raw_decode(text, at)
@@ -125,7 +125,7 @@ def kept(lines):
 
 
 def apis(lines):
-    """One line for each API: its first version, and the last one that the tool and the broker share."""
+    """Returns one line per API, with its minimum version and the highest version that the tool can use."""
     found = re.findall(
         r"^\s*(\w+)\((\d+)\): (\d+)(?: to (\d+))?(?: \[usable: (\d+)\])?", "\n".join(lines), re.M
     )
@@ -133,21 +133,21 @@ def apis(lines):
 
 
 def log_dirs(lines):
-    """The partitions in order, without Kafka's own topics and without the sizes of files."""
+    """Sorts the partitions, drops internal topics, and masks sizes."""
     kept = []
     for line in lines:
         if line.startswith("{"):
-            answer = json.loads(line)
-            for broker in answer["brokers"]:
-                for folder in broker["logDirs"]:
-                    mine = [p for p in folder["partitions"] if not p["partition"].startswith("__")]
-                    folder["partitions"] = sorted(mine, key=lambda p: p["partition"])
+            response = json.loads(line)
+            for broker in response["brokers"]:
+                for log_dir in broker["logDirs"]:
+                    mine = [p for p in log_dir["partitions"] if not p["partition"].startswith("__")]
+                    log_dir["partitions"] = sorted(mine, key=lambda p: p["partition"])
                     for partition in mine:
                         partition["size"] = "some" if partition["size"] else "none"
                     for field in ("totalBytes", "usableBytes"):
-                        if field in folder:
-                            folder[field] = "<n>"
-            line = json.dumps(answer, indent=1)
+                        if field in log_dir:
+                            log_dir[field] = "<n>"
+            line = json.dumps(response, indent=1)
         kept += line.splitlines()
     return kept
 

@@ -1,12 +1,4 @@
-"""Kafka's own command line tools against a fresh broker; what they print is compared with what they print on the real one.
-
-  compat/tools/run                           against Ottla; differences as unified diffs
-  compat/tools/run --kind kafka              against the real Apache Kafka (should find no difference)
-  compat/tools/run --kind kafka --record     writes expected/ anew
-  compat/tools/run --area topics,configs     only these areas (the cases build on one another: areas before may be needed)
-
-Ends with `N passed, N failed`.
-"""
+"""Kafka's command-line tools against a new broker, compared with their output on Apache Kafka."""
 
 import difflib
 import os
@@ -26,17 +18,17 @@ def file_of(case):
 
 
 class Runner:
-    def __init__(self, session, tools, folder):
+    def __init__(self, session, tools, directory):
         self.session, self.tools = session, tools
         self.files = {"long": "x" * 250}
         for name, content in cases.FILES.items():
-            self.files[name] = os.path.join(folder, name)
+            self.files[name] = os.path.join(directory, name)
             with open(self.files[name], "w") as file:
                 file.write(content)
         port = session.address.rsplit(":", 1)[1]
         self.replacements = [
             (session.broker.data, "<data>"),
-            (folder, "<files>"),
+            (directory, "<files>"),
             (session.address, "<broker>"),
             (f"localhost:{port}", "<broker>"),
             (f":{port}", ":<port>"),
@@ -47,15 +39,15 @@ class Runner:
     def arguments(self, case):
         given = [re.sub(r"\{(\w+)\}", lambda m: self.files[m[1]], argument) for argument in case.arguments]
         server = ["--bootstrap-server", self.session.address]
-        # Tools with sub-commands take the server behind them or before them.
+        # kafka-cluster expects `--bootstrap-server` after its subcommand, and the other tools before it.
         if case.tool == "cluster":
             return given[:1] + server + given[1:]
         return server + given
 
     def run(self, case):
         main, arguments = cases.TOOLS[case.tool], self.arguments(case)
-        if case.tool in cases.ALONE:
-            outcome = javatools.alone(main, *arguments, timeout=case.timeout)
+        if case.tool in cases.OWN_JVM:
+            outcome = javatools.run_in_own_jvm(main, *arguments, timeout=case.timeout)
         else:
             outcome = self.tools.run(
                 {"main": main, "args": arguments, "stdin": case.stdin, "timeout_ms": case.timeout * 1000}
@@ -63,19 +55,19 @@ class Runner:
         return normalize.comparable(outcome, case.view, self.replacements)
 
 
-def difference(case, said, kind):
-    """The unified diff between what was recorded and what was said; empty when they agree."""
+def difference(case, output, kind):
+    """Returns the unified diff between the recorded and the actual output, or an empty list."""
     try:
         with open(file_of(case)) as file:
             expected = file.read()
     except FileNotFoundError:
         return [f"nothing is recorded in {file_of(case)}"]
     if case.view == "apis":
-        # Not every API is served yet, but those that are must be served in Kafka's versions.
+        # Ottla does not serve every API yet, but those it serves must have Kafka's version range.
         wanted = set(expected.splitlines())
-        return [f"+{line}" for line in said.splitlines() if line not in wanted]
+        return [f"+{line}" for line in output.splitlines() if line not in wanted]
     return list(
-        difflib.unified_diff(expected.splitlines(), said.splitlines(), "kafka", kind, lineterm="", n=2)
+        difflib.unified_diff(expected.splitlines(), output.splitlines(), "kafka", kind, lineterm="", n=2)
     )
 
 
@@ -86,11 +78,11 @@ def test_tool_output_matches_kafka(options, tools, checks, tmp_path):
     with broker.Session(options, "tools") as session:
         runner = Runner(session, tools, str(tmp_path))
         for case in cases.everything():
-            said = runner.run(case)
+            output = runner.run(case)
             if options.record:
                 with open(file_of(case), "w") as file:
-                    file.write(said)
-            diff = difference(case, said, options.kind)
+                    file.write(output)
+            diff = difference(case, output, options.kind)
             checks.expect(
                 case.name, not diff, "\n      ".join([f"{case.tool} {' '.join(case.arguments)}", *diff])
             )

@@ -1,13 +1,10 @@
-"""kill -9 under exactly-once load: what was read is written once, whatever dies in between.
+"""Exactly-once consume-transform-produce while the broker and the client are killed.
 
-  compat/transactions/kill9                        40 kills on Ottla
-  compat/transactions/kill9 --kind kafka --kills 5 the same on the real Apache Kafka
-  compat/transactions/kill9 --client ottla         with the client library of this repository
-  compat/transactions/kill9 --seed 7               another order of moments
+Run it with `python -m ottla_compat.transactions.scenario`.
 
-A client, Kafka's Java client unless another is named, takes numbers from one topic, and writes their doubles and how far it has come in one transaction
-after another. The broker is killed at random moments, and the client now and then. At the end the second topic holds
-the double of every number, once and in order. Ends with `N passed, N failed`: kills, and what was found at the end.
+The client (Kafka's Java client, or Ottla's with `--client ottla`) reads numbers from one topic, and writes
+their doubles and its offsets in transactions. The broker is killed at random times, and occasionally the
+client. At the end, the output topic must contain every doubled number once and in order.
 """
 
 import argparse
@@ -28,7 +25,7 @@ SETTINGS = {
 
 
 def ottla_client():
-    """The program of the client library's example."""
+    """Builds the `exactly_once` example of Ottla's client library. Returns its path."""
     subprocess.run(
         [paths.need("cargo"), "build", "--quiet", "-p", "ottla-client", "--example", "exactly_once"],
         check=True,
@@ -39,15 +36,15 @@ def ottla_client():
 
 
 class Client:
-    """The client, a process of its own."""
+    """The client, in a child process."""
 
-    def __init__(self, kind, address, count, folder):
+    def __init__(self, kind, address, count, directory):
         arguments = [SOURCE, TARGET, "doubling", "doubler", str(count)]
         if kind == "ottla":
             self.line = [ottla_client(), address, *arguments]
         else:
             self.line = [*javatools.jvm(), "TransactionClient", address, "transform", *arguments]
-        self.log = os.path.join(folder, "client.log")
+        self.log = os.path.join(directory, "client.log")
         self.starts, self.process = 0, None
 
     def start(self):
@@ -69,34 +66,34 @@ class Client:
             self.kill()
             return False
 
-    def last_words(self):
+    def log_tail(self):
         with open(self.log, errors="replace") as file:
             return "".join(file.readlines()[-5:])
 
 
-def fill(it, count):
-    """Numbers in the source, some to each partition; {partition: numbers}."""
-    with wire.Connection(it.address, timeout=60) as connection:
+def fill(node, count):
+    """Creates the topics and produces the input. Returns `{partition: numbers}`."""
+    with wire.Connection(node.address, timeout=60) as connection:
         for topic in (SOURCE, TARGET):
             error, message = wire.create_topic(connection, topic, PARTITIONS)
             if error:
                 raise RuntimeError(f"no topic {topic}: error {error} {message}")
     for topic in (SOURCE, TARGET):
-        wire.wait_for_leaders(it.address, topic)
+        wire.wait_for_leaders(node.address, topic)
     numbers = {partition: list(range(partition, count, PARTITIONS)) for partition in range(PARTITIONS)}
-    with wire.Connection(it.address, timeout=60) as connection:
-        for partition, all_of_it in numbers.items():
-            for at in range(0, len(all_of_it), 1000):
-                values = [str(number).encode() for number in all_of_it[at : at + 1000]]
+    with wire.Connection(node.address, timeout=60) as connection:
+        for partition, inputs in numbers.items():
+            for at in range(0, len(inputs), 1000):
+                values = [str(number).encode() for number in inputs[at : at + 1000]]
                 error, _ = wire.produce(connection, SOURCE, partition, wire.batch(values))
                 if error:
                     raise RuntimeError(f"the source cannot be filled: error {error}")
     return numbers
 
 
-def read(it):
-    """What is committed in the target; {partition: numbers}."""
-    line = [*javatools.jvm(), "TransactionClient", it.address, "read", TARGET, str(PARTITIONS)]
+def read(node):
+    """Returns the committed output as `{partition: numbers}`."""
+    line = [*javatools.jvm(), "TransactionClient", node.address, "read", TARGET, str(PARTITIONS)]
     done = subprocess.run(line, capture_output=True, text=True, timeout=120, check=True)
     found = {partition: [] for partition in range(PARTITIONS)}
     for partition, value in map(str.split, done.stdout.splitlines()):
@@ -106,43 +103,44 @@ def read(it):
 
 def compare(numbers, found):
     problems = []
-    for partition, all_of_it in numbers.items():
-        expected, seen = [2 * number for number in all_of_it], found[partition]
+    for partition, inputs in numbers.items():
+        expected, seen = [2 * number for number in inputs], found[partition]
         if seen == expected:
             continue
         missing, doubled = len(set(expected) - set(seen)), len(seen) - len(set(seen))
         problems.append(
-            f"partition {partition}: {len(seen)} instead of {len(expected)}, {missing} missing, {doubled} twice"
+            f"partition {partition}: {len(seen)} instead of {len(expected)}, {missing} missing, "
+            f"{doubled} twice"
         )
     return problems
 
 
-def run_with_kills(options, it, client, chance):
-    numbers = fill(it, options.records)
+def run_with_kills(options, node, client, rng):
+    numbers = fill(node, options.records)
     client.start()
     kills, problems = 0, []
     while not client.is_done() and kills < options.kills:
-        time.sleep(chance.uniform(options.up_min, options.up_max))
-        it.kill()
-        if chance.random() < 0.1 and not client.is_done():
+        time.sleep(rng.uniform(options.up_min, options.up_max))
+        node.kill()
+        if rng.random() < 0.1 and not client.is_done():
             client.kill()
             client.start()
         kills += 1
         try:
-            it.start()
+            node.start()
         except broker.StartFailed as error:
             return kills, [str(error)]
     if not client.wait(options.timeout):
-        problems.append(f"the client did not come to the end: {client.last_words()}")
-    for life in ("running", "after kill -9", "after a clean stop"):
-        if life == "after kill -9":
-            it.kill()
-            it.start()
-        elif life == "after a clean stop":
-            it.stop()
-            it.start()
-        problems += [f"{life}: {problem}" for problem in compare(numbers, read(it))]
-    it.stop()
+        problems.append(f"the client did not finish: {client.log_tail()}")
+    for phase in ("running", "after kill -9", "after a clean stop"):
+        if phase == "after kill -9":
+            node.kill()
+            node.start()
+        elif phase == "after a clean stop":
+            node.stop()
+            node.start()
+        problems += [f"{phase}: {problem}" for problem in compare(numbers, read(node))]
+    node.stop()
     return kills, problems
 
 
@@ -159,35 +157,36 @@ def parse_options(arguments=None):
     )
     parser.add_argument("--up-min", type=float, default=0.5, help="shortest time between ready and kill, s")
     parser.add_argument("--up-max", type=float, default=2.0, help="longest time between ready and kill, s")
-    parser.add_argument("--timeout", type=float, default=300, help="seconds for the rest after the last kill")
+    parser.add_argument("--timeout", type=float, default=300, help="seconds to finish after the last kill")
     parser.add_argument("--seed", type=int, default=1)
-    parser.add_argument("--keep", action="store_true", help="keep the broker's folder")
+    parser.add_argument("--keep", action="store_true", help="keep the broker's directory")
     return parser.parse_args(arguments)
 
 
 def run(options, checks):
     began = time.monotonic()
-    folder = os.path.join(paths.CACHE, "run", f"transactions-kill9-{options.kind}-{os.getpid()}")
-    it = broker.Broker(options.kind, folder, options.port or broker.free_port(), SETTINGS)
-    it.start()
-    client = Client(options.client, it.address, options.records, it.folder)
+    directory = os.path.join(paths.CACHE, "run", f"transactions-kill9-{options.kind}-{os.getpid()}")
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), SETTINGS)
+    node.start()
+    client = Client(options.client, node.address, options.records, node.directory)
     try:
-        kills, problems = run_with_kills(options, it, client, random.Random(options.seed))
+        kills, problems = run_with_kills(options, node, client, random.Random(options.seed))
     finally:
         if client.process is not None:
             client.kill()
-        if it.pid is not None:
-            it.kill()
+        if node.pid is not None:
+            node.kill()
     # Each kill and each of the three final reads counts as one case.
     checks.passed += max(0, kills + 3 - len(problems))
     for problem in problems:
         checks.fail(problem)
     if options.keep or problems:
-        print(f"the files are in {folder}")
+        print(f"the files are in {directory}")
     else:
-        it.remove()
+        node.remove()
     print(
-        f"seed {options.seed}, {time.monotonic() - began:.0f} s: {kills} kills of the broker, {client.starts - 1} of the client, "
+        f"seed {options.seed}, {time.monotonic() - began:.0f} s: {kills} kills of the broker, "
+        f"{client.starts - 1} of the client, "
         f"{options.records} numbers, {len(problems)} problems"
     )
 

@@ -1,12 +1,6 @@
-"""Transactions as clients and tools see them: the same as with the real Apache Kafka, in all three versions of the protocol.
+"""Transactions with five clients and Kafka's tools, in all three transaction versions.
 
-  compat/transactions/run                          Ottla, compared with what the real Kafka showed (expected.txt)
-  compat/transactions/run --kind kafka             the same on the real one
-  compat/transactions/run --kind kafka --record    write down what the real one shows
-  compat/transactions/run --part java              one part alone: java, confluent-kafka, franz-go,
-                                                   kafka-python, kafkajs, tools, dump
-
-Ends with `N passed, N failed`: lines that are the same and lines that are not.
+The observations are compared with `expected.txt`, recorded from Apache Kafka. Each line counts as one case.
 """
 
 import difflib
@@ -28,52 +22,52 @@ TRANSACTIONS = "org.apache.kafka.tools.TransactionsCommand"
 DUMP = "org.apache.kafka.tools.DumpLogSegments"
 SETTINGS = {
     "transaction.abort.timed.out.transaction.cleanup.interval.ms": "500",
-    # Few partitions, so that what is dumped is easy to find.
+    # Few partitions keep the dump small.
     "transaction.state.log.num.partitions": "3",
     "offsets.topic.num.partitions": "3",
 }
-# What is another number in every run.
+# Values that differ between runs.
 VOLATILE = [
     (re.compile(r'(?i)((?:producer|last)\w*(?:id|timestamp)(?:ms)?\w*"?[=:] ?)-?\d+'), r"\1N"),
     (re.compile(r"\b1[0-9]{12}\b"), "TIME"),
 ]
 
 
-def java(it):
-    """Kafka's Java client, every scenario in every version of the protocol."""
-    line = [*javatools.jvm(), "TransactionClient", it.address, "scenarios"]
+def java(node):
+    """Runs every scenario of Kafka's Java client in every transaction version."""
+    line = [*javatools.jvm(), "TransactionClient", node.address, "scenarios"]
     done = subprocess.run(line, capture_output=True, text=True, encoding="utf-8", timeout=600)
     if done.returncode:
         yield f"the client ended with {done.returncode}: {done.stderr[-500:]}"
     yield from done.stdout.splitlines()
 
 
-def confluent(it):
+def confluent(node):
     program = os.path.join(clients.SOURCES, "python", "transactions_confluent.py")
     done = subprocess.run(
-        [clients.python(), program, it.address], capture_output=True, text=True, timeout=300
+        [clients.python(), program, node.address], capture_output=True, text=True, timeout=300
     )
     if done.returncode:
         yield f"the client ended with {done.returncode}: {done.stderr[-500:]}"
     yield from done.stdout.splitlines()
 
 
-def between(library, count, command):
-    """What a program says that takes `count` numbers from a topic and writes to another."""
+def client_part(library, count, command):
+    """Returns a part that runs a client, which copies `count` numbers from one topic to another."""
 
-    def part(it):
+    def part(node):
         source, target = f"{library}-source", f"{library}-target"
-        with wire.Connection(it.address, timeout=60) as connection:
+        with wire.Connection(node.address, timeout=60) as connection:
             for name in (source, target):
                 error, message = wire.create_topic(connection, name, 1)
                 if error:
                     yield f"no topic {name}: error {error} {message}"
         for name in (source, target):
-            wire.wait_for_leaders(it.address, name)
-        with wire.Connection(it.address, timeout=60) as connection:
+            wire.wait_for_leaders(node.address, name)
+        with wire.Connection(node.address, timeout=60) as connection:
             for number in range(count):
                 wire.produce(connection, source, 0, wire.batch([str(number).encode()]))
-        line, environment = command(it.address, source, target)
+        line, environment = command(node.address, source, target)
         done = subprocess.run(
             line, capture_output=True, text=True, timeout=300, env={**os.environ, **environment}
         )
@@ -102,7 +96,7 @@ def kafkajs(*arguments):
 
 
 def in_order(found):
-    """Partitions in order: the real Kafka writes a set as it comes."""
+    """Sorts the partitions, which Apache Kafka writes in hash order."""
     topics = json.loads(found.group(2))
     for topic in topics:
         topic["partitionIds"].sort()
@@ -110,33 +104,33 @@ def in_order(found):
     return found.group(1) + json.dumps(topics, separators=(",", ":"))
 
 
-def steady(text):
+def normalize(text):
     text = re.sub(r'("transactionPartitions":)(\[.*?\}\]|\[\])', in_order, text)
     for pattern, replacement in VOLATILE:
         text = pattern.sub(replacement, text)
-    # Columns are as wide as the numbers in them.
+    # Column widths depend on the masked numbers.
     return re.sub(r"\s+", " ", text).strip()
 
 
-def tools(it):
-    """kafka-transactions.sh on a transaction that hangs: a late batch, which the partition took without asking."""
+def tools(node):
+    """Runs kafka-transactions.sh on a hanging transaction: a late batch, appended without verification."""
     topic = "hanging"
     with javatools.Tools() as jvm:
 
         def call(main, *arguments):
             outcome = jvm.call(main, *arguments)
-            said = outcome["stdout"] + outcome["stderr"]
-            return [f"exit {outcome['exit']}", *filter(None, map(steady, said.splitlines()))]
+            output = outcome["stdout"] + outcome["stderr"]
+            return [f"exit {outcome['exit']}", *filter(None, map(normalize, output.splitlines()))]
 
-        def ask(*arguments):
+        def run_tool(*arguments):
             shown = " ".join(str(argument) for argument in arguments)
-            for line in call(TRANSACTIONS, "--bootstrap-server", it.address, *arguments):
+            for line in call(TRANSACTIONS, "--bootstrap-server", node.address, *arguments):
                 yield f"tools {shown}: {line}"
 
         call(
             "kafka.admin.ConfigCommand",
             "--bootstrap-server",
-            it.address,
+            node.address,
             "--alter",
             "--entity-type",
             "brokers",
@@ -144,37 +138,37 @@ def tools(it):
             "--add-config",
             "transaction.partition.verification.enable=false",
         )
-        with wire.Connection(it.address, timeout=60) as connection:
+        with wire.Connection(node.address, timeout=60) as connection:
             wire.create_topic(connection, topic, 1)
-        wire.wait_for_leaders(it.address, topic)
-        with wire.Connection(it.address, timeout=60) as connection:
+        wire.wait_for_leaders(node.address, topic)
+        with wire.Connection(node.address, timeout=60) as connection:
             old = int(time.time() * 1000) - 3 * 3600 * 1000
             late = wire.batch(
                 [b"late"], producer_id=4711, producer_epoch=3, base_sequence=0, attributes=0x10, timestamp=old
             )
             body = wire.string("hanging-id") + wire.produce_body(topic, 0, late)[2:]
-            # The real Kafka's broker leads a new partition a moment after it says so.
-            deadline, answer = time.monotonic() + 10, (6, -1)
-            while answer[0] == 6 and time.monotonic() < deadline:
-                answer = wire.read_produced(connection.call(wire.PRODUCE, 7, body))
-            yield f"tools: the late batch: {answer[:2]}"
-        yield from ask("describe-producers", "--topic", topic, "--partition", 0)
-        yield from ask("find-hanging", "--broker-id", 1)
-        yield from ask("find-hanging", "--topic", topic)
-        yield from ask("abort", "--topic", topic, "--partition", 0, "--start-offset", 0)
-        yield from ask("find-hanging", "--topic", topic)
-        yield from ask("describe-producers", "--topic", topic, "--partition", 0)
-        yield from ask("describe", "--transactional-id", "nobody")
-        yield from ask("abort", "--topic", topic, "--partition", 0, "--start-offset", 7)
-        yield from ask("list", "--transactional-id-pattern", "nobody.*")
+            # Apache Kafka's broker becomes the leader shortly after Metadata names it.
+            deadline, response = time.monotonic() + 10, (6, -1)
+            while response[0] == 6 and time.monotonic() < deadline:
+                response = wire.read_produced(connection.call(wire.PRODUCE, 7, body))
+            yield f"tools: the late batch: {response[:2]}"
+        yield from run_tool("describe-producers", "--topic", topic, "--partition", 0)
+        yield from run_tool("find-hanging", "--broker-id", 1)
+        yield from run_tool("find-hanging", "--topic", topic)
+        yield from run_tool("abort", "--topic", topic, "--partition", 0, "--start-offset", 0)
+        yield from run_tool("find-hanging", "--topic", topic)
+        yield from run_tool("describe-producers", "--topic", topic, "--partition", 0)
+        yield from run_tool("describe", "--transactional-id", "absent")
+        yield from run_tool("abort", "--topic", topic, "--partition", 0, "--start-offset", 7)
+        yield from run_tool("list", "--transactional-id-pattern", "absent.*")
 
 
-def dump(it):
-    """The records of the coordinator's log by Kafka's own reader; runs last, on a broker that has stopped."""
-    it.stop()
+def dump(node):
+    """Stops the broker and runs DumpLogSegments on the transaction log. Must be the last part."""
+    node.stop()
     records = []
     with javatools.Tools() as jvm:
-        for path in sorted(glob.glob(os.path.join(it.data, "__transaction_state-*", "*.log"))):
+        for path in sorted(glob.glob(os.path.join(node.data, "__transaction_state-*", "*.log"))):
             outcome = jvm.call(
                 DUMP,
                 "--transaction-log-decoder",
@@ -186,7 +180,7 @@ def dump(it):
             if outcome["exit"]:
                 yield f"dump {path}: {outcome['stderr'][:300]}"
             records += [line for line in outcome["stdout"].splitlines() if "payload" in line]
-        for path in sorted(glob.glob(os.path.join(it.data, "tv2-*", "*.txnindex"))):
+        for path in sorted(glob.glob(os.path.join(node.data, "tv2-*", "*.txnindex"))):
             outcome = jvm.call(DUMP, "--files", path)
             if outcome["exit"]:
                 yield f"dump {path}: {outcome['stderr'][:300]}"
@@ -199,41 +193,41 @@ def dump(it):
                 or f"{version}-{scenario}," in line
                 or line.endswith(f"{version}-{scenario}")
             ]
-            yield from (f"dump {version} {scenario}: {steady(line)}" for line in own)
+            yield from (f"dump {version} {scenario}: {normalize(line)}" for line in own)
 
 
 PARTS = {
     "java": java,
     "confluent-kafka": confluent,
-    "franz-go": between("franz", 20, franz),
-    "kafka-python": between("kafka-python", 6, kafka_python),
-    "kafkajs": between("kafkajs", 6, kafkajs),
+    "franz-go": client_part("franz", 20, franz),
+    "kafka-python": client_part("kafka-python", 6, kafka_python),
+    "kafkajs": client_part("kafkajs", 6, kafkajs),
     "tools": tools,
     "dump": dump,
 }
 
 
-def show(options, folder):
-    it = broker.Broker(options.kind, folder, options.port or broker.free_port(), SETTINGS)
-    it.start()
+def show(options, directory):
+    node = broker.Broker(options.kind, directory, options.port or broker.free_port(), SETTINGS)
+    node.start()
     seen = []
     try:
         for name, part in PARTS.items():
             began = time.monotonic()
-            lines = list(part(it))
+            lines = list(part(node))
             print(f"{name}: {len(lines)} lines in {time.monotonic() - began:.0f} s", flush=True)
             seen += lines
     finally:
-        if it.pid is not None:
-            it.kill()
-    it.remove()
+        if node.pid is not None:
+            node.kill()
+    node.remove()
     return seen
 
 
 @pytest.mark.compat
 def test_transactions_match_kafka(options, checks):
-    folder = os.path.join(paths.CACHE, "run", f"transactions-{options.kind}-{os.getpid()}")
-    seen = show(options, folder)
+    directory = os.path.join(paths.CACHE, "run", f"transactions-{options.kind}-{os.getpid()}")
+    seen = show(options, directory)
     if options.record:
         with open(EXPECTED, "w", encoding="utf-8") as file:
             file.writelines(line + "\n" for line in seen)

@@ -30,16 +30,16 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * Consumers of the Java client, driven line by line: every line of standard input is a job as JSON, every line of standard
- * output its outcome. Each consumer polls on a thread of its own, and notes what its rebalance listener is told.
+ * Runs Java consumers for the group tests. Each line of standard input is a JSON job, and each line of
+ * standard output is its result. Each consumer polls on its own thread and records its rebalance callbacks.
  *
- * start {name, group, protocol, topics | pattern | regex, instance, assignor, strategy}
- * close {name, leave: default | remain | leave}
- * settled {names, count, ms}   until these consumers have `count` partitions together, and nothing has changed for a second
- * state {names}                what each has, has been told, and has read
- * produce {topic, count}       one record after the other, over all partitions
- * describe {group}             the group as Admin sees it
- * failure {name, ms}           until the consumer's thread has ended; by which exception
+ *   start {name, group, protocol, topics | pattern | regex, instance, assignor, strategy}
+ *   close {name, leave: default | remain | leave}
+ *   stable {names, count, ms}   waits until the consumers own `count` partitions, unchanged for a second
+ *   state {names}               returns each consumer's assignment, callbacks and record count
+ *   produce {topic, count}      produces round-robin to all partitions
+ *   describe {group}            returns the result of Admin.describeConsumerGroups
+ *   failure {name, ms}          waits until the consumer's thread exits, and returns its exception
  */
 public final class GroupDriver {
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -71,8 +71,8 @@ public final class GroupDriver {
                 member.thread.start();
             }
             case "close" -> MEMBERS.get(name).close(job.path("leave").asText("default"));
-            case "settled" -> {
-                return settled(job);
+            case "stable" -> {
+                return stable(job);
             }
             case "state" -> {
                 return state(names(job));
@@ -97,7 +97,7 @@ public final class GroupDriver {
         return names;
     }
 
-    private static ObjectNode settled(JsonNode job) throws Exception {
+    private static ObjectNode stable(JsonNode job) throws Exception {
         List<String> names = names(job);
         int wanted = job.get("count").asInt();
         long end = System.nanoTime() + job.get("ms").asLong() * 1_000_000;
@@ -120,11 +120,11 @@ public final class GroupDriver {
             boolean balanced = !job.path("shared").asBoolean(false)
                 || names.stream().allMatch(name -> !MEMBERS.get(name).assignment().isEmpty());
             if (union.size() == wanted && sum == wanted && balanced && System.nanoTime() - since > 1_000_000_000L) {
-                return JSON.createObjectNode().put("settled", true);
+                return JSON.createObjectNode().put("stable", true);
             }
             Thread.sleep(20);
         }
-        return JSON.createObjectNode().put("settled", false).put("last", last);
+        return JSON.createObjectNode().put("stable", false).put("last", last);
     }
 
     private static ObjectNode state(List<String> names) {
@@ -161,14 +161,14 @@ public final class GroupDriver {
             outcome.put("assignor", it.partitionAssignor()).put("members", it.members().size());
             outcome.put("epochs", it.groupEpoch().isPresent() && it.groupEpoch().equals(it.targetAssignmentEpoch()));
             int classic = 0;
-            int settled = 0;
+            int stable = 0;
             int owned = 0;
             for (MemberDescription member : it.members()) {
                 classic += member.upgraded().map(upgraded -> upgraded ? 0 : 1).orElse(1);
-                settled += member.targetAssignment().map(target -> target.equals(member.assignment())).orElse(true) ? 1 : 0;
+                stable += member.targetAssignment().map(target -> target.equals(member.assignment())).orElse(true) ? 1 : 0;
                 owned += member.assignment().topicPartitions().size();
             }
-            outcome.put("classic_members", classic).put("settled_members", settled).put("partitions", owned);
+            outcome.put("classic_members", classic).put("stable_members", stable).put("partitions", owned);
             ArrayNode instances = outcome.putArray("instances");
             it.members().stream().flatMap(m -> m.groupInstanceId().stream()).sorted().forEach(instances::add);
             return outcome;
@@ -257,7 +257,7 @@ public final class GroupDriver {
             }
         }
 
-        private void note(String what, Collection<TopicPartition> partitions) {
+        private void record(String what, Collection<TopicPartition> partitions) {
             synchronized (events) {
                 events.add(what + " " + partitions.size());
             }
@@ -265,17 +265,17 @@ public final class GroupDriver {
 
         @Override
         public void onPartitionsAssigned(Collection<TopicPartition> partitions) {
-            note("assigned", partitions);
+            record("assigned", partitions);
         }
 
         @Override
         public void onPartitionsRevoked(Collection<TopicPartition> partitions) {
-            note("revoked", partitions);
+            record("revoked", partitions);
         }
 
         @Override
         public void onPartitionsLost(Collection<TopicPartition> partitions) {
-            note("lost", partitions);
+            record("lost", partitions);
         }
 
         private static Set<String> show(Collection<TopicPartition> partitions) {

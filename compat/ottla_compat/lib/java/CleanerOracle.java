@@ -30,15 +30,16 @@ import org.apache.kafka.storage.internals.utils.Throttler;
 import org.apache.kafka.storage.log.metrics.BrokerTopicStats;
 
 /**
- * The real Kafka's cleaner, and the real Kafka's eyes, on logs in a folder. It stands in Kafka's package for the sake of
- * what chooses the dirty section, which is not public.
+ * Runs Apache Kafka's log cleaner and log reader on the logs in a directory. The class is in Kafka's package
+ * because the code that selects the dirty range is package-private.
  *
- * Every line of standard input is a command; its answer ends with a line of its own, "." if all went well:
- *   clean DIR COUNT NOW        compacts the logs DIR/log0-0 to DIR/log(COUNT-1)-0, with DIR/logN.settings
- *   foreign DIR NOW            compacts every replica folder in DIR
- *   dump DIR NAME FILE         writes what is in the log DIR/NAME to FILE
- *   recover DIR NAME POINT FILE  opens the log as after a crash, with this recovery point, and does the same
- *   produce SERVER TOPIC SEED  fills a topic by producers of every kind
+ * Each line of standard input is a command. Its output ends with a line "." on success, or "!" on failure.
+ *
+ *   clean DIR COUNT NOW          compacts DIR/log0-0 to DIR/log(COUNT-1)-0, using DIR/logN.settings
+ *   foreign DIR NOW              compacts every partition directory in DIR
+ *   dump DIR NAME FILE           writes the content of the log DIR/NAME to FILE
+ *   recover DIR NAME POINT FILE  like dump, after crash recovery from the recovery point POINT
+ *   produce SERVER TOPIC SEED    fills a topic using every kind of producer
  */
 public final class CleanerOracle {
     private static final KafkaScheduler SCHEDULER = new KafkaScheduler(1);
@@ -80,9 +81,9 @@ public final class CleanerOracle {
         System.exit(0);
     }
 
-    private static Properties settings(File folder, String name) throws Exception {
+    private static Properties settings(File logDir, String name) throws Exception {
         Properties properties = new Properties();
-        File file = new File(folder, name.substring(0, name.lastIndexOf('-')) + ".settings");
+        File file = new File(logDir, name.substring(0, name.lastIndexOf('-')) + ".settings");
         if (file.exists()) {
             try (FileInputStream stream = new FileInputStream(file)) {
                 properties.load(stream);
@@ -109,13 +110,13 @@ public final class CleanerOracle {
         return log;
     }
 
-    private static void clean(File folder, List<String> names, long now) throws Exception {
+    private static void clean(File logDir, List<String> names, long now) throws Exception {
         OffsetCheckpointFile checkpoint =
-            new OffsetCheckpointFile(new File(folder, LogCleanerManager.OFFSET_CHECKPOINT_FILE), new LogDirFailureChannel(10));
+            new OffsetCheckpointFile(new File(logDir, LogCleanerManager.OFFSET_CHECKPOINT_FILE), new LogDirFailureChannel(10));
         Map<TopicPartition, Long> offsets = new HashMap<>(checkpoint.read());
         for (String name : names) {
-            Properties properties = settings(folder, name);
-            UnifiedLog log = open(new File(folder, name), properties, Long.MAX_VALUE, true);
+            Properties properties = settings(logDir, name);
+            UnifiedLog log = open(new File(logDir, name), properties, Long.MAX_VALUE, true);
             Long last = offsets.get(log.topicPartition());
             LogCleanerManager.OffsetsToClean range = LogCleanerManager.cleanableOffsets(log, Optional.ofNullable(last), now);
             LogToClean toClean = new LogToClean(log, range.firstDirtyOffset(), range.firstUncleanableDirtyOffset(), false);
@@ -141,7 +142,7 @@ public final class CleanerOracle {
         return field.getLong(toClean);
     }
 
-    /** What is in a log: batches with their headers, records, aborted transactions, producers, and files that should not be there. */
+    /** Dumps a log's batch headers, records, aborted transactions, producers and leftover cleaner files. */
     private static void dump(File dir, long recoveryPoint, boolean isClean, String file) throws Exception {
         UnifiedLog log = open(dir, settings(dir.getParentFile(), dir.getName()), recoveryPoint, isClean);
         StringBuilder text = new StringBuilder();
@@ -178,9 +179,9 @@ public final class CleanerOracle {
         log.lastRecordsOfActiveProducers().entrySet().stream().sorted(Map.Entry.comparingByKey())
             .forEach(entry -> text.append("producer ").append(entry.getKey()).append(' ').append(entry.getValue()).append('\n'));
         text.append("end ").append(log.logEndOffset()).append('\n');
-        String strange = java.util.Arrays.stream(dir.list())
+        String leftovers = java.util.Arrays.stream(dir.list())
             .filter(name -> name.endsWith(".cleaned") || name.endsWith(".swap")).sorted().collect(Collectors.joining(" "));
-        text.append("left behind: ").append(strange).append('\n');
+        text.append("left behind: ").append(leftovers).append('\n');
         log.close();
         Files.writeString(Path.of(file), text);
         System.out.println(segments + " segments");
@@ -203,7 +204,10 @@ public final class CleanerOracle {
         return new KafkaProducer<>(properties, new StringSerializer(), new StringSerializer());
     }
 
-    /** Every codec by plain and idempotent producers, tombstones, and transactions of which every third is aborted. */
+    /**
+     * Produces every codec with plain, idempotent and transactional producers, including tombstones. Every
+     * third transaction is aborted.
+     */
     private static void produce(String server, String topic, long seed) {
         java.util.Random random = new java.util.Random(seed);
         int count = 0;

@@ -25,10 +25,11 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * Sends, polls and commits offsets, and prints its history as compat/lib/anomalies.py reads it.
+ * Workload client that sends, polls and commits offsets. Prints its history in the format of anomalies.py.
  *
- * <p>HistoryClient BROKERS TOPIC PARTITIONS NAME ROLE. The roles "plain" and "transactional" are members of the group of that name,
- * and end when their standard input does. The roles "read_committed" and "read_uncommitted" read the whole topic once.
+ * <p>Usage: HistoryClient BROKERS TOPIC PARTITIONS NAME ROLE. The roles "plain" and "transactional" join the
+ * group of that name, and run until standard input is closed. The roles "read_committed" and
+ * "read_uncommitted" read the whole topic once.
  */
 public final class HistoryClient implements ConsumerRebalanceListener {
     private static final Duration POLL = Duration.ofMillis(100);
@@ -38,7 +39,7 @@ public final class HistoryClient implements ConsumerRebalanceListener {
     private final String brokers, topic, name, role;
     private final Set<TopicPartition> partitions;
     private final boolean isTransactional;
-    private final Random dice = new Random();
+    private final Random random = new Random();
     private KafkaProducer<String, String> producer;
     private KafkaConsumer<String, String> consumer;
     private long sent;
@@ -67,21 +68,21 @@ public final class HistoryClient implements ConsumerRebalanceListener {
             try {
                 System.in.transferTo(OutputStream.nullOutputStream());
             } catch (IOException ended) {
-                // The end, too.
+                // Treat a read error as the end of input.
             }
         });
         input.setDaemon(true);
         input.start();
         String isolation = isTransactional ? "read_committed" : "read_uncommitted";
-        note("client " + role + " " + isolation);
+        logEvent("client " + role + " " + isolation);
         consumer = consumer(isolation);
         consumer.subscribe(List.of(topic), this);
         for (; input.isAlive(); input.join(PAUSE_MS)) {
             try {
                 step();
             } catch (KafkaException | ExecutionException | IllegalStateException problem) {
-                // The next producer fences this one, and ends the transaction that it leaves open.
-                System.err.println("begins anew: " + problem);
+                // The next producer fences this one and aborts its open transaction.
+                System.err.println("restarting the producer: " + problem);
                 if (producer != null) {
                     producer.close(Duration.ZERO);
                 }
@@ -100,51 +101,51 @@ public final class HistoryClient implements ConsumerRebalanceListener {
             send();
             offer(poll());
         }
-        note("ask");
-        Map<TopicPartition, OffsetAndMetadata> told = consumer.committed(partitions);
-        told.forEach((it, offset) -> note("told " + it.partition() + " " + (offset == null ? -1 : offset.offset())));
-        if (dice.nextInt(50) == 0) {
-            // As a new member it may get other partitions.
+        logEvent("fetch");
+        Map<TopicPartition, OffsetAndMetadata> fetched = consumer.committed(partitions);
+        fetched.forEach((it, offset) -> logEvent("fetched " + it.partition() + " " + (offset == null ? -1 : offset.offset())));
+        if (random.nextInt(50) == 0) {
+            // Rejoin as a new member, which may be assigned other partitions.
             consumer.unsubscribe();
             consumer.subscribe(List.of(topic), this);
         }
     }
 
     private void transact() throws ExecutionException, InterruptedException {
-        note("begin");
+        logEvent("begin");
         producer.beginTransaction();
         send();
         offer(poll());
-        if (dice.nextInt(4) == 0) {
+        if (random.nextInt(4) == 0) {
             producer.abortTransaction();
         } else {
-            note("commit");
+            logEvent("commit");
             producer.commitTransaction();
-            note("committed");
+            logEvent("committed");
         }
     }
 
     private void send() throws ExecutionException, InterruptedException {
-        List<Map.Entry<String, Future<RecordMetadata>>> answers = new ArrayList<>();
-        for (int left = 1 + dice.nextInt(4); left > 0; left--) {
-            int partition = dice.nextInt(partitions.size());
-            String value = name + "-" + sent++ + "-" + Long.toHexString(dice.nextLong());
-            note("send " + partition + " " + value);
-            answers.add(Map.entry(value, producer.send(new ProducerRecord<>(topic, partition, null, value))));
+        List<Map.Entry<String, Future<RecordMetadata>>> results = new ArrayList<>();
+        for (int left = 1 + random.nextInt(4); left > 0; left--) {
+            int partition = random.nextInt(partitions.size());
+            String value = name + "-" + sent++ + "-" + Long.toHexString(random.nextLong());
+            logEvent("send " + partition + " " + value);
+            results.add(Map.entry(value, producer.send(new ProducerRecord<>(topic, partition, null, value))));
         }
-        for (Map.Entry<String, Future<RecordMetadata>> answer : answers) {
-            RecordMetadata place = answer.getValue().get();
-            if (place.hasOffset()) {
-                note("acked " + place.partition() + " " + place.offset() + " " + answer.getKey());
+        for (Map.Entry<String, Future<RecordMetadata>> result : results) {
+            RecordMetadata metadata = result.getValue().get();
+            if (metadata.hasOffset()) {
+                logEvent("acked " + metadata.partition() + " " + metadata.offset() + " " + result.getKey());
             }
         }
     }
 
-    /** The offsets behind what was polled. */
+    /** Polls records. Returns the next offset of each partition that had any. */
     private Map<TopicPartition, OffsetAndMetadata> poll() {
         Map<TopicPartition, OffsetAndMetadata> next = new HashMap<>();
         for (ConsumerRecord<String, String> record : consumer.poll(POLL)) {
-            note("polled " + record.partition() + " " + record.offset() + " " + String.valueOf(record.value()).replaceAll("[^!-~]|^$", "?"));
+            logEvent("polled " + record.partition() + " " + record.offset() + " " + String.valueOf(record.value()).replaceAll("[^!-~]|^$", "?"));
             next.put(new TopicPartition(topic, record.partition()), new OffsetAndMetadata(record.offset() + 1));
         }
         return next;
@@ -154,21 +155,21 @@ public final class HistoryClient implements ConsumerRebalanceListener {
         if (offsets.isEmpty()) {
             return;
         }
-        offsets.forEach((it, offset) -> note("offer " + it.partition() + " " + offset.offset()));
+        offsets.forEach((it, offset) -> logEvent("offer " + it.partition() + " " + offset.offset()));
         if (isTransactional) {
             producer.sendOffsetsToTransaction(offsets, consumer.groupMetadata());
         } else {
             consumer.commitSync(offsets);
         }
-        note("accepted");
+        logEvent("accepted");
     }
 
-    /** Up to the high watermarks, which read_committed reaches only when no transaction is left open. */
+    /** Reads up to the high watermarks, which read_committed only reaches if no transaction is open. */
     private void readAll() {
-        note("client - " + role);
+        logEvent("client - " + role);
         Map<TopicPartition, Long> ends;
-        try (KafkaConsumer<String, String> asking = consumer("read_uncommitted")) {
-            ends = asking.endOffsets(partitions);
+        try (KafkaConsumer<String, String> uncommitted = consumer("read_uncommitted")) {
+            ends = uncommitted.endOffsets(partitions);
         }
         consumer = consumer(role);
         consumer.assign(partitions);
@@ -193,7 +194,7 @@ public final class HistoryClient implements ConsumerRebalanceListener {
         }
     }
 
-    /** All have one client id, so that chance decides the order of a group's members. */
+    /** Creates a consumer. All share one client ID, so the order of a group's members is random. */
     private KafkaConsumer<String, String> consumer(String isolation) {
         Map<String, Object> settings = Map.of("bootstrap.servers", brokers, "client.id", "member", "group.id", role,
             "isolation.level", isolation, "enable.auto.commit", false, "auto.offset.reset", "earliest",
@@ -203,14 +204,14 @@ public final class HistoryClient implements ConsumerRebalanceListener {
 
     @Override
     public void onPartitionsAssigned(Collection<TopicPartition> assigned) {
-        note("assigned");
+        logEvent("assigned");
     }
 
     @Override
     public void onPartitionsRevoked(Collection<TopicPartition> revoked) { }
 
-    /** On Linux this clock is CLOCK_MONOTONIC, the same in all processes. */
-    private static void note(String event) {
+    /** Prints an event. On Linux, nanoTime is CLOCK_MONOTONIC, which all processes share. */
+    private static void logEvent(String event) {
         System.out.println(System.nanoTime() + " " + event);
     }
 }

@@ -11,13 +11,13 @@ import org.apache.kafka.clients.producer.ProducerRecord;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
 
 /**
- * Numbered records (compat/lib/numbered.py) at a steady rate, by Kafka's producer with its default settings: idempotent,
- * acks=all.
+ * Produces the records of numbered.py at a fixed rate, with Kafka's default producer config (idempotent,
+ * acks=all).
  *
- * <p>SteadyProducer BROKERS TOPIC PARTITIONS NAME RATE FILE [KEY=VALUE ...]: ends when its standard input does, after all that it
- * sent is answered. Every answer is a line in FILE: "partition offset number due_ms answered_ms", with offset -1 and the
- * error at the end of the line if a record is lost. Records of partition P are those of NAME-P. A record is due when the rate
- * says so, not when the producer finds time for it.
+ * <p>Usage: SteadyProducer BROKERS TOPIC PARTITIONS NAME RATE FILE [KEY=VALUE ...]. When standard input is
+ * closed, it waits for its in-flight sends and exits. Each result is a line in FILE: "partition offset number
+ * due_ms completed_ms". A failed send has offset -1, and the error at the end of the line. The records of
+ * partition P are named NAME-P. due_ms is the time scheduled by the rate, not the actual send time.
  */
 public final class SteadyProducer {
     public static void main(String[] args) throws Exception {
@@ -35,7 +35,7 @@ public final class SteadyProducer {
             try {
                 while (System.in.read() >= 0) { }
             } catch (java.io.IOException ended) {
-                // The end, too.
+                // Treat a read error as the end of input.
             }
             synchronized (isEnding) {
                 isEnding[0] = true;
@@ -43,7 +43,7 @@ public final class SteadyProducer {
         });
         waitForEnd.setDaemon(true);
         waitForEnd.start();
-        try (BufferedWriter answers = Files.newBufferedWriter(Path.of(args[5]));
+        try (BufferedWriter results = Files.newBufferedWriter(Path.of(args[5]));
              KafkaProducer<byte[], byte[]> producer =
                  new KafkaProducer<>(settings, new ByteArraySerializer(), new ByteArraySerializer())) {
             long begun = System.nanoTime();
@@ -69,8 +69,8 @@ public final class SteadyProducer {
                     long offset = error == null ? metadata.offset() : -1;
                     String end = error == null ? "" : " " + error.toString().replaceAll("\\s+", " ");
                     try {
-                        answers.write(partition + " " + offset + " " + number + " " + dueMs + " " + now + end + "\n");
-                        answers.flush();
+                        results.write(partition + " " + offset + " " + number + " " + dueMs + " " + now + end + "\n");
+                        results.flush();
                     } catch (java.io.IOException full) {
                         System.err.println(full);
                         Runtime.getRuntime().halt(1);
@@ -81,7 +81,7 @@ public final class SteadyProducer {
             producer.flush();
         }
         if (open.get() != 0) {
-            System.err.println(open.get() + " records were never answered");
+            System.err.println(open.get() + " records were never completed");
             System.exit(1);
         }
     }

@@ -21,22 +21,22 @@ import java.util.concurrent.CopyOnWriteArrayList;
 import org.apache.kafka.common.utils.Exit;
 
 /**
- * Runs the main methods of Kafka's command line tools one after another in one JVM, since starting a JVM for each takes
- * longer than the tool itself.
+ * Runs the main methods of Kafka's command-line tools sequentially in one JVM, because starting a JVM takes
+ * longer than most tools.
  *
- * Every line of standard input is a job: {"main": class, "args": [...], "stdin": text, "stdin_file": path,
- * "stdout_file": path, "timeout_ms": n}. Every line of standard output is the outcome of the job before it: {"exit": n,
- * "stdout": text, "stderr": text, "timed_out": bool}. An exit that a tool asks for ends its job, not the JVM.
+ * Each line of standard input is a job: {"main": class, "args": [...], "stdin": text, "stdin_file": path,
+ * "stdout_file": path, "timeout_ms": n}. Each line of standard output is its result: {"exit": n, "stdout":
+ * text, "stderr": text, "timed_out": bool}. A tool's call to exit ends its job, not the JVM.
  */
 public final class ToolDriver {
-    /** Thrown where a tool would have ended the JVM. */
+    /** Thrown instead of exiting the JVM. */
     private static final class ExitRequested extends Error {
         ExitRequested() {
             super("exit", null, false, false);
         }
     }
 
-    /** One place that standard output or error can be pointed at anew; tools may keep the stream they saw first. */
+    /** A redirectable output stream. Tools may cache System.out, so it cannot be replaced per job. */
     private static final class Switch extends OutputStream {
         volatile OutputStream target = OutputStream.nullOutputStream();
 
@@ -141,7 +141,7 @@ public final class ToolDriver {
         return outcome;
     }
 
-    /** What the tools wanted done at the end of the JVM: they stop their loops and close their clients here. */
+    /** Runs the tools' shutdown hooks, which stop their loops and close their clients. */
     private static void runHooks() throws InterruptedException {
         List<Thread> threads = new ArrayList<>();
         for (Runnable hook : HOOKS) {

@@ -30,18 +30,19 @@ import org.apache.kafka.common.serialization.StringDeserializer;
 import org.apache.kafka.common.serialization.StringSerializer;
 
 /**
- * Share consumers of the Java client, driven line by line: every line of standard input is a job as JSON, every line of
- * standard output its outcome. A record is told as [partition, offset, delivery count].
+ * Runs Java share consumers for the share group tests. Each line of standard input is a JSON job, and each
+ * line of standard output is its result. A record is reported as [partition, offset, delivery count].
  *
- * start {name, group, topics, settings}
- * poll {name, ms, count}        polls until there are so many records, or time is up; with explicit acknowledgement once
- * say {name, from, to, type}    acknowledges records of the last poll by offset
- * commit {name}                 what became of the acknowledgements: partition and exception
- * close {name}
- * produce {topic, partition, count, end}     one batch; `end`: commit or abort, for a transaction
- * config {group, settings}
- * offsets {group}               where the group is, by Admin
- * work {group, topic, consumers, ms}         everything is accepted for so long, by so many; what happened, in order
+ *   start {name, group, topics, settings}
+ *   poll {name, ms, count}                  polls until `count` records or the timeout; in explicit
+ *                                           acknowledgment mode, only until the first records
+ *   acknowledge {name, from, to, type}      acknowledges records of the last poll by offset
+ *   commit {name}                           commits, and returns each partition's exception
+ *   close {name}
+ *   produce {topic, partition, count, end}  one batch; in a transaction if `end` is commit or abort
+ *   config {group, settings}
+ *   offsets {group}                         returns the result of Admin.listShareGroupOffsets
+ *   work {group, topic, consumers, ms}      accepts all records for `ms`, and returns the events in order
  */
 public final class ShareDriver {
     private static final ObjectMapper JSON = new ObjectMapper();
@@ -70,7 +71,7 @@ public final class ShareDriver {
         switch (job.get("op").asText()) {
             case "start" -> CONSUMERS.put(name, new Consumer(job));
             case "poll" -> CONSUMERS.get(name).poll(job, outcome.putArray("records"));
-            case "say" -> CONSUMERS.get(name).say(job);
+            case "acknowledge" -> CONSUMERS.get(name).acknowledge(job);
             case "commit" -> CONSUMERS.get(name).commit(outcome.putArray("results"));
             case "close" -> CONSUMERS.remove(name).client.close(Duration.ofSeconds(10));
             case "produce" -> produce(job);
@@ -151,7 +152,7 @@ public final class ShareDriver {
         }
     }
 
-    /** One consumer, on this thread. */
+    /** One consumer, which runs on the main thread. */
     private static final class Consumer {
         final KafkaShareConsumer<String, String> client;
         private final boolean explicit;
@@ -176,7 +177,7 @@ public final class ShareDriver {
             }
         }
 
-        void say(JsonNode job) {
+        void acknowledge(JsonNode job) {
             var type = AcknowledgeType.valueOf(job.get("type").asText().toUpperCase());
             for (long offset = job.get("from").asLong(); offset <= job.get("to").asLong(); offset++) {
                 if (last.containsKey(offset)) {
@@ -193,7 +194,9 @@ public final class ShareDriver {
         }
     }
 
-    /** Several consumers accept all they get. An event is [kind, partition, offset]: got, tries to accept, accepted. */
+    /**
+     * Runs consumers that accept every record. An event is [delivered | sent | accepted, partition, offset].
+     */
     private static void work(JsonNode job, ArrayNode events) throws Exception {
         long end = System.nanoTime() + job.get("ms").asLong() * 1_000_000;
         List<Thread> threads = new ArrayList<>();
@@ -219,9 +222,9 @@ public final class ShareDriver {
                 if (records.isEmpty()) {
                     continue;
                 }
-                note(events, "got", records);
+                addEvents(events, "delivered", records);
                 records.forEach(record -> client.acknowledge(record, AcknowledgeType.ACCEPT));
-                note(events, "tries", records);
+                addEvents(events, "sent", records);
                 long left = Math.max(1, (end - System.nanoTime()) / 1_000_000);
                 var results = client.commitSync(Duration.ofMillis(left));
                 List<ConsumerRecord<String, String>> accepted = new ArrayList<>();
@@ -232,7 +235,7 @@ public final class ShareDriver {
                         accepted.add(record);
                     }
                 }
-                note(events, "accepted", accepted);
+                addEvents(events, "accepted", accepted);
             }
         } catch (KafkaException | IllegalStateException error) {
             System.err.println("a consumer gave up: " + error);
@@ -245,7 +248,7 @@ public final class ShareDriver {
         }
     }
 
-    private static void note(ArrayNode events, String kind, List<ConsumerRecord<String, String>> records) {
+    private static void addEvents(ArrayNode events, String kind, List<ConsumerRecord<String, String>> records) {
         synchronized (events) {
             records.forEach(record -> events.addArray().add(kind).add(record.partition()).add(record.offset()));
         }

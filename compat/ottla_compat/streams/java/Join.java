@@ -9,8 +9,9 @@ import org.apache.kafka.streams.kstream.Produced;
 import org.apache.kafka.streams.kstream.StreamJoined;
 
 /**
- * Joins the records of topics `left` and `right`, whose values are `KEY NUMBER`, by that key: every pair is written to topic
- * `pairs` as `KEY LEFT RIGHT`, once. The records come without keys, so both sides are repartitioned first.
+ * Joins the records of topics `left` and `right`, whose values are `KEY NUMBER`, by that key. Every pair
+ * is written once to topic `pairs`, as `KEY LEFT RIGHT`. The input records have no keys, so both sides are
+ * repartitioned first.
  */
 public final class Join {
     public static void main(String[] arguments) throws InterruptedException {

@@ -5,12 +5,12 @@ import org.apache.kafka.streams.StreamsBuilder;
 import org.apache.kafka.streams.StreamsConfig;
 import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
 
-/** What the programs here have in common: BROKER STATE_DIR PROTOCOL, exactly once, until they are told to stop or killed. */
+/** Shared setup of the exactly-once applications. Their arguments are BROKER STATE_DIR PROTOCOL. */
 final class Program {
     private Program() {
     }
 
-    /** Runs a topology. The protocol is that of its group: `classic` or `streams`. */
+    /** Runs a topology until the JVM is stopped. PROTOCOL is the group protocol: `classic` or `streams`. */
     static void run(String name, StreamsBuilder builder, String[] arguments) throws InterruptedException {
         Properties config = new Properties();
         config.put(StreamsConfig.APPLICATION_ID_CONFIG, name);
@@ -20,12 +20,12 @@ final class Program {
         config.put(StreamsConfig.PROCESSING_GUARANTEE_CONFIG, StreamsConfig.EXACTLY_ONCE_V2);
         config.put(StreamsConfig.NUM_STREAM_THREADS_CONFIG, 2);
         config.put(StreamsConfig.COMMIT_INTERVAL_MS_CONFIG, 100);
-        // Every change of a table is seen.
+        // Disable the cache, so that every table update is emitted.
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         config.put(StreamsConfig.REPLICATION_FACTOR_CONFIG, 1);
         config.put(StreamsConfig.mainConsumerPrefix("auto.offset.reset"), "earliest");
         if (arguments[2].equals("classic")) {
-            // A streams group has these from its broker.
+            // For a streams group, the broker sets these.
             config.put(StreamsConfig.consumerPrefix("session.timeout.ms"), 6000);
             config.put(StreamsConfig.consumerPrefix("heartbeat.interval.ms"), 500);
         }
@@ -34,7 +34,7 @@ final class Program {
 
         KafkaStreams streams = new KafkaStreams(builder.build(), config);
         streams.setUncaughtExceptionHandler(problem -> {
-            System.err.println("a thread begins anew: " + problem);
+            System.err.println("a thread restarts: " + problem);
             return StreamThreadExceptionResponse.REPLACE_THREAD;
         });
         CountDownLatch stopped = new CountDownLatch(1);

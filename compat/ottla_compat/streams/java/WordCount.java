@@ -7,7 +7,7 @@ import org.apache.kafka.streams.kstream.Grouped;
 import org.apache.kafka.streams.kstream.KStream;
 import org.apache.kafka.streams.kstream.Produced;
 
-/** Counts the words of topic `lines` into topic `counts`. Every change of a count is written, as `WORD COUNT`. */
+/** Counts the words of topic `lines` into topic `counts`. Emits every update as `WORD COUNT`. */
 public final class WordCount {
     public static void main(String[] arguments) throws InterruptedException {
         StreamsBuilder builder = new StreamsBuilder();
