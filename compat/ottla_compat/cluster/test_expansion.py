@@ -254,7 +254,7 @@ def drain_voter(run, node):
     run.expect_output(
         "a node that is needed is not drained", ["drain", leaving, "--run"], 1, "only 2 other brokers"
     )
-    run.check("nor is it cordoned", run.states()[leaving] == "up", run.states())
+    run.check("a failed drain does not cordon the node", run.states()[leaving] == "up", run.states())
     spare = run.add("spare")[0]
     cluster.wait(lambda: run.states().get(spare.node_id) == "up")
     run.expect_output(
@@ -268,7 +268,7 @@ def drain_voter(run, node):
     cluster.wait(lambda: len(cluster.partitions(run.seed, "later")) == PARTITIONS)
     placed = [replicas for _, replicas, _ in cluster.partitions(run.seed, "later").values()]
     run.check(
-        "a new topic has three replicas, none of them there",
+        "a new topic has three replicas, none on the cordoned node",
         bool(placed) and all(len(replicas) == 3 and leaving not in replicas for replicas in placed),
         placed,
     )
@@ -276,9 +276,9 @@ def drain_voter(run, node):
     def is_planned_for():
         return any(leaving in step["will_be"] for step in run.ottla("rebalance")[1])
 
-    run.check("no plan moves anything back", not is_planned_for())
+    run.check("the plan moves no replica to a cordoned node", not is_planned_for())
     run.command("cluster", "uncordon", leaving)
-    run.check("until it is uncordoned", cluster.wait(is_planned_for), run.states())
+    run.check("the plan uses the node again after uncordon", cluster.wait(is_planned_for), run.states())
     run.expect_output(
         "an empty node is cordoned too", ["drain", leaving, "--run"], 0, f"broker {leaving} is cordoned"
     )
@@ -336,9 +336,9 @@ def lose_quorum(run):
     for member in run.members[1:]:
         member.kill()
     # A leader without followers keeps responding for a moment.
-    cluster.wait(lambda: "no controller answers" in run.command("cluster", "--timeout", 0.5).stderr)
+    cluster.wait(lambda: "no controller responded" in run.command("cluster", "--timeout", 0.5).stderr)
     for arguments, fragment in (
-        (["cluster"], "no controller answers"),
+        (["cluster"], "no controller responded"),
         (["topic", "create", "never"], "majority of the controllers"),
     ):
         began = time.monotonic()

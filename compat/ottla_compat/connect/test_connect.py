@@ -132,7 +132,7 @@ class Worker:
             if len(parts) == 4 and all(part["state"] == "RUNNING" for part in parts):
                 return {part["worker_id"] for one in status for part in one["tasks"]}
             time.sleep(0.3)
-        raise TimeoutError(f"not everything runs: {json.dumps(status)[:600]}")
+        raise TimeoutError(f"not all connectors and tasks are running: {json.dumps(status)[:600]}")
 
     def takes_over(self, timeout_s=120):
         """Returns `True` once all tasks run on this worker.

@@ -44,7 +44,7 @@ class Harness:
         self.driver.stdin.flush()
         line = self.driver.stdout.readline()
         if not line:
-            raise RuntimeError(f"the consumers' JVM ended with {self.driver.wait()}")
+            raise RuntimeError(f"the consumers' JVM exited with {self.driver.wait()}")
         outcome = json.loads(line)
         if "error" in outcome:
             raise RuntimeError(f"{job}: {outcome['error']}")

@@ -91,7 +91,7 @@ class JavaProducer:
             return f"{self.name}: sends still in flight after {timeout:.0f} s"
         finally:
             self.errors.close()
-        return f"{self.name} ended with {code}: see {self.errors.name}" if code else None
+        return f"{self.name} exited with {code}: see {self.errors.name}" if code else None
 
     def acknowledged(self):
         """Returns `{record name: lines}` for each partition, as input to `numbered.Reader.acknowledged`."""
@@ -127,7 +127,7 @@ class LibrdkafkaProducer:
             self.process.kill()
             self.process.wait()
             return f"{self.name}: sends still in flight after {timeout:.0f} s"
-        return f"{self.name} ended with {code}" if code else None
+        return f"{self.name} exited with {code}" if code else None
 
     def acknowledged(self):
         with open(self.path) as file:
@@ -177,7 +177,7 @@ class Doubler:
             self.process.kill()
             self.process.wait()
             return f"it did not finish in {timeout:.0f} s: see {self.log}"
-        return f"it ended with {code}: see {self.log}" if code else None
+        return f"it exited with {code}: see {self.log}" if code else None
 
     def problems(self):
         """Checks that every doubled number is present once and in order. Returns the problems."""

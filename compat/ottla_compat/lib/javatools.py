@@ -51,7 +51,7 @@ class Tools:
         self.process.stdin.flush()
         line = self.process.stdout.readline()
         if not line:
-            raise RuntimeError(f"the tools' JVM ended with {self.process.wait()} in {job['main']}")
+            raise RuntimeError(f"the tools' JVM exited with {self.process.wait()} in {job['main']}")
         return json.loads(line)
 
     def call(self, main, *arguments, **more):

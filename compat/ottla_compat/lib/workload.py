@@ -47,7 +47,7 @@ class Workload:
             self._start(history.java("HistoryClient"), isolation, isolation)
         self._wait(timeout)
         return [
-            f"{name} ended with {process.returncode}"
+            f"{name} exited with {process.returncode}"
             for name, process in self.processes.items()
             if process.returncode
         ]

@@ -38,7 +38,7 @@ def java(node):
     line = [*javatools.jvm(), "TransactionClient", node.address, "scenarios"]
     done = subprocess.run(line, capture_output=True, text=True, encoding="utf-8", timeout=600)
     if done.returncode:
-        yield f"the client ended with {done.returncode}: {done.stderr[-500:]}"
+        yield f"the client exited with {done.returncode}: {done.stderr[-500:]}"
     yield from done.stdout.splitlines()
 
 
@@ -48,7 +48,7 @@ def confluent(node):
         [clients.python(), program, node.address], capture_output=True, text=True, timeout=300
     )
     if done.returncode:
-        yield f"the client ended with {done.returncode}: {done.stderr[-500:]}"
+        yield f"the client exited with {done.returncode}: {done.stderr[-500:]}"
     yield from done.stdout.splitlines()
 
 
@@ -72,7 +72,7 @@ def client_part(library, count, command):
             line, capture_output=True, text=True, timeout=300, env={**os.environ, **environment}
         )
         if done.returncode:
-            yield f"the client ended with {done.returncode}: {done.stderr[-500:]}"
+            yield f"the client exited with {done.returncode}: {done.stderr[-500:]}"
         yield from done.stdout.splitlines()
 
     return part
