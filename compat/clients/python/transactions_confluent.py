@@ -153,5 +153,5 @@ def timeout():
 for scenario in (ends, fencing, offsets, timeout):
     try:
         scenario()
-    except Exception as problem:  # noqa: BLE001: any exception is an observation
+    except Exception as problem:  # Any exception is an observation.
         report(scenario.__name__, "ended by", f"{type(problem).__name__} {problem}")
