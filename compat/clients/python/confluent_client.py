@@ -1,18 +1,20 @@
-"""The lines of a file to partition 0 of a topic and back, with confluent-kafka (librdkafka)."""
+"""Produces the lines of a file to partition 0 of a topic, or consumes them, with confluent-kafka."""
+
 import sys
 
-from confluent_kafka import Consumer, Producer, TopicPartition
-
 import line_arguments
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 
 def produce(options):
-    producer = Producer({
-        "bootstrap.servers": options.broker,
-        "compression.type": options.codec,
-        "acks": options.acks,
-        "enable.idempotence": options.idempotent,
-    })
+    producer = Producer(
+        {
+            "bootstrap.servers": options.broker,
+            "compression.type": options.codec,
+            "acks": options.acks,
+            "enable.idempotence": options.idempotent,
+        }
+    )
     failures = []
 
     def delivered(error, _):
@@ -32,12 +34,14 @@ def produce(options):
 
 
 def consume(options):
-    consumer = Consumer({
-        "bootstrap.servers": options.broker,
-        "group.id": "unused",
-        "enable.auto.commit": False,
-        "auto.offset.reset": "error",
-    })
+    consumer = Consumer(
+        {
+            "bootstrap.servers": options.broker,
+            "group.id": "unused",
+            "enable.auto.commit": False,
+            "auto.offset.reset": "error",
+        }
+    )
     consumer.assign([TopicPartition(options.topic, 0, 0)])
     due = 0
     with open(options.out, "wb") as out:
@@ -49,7 +53,7 @@ def consume(options):
                 if message.error():
                     sys.exit(str(message.error()))
                 if message.offset() != due:
-                    sys.exit(f"offset {message.offset()} where {due} is due")
+                    sys.exit(f"offset {message.offset()}, expected {due}")
                 out.write(message.value() + b"\n")
                 due += 1
     consumer.close()

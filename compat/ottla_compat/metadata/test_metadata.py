@@ -1,0 +1,207 @@
+"""Ottla and Apache Kafka alternate on one metadata log, and each must load the state that the other left.
+
+Each broker must show the same topics, configs, quotas and features as its predecessor, and then makes its own
+changes. After each broker, DumpLogSegments reads the metadata log, its snapshots and `bootstrap.checkpoint`.
+"""
+
+import glob
+import os
+import re
+import time
+
+import pytest
+
+from ottla_compat.lib import broker, javatools
+
+TOPICS = "org.apache.kafka.tools.TopicCommand"
+CONFIGS = "kafka.admin.ConfigCommand"
+FEATURES = "org.apache.kafka.tools.FeatureCommand"
+DUMP = "org.apache.kafka.tools.DumpLogSegments"
+STORAGE = "kafka.tools.StorageTool"
+
+# Frequent snapshots, so that a broker loads a snapshot and then replays the log after it.
+SNAPSHOTS = {"metadata.log.max.record.bytes.between.snapshots": "2000"}
+
+
+class Incarnation:
+    """One run of a broker on the directory: its kind, how it ends (`stop` or `kill`), and its configs."""
+
+    def __init__(self, kind, end="stop", settings=None):
+        self.kind, self.end, self.settings = kind, end, settings or {}
+
+
+OTTLA, KAFKA = Incarnation("ottla"), Incarnation("kafka")
+
+CASES = {
+    "ottla-first": [OTTLA, KAFKA, OTTLA],
+    "kafka-first": [KAFKA, OTTLA, KAFKA],
+    "kafka-first-standalone": ["standalone", KAFKA, OTTLA, KAFKA],
+    "snapshots": [
+        Incarnation("ottla", settings=SNAPSHOTS),
+        Incarnation("kafka", settings=SNAPSHOTS),
+        Incarnation("ottla", settings=SNAPSHOTS),
+        KAFKA,
+    ],
+    "killed": [
+        Incarnation("ottla", "kill"),
+        Incarnation("kafka", "kill"),
+        Incarnation("ottla", "kill"),
+        OTTLA,
+        KAFKA,
+    ],
+}
+
+
+class Case:
+    def __init__(self, tools, directory, port):
+        self.tools, self.directory, self.port = tools, directory, port
+        self.data = os.path.join(directory, "data")
+        self.created = 0
+
+    def call(self, main, *arguments):
+        outcome = self.tools.call(main, *arguments)
+        if outcome["exit"] or outcome["timed_out"]:
+            raise AssertionError(f"{main} {' '.join(arguments)}: {outcome['stdout']}{outcome['stderr']}")
+        return outcome["stdout"]
+
+    def call_tool(self, main, *arguments):
+        return self.call(main, "--bootstrap-server", f"127.0.0.1:{self.port}", *arguments)
+
+    def wait_for_topic(self, name):
+        """Waits until the topic is listed. Kafka's broker applies the creation asynchronously."""
+        deadline = time.monotonic() + 10
+        while name not in self.call_tool(TOPICS, "--list").split():
+            if time.monotonic() > deadline:
+                raise AssertionError(f"{name} was created and is not listed")
+
+    def format_standalone(self):
+        """Formats a dynamic quorum with one voter, using Kafka's storage tool."""
+        properties = os.path.join(self.directory, "format.properties")
+        with open(properties, "w") as file:
+            file.write(
+                "process.roles=broker,controller\nnode.id=1\ncontroller.listener.names=CONTROLLER\n"
+                f"controller.quorum.bootstrap.servers=127.0.0.1:{self.port + 1}\n"
+                f"listeners=PLAINTEXT://127.0.0.1:{self.port},CONTROLLER://127.0.0.1:{self.port + 1}\n"
+                f"log.dirs={self.data}\n"
+            )
+        outcome = javatools.run_in_own_jvm(
+            STORAGE, "format", "-t", broker.CLUSTER_ID, "-c", properties, "--standalone"
+        )
+        if outcome["exit"]:
+            raise AssertionError(f"kafka-storage format: {outcome['stdout']}{outcome['stderr']}")
+
+    def change(self):
+        """Makes one change of every kind that both brokers support, with new values in each call."""
+        self.created += 1
+        name = f"topic-{self.created}"
+        self.call_tool(
+            TOPICS,
+            "--create",
+            "--topic",
+            name,
+            "--partitions",
+            str(self.created + 1),
+            "--config",
+            f"retention.ms={1000 * self.created}",
+        )
+        self.call_tool(TOPICS, "--create", "--topic", f"gone-{self.created}", "--partitions", "1")
+        self.wait_for_topic(f"gone-{self.created}")
+        self.call_tool(TOPICS, "--delete", "--topic", f"gone-{self.created}")
+        if self.created > 1:
+            self.call_tool(TOPICS, "--alter", "--topic", "topic-1", "--partitions", str(10 + self.created))
+        self.call_tool(
+            CONFIGS, "--alter", "--topic", name, "--add-config", f"max.message.bytes={5000 + self.created}"
+        )
+        self.call_tool(
+            CONFIGS,
+            "--alter",
+            "--broker-defaults",
+            "--add-config",
+            f"log.retention.ms={100000 * self.created}",
+        )
+        self.call_tool(
+            CONFIGS,
+            "--alter",
+            "--client",
+            f"client-{self.created}",
+            "--add-config",
+            "producer_byte_rate=1024",
+        )
+
+    def state(self):
+        """Returns the cluster's topics, configs and features, without the values that differ between runs."""
+        topics = self.call_tool(TOPICS, "--describe")
+        configs = [
+            self.call_tool(CONFIGS, "--describe", *entity)
+            for entity in (["--entity-type", "topics"], ["--broker-defaults"], ["--entity-type", "clients"])
+        ]
+        features = re.sub(r"\s+Epoch: \d+", "", self.call_tool(FEATURES, "describe"))
+        return ["\n".join(sorted(text.strip().splitlines())) for text in (topics, *configs, features)]
+
+    def changed_state(self):
+        """Returns the state once it shows the last changes. Kafka's broker applies them asynchronously."""
+        last = (
+            f"Topic: topic-{self.created}\t",
+            f"max.message.bytes={5000 + self.created}",
+            f"log.retention.ms={100000 * self.created}",
+            f"client-{self.created}",
+        )
+        deadline = time.monotonic() + 30
+        while True:
+            state = self.state()
+            missing = [word for word in last if word not in "\n".join(state)]
+            if not missing:
+                return state
+            if time.monotonic() > deadline:
+                raise AssertionError(f"what was changed does not show: {missing}")
+
+    def check_files(self):
+        """Runs DumpLogSegments on every metadata file. Returns the numbers of files and batches."""
+        log = os.path.join(self.data, "__cluster_metadata-0")
+        files = (
+            glob.glob(f"{log}/*.log")
+            + glob.glob(f"{log}/*.checkpoint")
+            + [f"{self.data}/bootstrap.checkpoint"]
+        )
+        text = self.call(
+            DUMP, "--cluster-metadata-decoder", "--deep-iteration", "--files", ",".join(sorted(files))
+        )
+        batches = [line for line in text.splitlines() if line.startswith("baseOffset:")]
+        bad = [line for line in batches if "isvalid: true" not in line]
+        problems = [
+            line for line in text.splitlines() if "Error" in line or "Could not" in line or "unable" in line
+        ]
+        if bad or problems or not batches:
+            raise AssertionError(f"DumpLogSegments: {(bad + problems)[:3] or 'no batches'}")
+        return len(files), len(batches)
+
+    def run_incarnation(self, incarnation, expected):
+        """Runs one broker, checks `expected`, and makes changes. Returns the new state."""
+        node = broker.Broker(incarnation.kind, self.directory, self.port, incarnation.settings)
+        node.start()
+        try:
+            found = self.state()
+            if expected is not None and found != expected:
+                pairs = [(a, b) for a, b in zip(expected, found) if a != b]
+                raise AssertionError("\n".join(f"expected\n{a}\nfound\n{b}" for a, b in pairs))
+            self.change()
+            expected = self.changed_state()
+        finally:
+            getattr(node, incarnation.end)()
+        files, batches = self.check_files()
+        print(
+            f"    {incarnation.kind:5} {incarnation.end}  ready after {node.ready_seconds * 1000:6.0f} ms, "
+            f"{len(expected[0].splitlines())} lines of topics, {batches} batches in {files} files"
+        )
+        return expected
+
+
+@pytest.mark.compat
+@pytest.mark.parametrize("name", CASES)
+def test_next_broker_finds_same_metadata(name, options, tools, work_dir):
+    case, expected = Case(tools, work_dir, options.port or broker.free_port()), None
+    for incarnation in CASES[name]:
+        if incarnation == "standalone":
+            case.format_standalone()
+        else:
+            expected = case.run_incarnation(incarnation, expected)
