@@ -1,4 +1,5 @@
-//! Broker configuration: the config types of the metadata crate, their dynamic source, log levels and internal topics.
+//! Broker configuration: the config types of the metadata crate, their dynamic source, log levels and
+//! internal topics.
 
 pub(crate) mod internal_topics;
 pub mod log_levels;

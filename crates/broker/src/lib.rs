@@ -1,9 +1,10 @@
-//! One broker as a value: requests and peer answers in, effects out.
+//! A broker as a sans-IO state machine: requests and responses of other nodes go in, effects come out.
 //!
-//! Two machines make a broker. [`shard::Shard`] is the data plane: it owns the logs of its partitions, their
-//! replication state and the coordinators on them, and answers requests. [`node::Node`] is the control plane: the
-//! metadata log, the controller, and the image that it publishes to the shards. Neither opens a socket, spawns or
-//! sleeps: the host performs their [`effects`](message), and tells them what happened.
+//! A broker consists of two machines. [`shard::Shard`] is the data plane: it owns the logs of its partitions,
+//! their replication state and the coordinators on them, and handles requests. [`node::Node`] is the control
+//! plane: the metadata log, the controller, and the image that it publishes to the shards. Neither opens a
+//! socket, spawns or sleeps: the host performs their [`effects`](message), and delivers the results as
+//! inputs.
 
 pub mod budget;
 mod cluster_id;

@@ -1,4 +1,4 @@
-//! What passes between a broker's two machines, and between them and their host.
+//! Messages between a broker's data plane and control plane, and types that both share with the host.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -9,33 +9,34 @@ use ottla_storage::layout::TopicPartition;
 
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
 
-/// A request that the control plane answers (it changes, or reads more than the image shows of, the cluster's state).
+/// A request for the control plane: it changes the cluster's metadata, or reads state that the image lacks.
 #[derive(Clone, Debug)]
 pub struct NodeRequest {
-    /// The shard that waits for the answer.
+    /// The shard that waits for the response.
     pub shard: ShardId,
-    /// The request to answer.
+    /// The id of the request.
     pub request: RequestId,
-    /// Who asks.
+    /// The request header and the identity of the client.
     pub context: RequestContext,
     /// The request's body, after its header.
     pub body: Bytes,
-    /// The Envelope in which another broker has forwarded it, if one did: the response goes back in one.
+    /// The context of the Envelope, if another broker forwarded the request. The response is then wrapped
+    /// too.
     pub envelope: Option<Box<RequestContext>>,
 }
 
-/// The control plane's answer to a [`NodeRequest`].
+/// The control plane's response to a [`NodeRequest`].
 #[derive(Clone, Debug)]
 pub struct NodeResponse {
-    /// The shard that waits.
+    /// The shard that waits for the response.
     pub shard: ShardId,
-    /// The request that is answered.
+    /// The id of the request.
     pub request: RequestId,
-    /// A whole response frame: size, header, body. `None` closes the connection without an answer.
+    /// A whole response frame: size, header, body. `None` closes the connection without a response.
     pub frame: Option<Vec<u8>>,
 }
 
-/// Where one partition's log stands, for the checkpoint files of its log directory.
+/// The offsets of one partition's log, for the checkpoint files of its log directory.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PartitionCheckpoint {
     /// Index of the log directory in `log.dirs`.
@@ -44,40 +45,40 @@ pub struct PartitionCheckpoint {
     pub topic: Arc<str>,
     /// Index of the partition in its topic.
     pub partition: i32,
-    /// Everything below is on the disk.
+    /// Offset below which the log is flushed.
     pub recovery_point: Offset,
     /// First offset that may be read.
     pub log_start_offset: Offset,
-    /// Everything below is on all in-sync replicas.
+    /// Offset below which every record is on all in-sync replicas.
     pub high_watermark: Offset,
-    /// Everything below is compacted; `None` if nothing ever was.
+    /// Offset below which the log is compacted; `None` if it was never compacted.
     pub cleaned_up_to: Option<Offset>,
 }
 
-/// One log directory at start.
+/// A log directory as found at startup.
 #[derive(Clone, Debug)]
 pub struct BootedLogDir {
-    /// Index in `log.dirs`: [`PartitionCheckpoint::log_dir`](crate::message::PartitionCheckpoint) names it.
+    /// Index in `log.dirs`, as in [`PartitionCheckpoint::log_dir`](crate::message::PartitionCheckpoint).
     pub index: usize,
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
     /// Its `directory.id`.
     pub directory_id: DirectoryId,
-    /// Whether the broker stopped cleanly: logs need no recovery.
+    /// `true` after a clean shutdown: the logs need no recovery.
     pub clean_shutdown: bool,
-    /// Whether it cannot be used: replicas that lie in it are offline.
+    /// `true` if the directory is unusable, so its replicas are offline.
     pub is_offline: bool,
-    /// The replicas of existing partitions found in it, by folder name.
-    pub replicas: Vec<ReplicaFolder>,
-    /// Copies of replicas that lie in another directory: they were on their way here.
-    pub copies: Vec<ReplicaFolder>,
-    /// Checkpointed recovery points that the start has discarded: the directory is gone, or the value was lowered to
-    /// the high watermark.
+    /// The replicas of existing partitions in this directory, ordered by directory name.
+    pub replicas: Vec<ReplicaDir>,
+    /// Future replicas: incomplete copies of replicas that were moving here from another log directory.
+    pub copies: Vec<ReplicaDir>,
+    /// Checkpointed recovery points that were discarded at startup: the partition directory is gone, or the
+    /// value was lowered to the high watermark.
     pub missing: Vec<(TopicPartition, Offset)>,
 }
 
 impl BootedLogDir {
-    /// A directory that cannot be used, and whose id is not known.
+    /// Creates an unusable directory whose id is unknown.
     pub(crate) fn offline(index: usize, path: PathBuf) -> Self {
         Self {
             index,
@@ -92,44 +93,44 @@ impl BootedLogDir {
     }
 }
 
-/// The folder of one replica in a log directory, with what the checkpoint files say of it.
+/// The partition directory of one replica, with its entries in the checkpoint files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ReplicaFolder {
-    /// The folder's name, such as `orders-0`.
+pub struct ReplicaDir {
+    /// The directory name, such as `orders-0`.
     pub name: String,
-    /// The topic's name, read from the folder's.
+    /// The topic name, parsed from the directory name.
     pub topic: String,
     /// Index of the partition.
     pub partition: i32,
-    /// Everything below is known to be on the disk: recovery starts here. 0 if not known.
+    /// Offset below which the log is flushed, and at which recovery starts. 0 if unknown.
     pub recovery_point: Offset,
     /// First offset that may be read. 0 if not known.
     pub log_start_offset: Offset,
     /// High watermark. 0 if not known: clamp it to [log start, log end].
     pub high_watermark: Offset,
-    /// Up to where it is compacted; `None` if it never was.
+    /// Offset below which the log is compacted; `None` if it was never compacted.
     pub cleaned_up_to: Option<Offset>,
 }
 
-/// Producer ids for one shard to hand out: `first` up to, not including, `first + count`.
+/// A block of producer ids for one shard: `first..first + count`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProducerIdBlock {
     /// The first id.
     pub first: ProducerId,
-    /// How many: 1000.
+    /// Number of ids: 1000.
     pub count: i32,
 }
 
 /// The threads that a job should run on. A path is inside the log directory whose disk the job waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum JobQueue<'a> {
-    /// Syncs. Acknowledgements wait for them, so they must not queue behind other work.
+    /// Flushes. Acknowledgements wait for them, so they must not queue after other work.
     Sync(&'a Path),
     /// Reads and rewrites of a bounded size.
     Read(&'a Path),
     /// Work that can take arbitrarily long on a healthy disk.
     Bulk(&'a Path),
-    /// Syncs of the metadata log.
+    /// Flushes of the metadata log.
     Metadata,
     /// Work that belongs to no log directory.
     General,
@@ -138,23 +139,23 @@ pub enum JobQueue<'a> {
 /// A message from a shard to the control plane.
 #[derive(Debug)]
 pub enum NodeMessage {
-    /// A client's request that the control plane answers.
+    /// A client's request for the control plane.
     Request(NodeRequest),
     /// A shard has (almost) run out of producer ids.
     AllocateProducerIds {
         /// The shard to give the block to.
         shard: ShardId,
     },
-    /// A connection is gone through which another broker sent its heartbeats to this controller.
+    /// A connection has closed on which another broker sent heartbeats to this controller.
     HeartbeatsEnded {
         /// The connection.
         connection: ConnectionId,
     },
-    /// Where the logs of a shard stand. A later message of a shard replaces its earlier one whole.
+    /// The checkpoint entries of a shard's logs. They replace all earlier entries of that shard.
     Checkpoints {
         /// The shard that the partitions are on.
         shard: ShardId,
-        /// All its partitions.
+        /// One entry for each of the shard's logs.
         entries: Vec<PartitionCheckpoint>,
     },
     /// A shard has opened the logs of the first image: once all have, the broker is unfenced.
@@ -162,12 +163,13 @@ pub enum NodeMessage {
         /// The shard that is ready.
         shard: ShardId,
     },
-    /// Where replicas lie, which the cluster's state says otherwise of: they were placed, or found elsewhere.
+    /// The log directories of replicas for which the metadata has another: they are new, or were found
+    /// elsewhere.
     ReplicasPlaced {
         /// Each replica's partition, with the directory that it is in.
         replicas: Vec<(PartitionId, DirectoryId)>,
     },
-    /// Leaders that an unclean election chose have recovered their logs, and serve.
+    /// Leaders from an unclean election have recovered their logs, and serve requests.
     LeadersRecovered {
         /// Their partitions.
         partitions: Vec<PartitionId>,
@@ -177,11 +179,12 @@ pub enum NodeMessage {
         /// Index in `log.dirs`.
         log_dir: usize,
     },
-    /// A shard has synced and closed its logs after [`NodeEffect::StopShards`]. Its last `Checkpoints` came before.
+    /// A shard has flushed and closed its logs after `NodeEffect::StopShards`. This follows its last
+    /// `Checkpoints`.
     ShardStopped {
         /// The shard that has stopped.
         shard: ShardId,
-        /// Whether all its logs were closed and synced.
+        /// `true` if all its logs were closed and flushed.
         is_clean: bool,
     },
 }

@@ -1,4 +1,5 @@
-//! The data plane. A shard owns the logs of its partitions, the coordinators on them, and its connections' requests.
+//! The data plane. A shard owns the logs of its partitions, the coordinators on them, and its connections'
+//! requests.
 //!
 //! ```text
 //!                   api            handlers, sessions, purgatory of delayed operations
@@ -59,26 +60,26 @@ mod share;
 pub use api::is_served;
 pub use context::Identity;
 pub use log_manager::dirs::LogDirs;
-pub use replica::status::ReplicaStanding;
+pub use replica::status::ReplicaStatus;
 pub use rpc::{InterShardEnvelope, ShardEffect};
 
-/// A fact for a shard. Requests come by [`Shard::request`].
+/// An input of a shard. Requests arrive through [`Shard::request`] instead.
 #[derive(Debug)]
 pub enum ShardInput {
-    /// The cluster's state has changed.
+    /// The control plane has published a new metadata image.
     Publish {
-        /// The new state.
+        /// The new image.
         image: Arc<MetadataImage>,
-        /// How it differs from the one before.
+        /// The differences from the previous image.
         changes: Arc<MetadataChanges>,
     },
-    /// The control plane has answered a request.
+    /// The control plane's response to a request.
     NodeResponse(NodeResponse),
-    /// Producer ids to hand out, or the error of having none.
+    /// A block of producer ids, or the error with which its allocation failed.
     ProducerIds(Result<ProducerIdBlock, ErrorCode>),
-    /// What a [`ShardEffect::Run`] came to.
+    /// The result of a [`ShardEffect::Run`].
     JobDone(JobDone),
-    /// What a [`ShardEffect::SendToPeer`] came to.
+    /// The result of a [`ShardEffect::SendToPeer`].
     PeerResponse(PeerResponse),
     /// The control plane found that a log directory has failed: its replicas are offline.
     LogDirFailed {
@@ -95,38 +96,38 @@ pub enum ShardInput {
     },
     /// The time at which the broker's session with the controller expires, unless it is renewed.
     SessionExpiresAt(Monotonic),
-    /// Another shard of this broker says something.
+    /// A message from another shard of this broker.
     FromShard(InterShardEnvelope),
     /// A client has shut down its sending side. It may be gone, or still wait for its responses. The host
     /// repeats this input after it has started further requests of the connection.
     ConnectionHalfClosed(ConnectionId),
-    /// A connection is gone: nobody waits for its responses.
+    /// A connection has closed, so its pending responses are not needed.
     ConnectionClosed(ConnectionId),
-    /// The time that [`Shard::poll_deadline`] gave has come.
+    /// The time from [`Shard::poll_deadline`] has been reached.
     Tick,
-    /// Sync and close every log, and report.
+    /// Flush and close every log, then emit [`ShardEffect::Stopped`].
     Stop,
 }
 
-/// What a shard is made of.
+/// The arguments of [`Shard::new`].
 pub struct ShardSetup {
-    /// Which shard it is.
+    /// The id of the shard.
     pub id: ShardId,
-    /// How many shards the broker has.
+    /// Number of shards of the broker.
     pub shard_count: u16,
-    /// The broker.
+    /// The identity of the broker.
     pub identity: Identity,
     /// The file system.
     pub disk: Arc<dyn Disk>,
     /// The log directories, with the replicas found in them.
     pub log_dirs: LogDirs,
-    /// Where configuration comes from.
-    pub settings: ConfigResolver,
+    /// The source of static and dynamic configs.
+    pub config_source: ConfigResolver,
     /// The first image.
     pub image: Arc<MetadataImage>,
     /// Resource budgets, shared with the other shards of the broker.
     pub budgets: BrokerBudgets,
-    /// Where random ids come from.
+    /// Seed of random ids.
     pub seed: u64,
     /// Seed of hash keys that clients must not predict. In production it comes from the operating system.
     pub secret_seed: [u8; 32],
@@ -144,8 +145,8 @@ pub struct Shard {
 }
 
 impl Shard {
-    /// Creates a shard that serves the partitions of `setup.image`. Large logs that need recovery are recovered here;
-    /// all others are opened on first use, or in the background.
+    /// Creates a shard that serves the partitions of `setup.image`. Large logs that need recovery are
+    /// recovered here; all others are opened on first use, or in the background.
     ///
     /// Errors: the configs contradict each other.
     pub fn new(setup: ShardSetup, now: Now) -> Result<Self, StaticConfigError> {
@@ -154,8 +155,8 @@ impl Shard {
             shard_count: setup.shard_count.max(1),
             identity: setup.identity,
             disk: setup.disk,
-            config: Arc::new(setup.settings.broker_at_start(&setup.image)?),
-            source: setup.settings,
+            config: Arc::new(setup.config_source.broker_at_start(&setup.image)?),
+            source: setup.config_source,
             image: setup.image,
             budgets: setup.budgets,
             rpc: Rpc::new(setup.id),
@@ -173,7 +174,7 @@ impl Shard {
             has_stopped: false,
             cx,
         };
-        shard.replicas.adopt(&mut shard.cx, now);
+        shard.replicas.start(&mut shard.cx, now);
         shard.dispatch_events(now);
         shard.cx.rpc.push(ShardEffect::ToNode(NodeMessage::ShardReady { shard: setup.id }));
         shard.coordinators.start(&mut shard.cx, &mut shard.replicas, now);
@@ -181,8 +182,8 @@ impl Shard {
     }
 
     /// Handles one request frame, without its size field, once its
-    /// [`RequestClass`](crate::request::ordering::RequestClass) allows it to start. Call [`Self::end_round`] after the
-    /// last request that is available.
+    /// [`RequestClass`](crate::request::ordering::RequestClass) allows it to start. Call [`Self::end_round`]
+    /// after the last request that is available.
     pub fn request(
         &mut self,
         connection: &mut ConnectionState,
@@ -213,13 +214,13 @@ impl Shard {
             ShardInput::JobDone(done) => self.on_job_done(done, now),
             ShardInput::PeerResponse(response) => cx.rpc.on_peer_response(response),
             ShardInput::LogDirFailed { log_dir } => {
-                if let Some(at) = replicas.log_dirs().at(log_dir) {
-                    replicas.lose_directory(cx, at);
+                if let Some(dir_index) = replicas.log_dirs().position_of(log_dir) {
+                    replicas.take_log_dir_offline(cx, dir_index);
                 }
             }
             ShardInput::LogDirStalled { log_dir, is_stalled } => {
-                if let Some(at) = replicas.log_dirs().at(log_dir) {
-                    replicas.set_stalled(cx, at, is_stalled, now);
+                if let Some(dir_index) = replicas.log_dirs().position_of(log_dir) {
+                    replicas.set_stalled(cx, dir_index, is_stalled, now);
                 }
             }
             ShardInput::SessionExpiresAt(time) => cx.session_expires_at = time,
@@ -239,17 +240,17 @@ impl Shard {
         }
     }
 
-    /// Starts the work that the requests and inputs of a round share: one batch per coordinator, one flush per
-    /// partition, and one check of each delayed operation.
+    /// Starts the work that the requests and inputs of a round share: one batch per coordinator, one flush
+    /// per partition, and one check of each delayed operation.
     pub fn end_round(&mut self, now: Now) {
         self.run_coordinators(now);
-        while let Some(id) = self.replicas.pop_touched() {
+        while let Some(id) = self.replicas.pop_changed() {
             delayed::complete_flushed(&mut self.apis(), id);
             self.replicas.advance(&mut self.cx, id, now);
             // A failed directory must release its requests with an error before their offsets are checked.
             self.dispatch_events(now);
             delayed::check_and_complete(&mut self.apis(), id, now);
-            self.share.wake_share_fetches(&mut self.cx, &mut self.replicas, id);
+            self.share.on_partition_changed(&mut self.cx, &mut self.replicas, id);
             self.coordinators.on_partition_changed(&mut self.replicas, id, now);
             self.run_coordinators(now);
         }
@@ -270,7 +271,7 @@ impl Shard {
     #[must_use]
     pub fn poll_deadline(&self) -> Monotonic {
         let requests = self.api.next_deadline().min(self.cx.topic_creation.next_deadline());
-        let coordinators = self.coordinators.next_coordinator_deadline().min(self.share.next_deadline());
+        let coordinators = self.coordinators.next_deadline().min(self.share.next_deadline());
         requests.min(coordinators).min(self.replicas.next_deadline(&self.cx))
     }
 
@@ -281,8 +282,8 @@ impl Shard {
     }
 
     /// Returns the status of every replica whose log is open, in no particular order.
-    pub fn standings(&self) -> impl Iterator<Item = ReplicaStanding> + '_ {
-        self.replicas.standings()
+    pub fn replica_statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
+        self.replicas.statuses()
     }
 
     fn apis(&mut self) -> Apis<'_> {
@@ -294,7 +295,7 @@ impl Shard {
     fn run_coordinators(&mut self, now: Now) {
         self.dispatch_events(now);
         while !self.coordinators.is_idle() {
-            self.coordinators.run_coordinators(&mut self.cx, &mut self.replicas, now);
+            self.coordinators.run(&mut self.cx, &mut self.replicas, now);
             self.dispatch_events(now);
         }
     }
@@ -313,7 +314,7 @@ impl Shard {
             } else if let Some(event) = self.share.poll_event() {
                 match event {
                     ShareEvent::JobDone { partition, job, outcomes } => {
-                        self.coordinators.share_job_done(partition, job, outcomes, now);
+                        self.coordinators.on_share_job_done(partition, job, outcomes, now);
                     }
                     ShareEvent::Summaries { waiter, summaries } => {
                         api::share::offsets::summarized(&mut self.apis(), waiter, summaries);
@@ -331,9 +332,11 @@ impl Shard {
             ReplicaEvent::WaitersReleased { id, waiters, error } => {
                 delayed::release_waiters(&mut self.apis(), id, waiters, error, now);
             }
-            ReplicaEvent::LogClosed(id) => coordinators.unload_coordinators(id),
-            ReplicaEvent::LeadershipEnded(id) => share.drop_share_partition(cx, replicas, id),
-            ReplicaEvent::ShareStateLogReopened => coordinators.adopt_share_coordinators(cx, replicas, now),
+            ReplicaEvent::LogClosed(id) => coordinators.unload(id),
+            ReplicaEvent::LeadershipEnded(id) => share.drop_partition(cx, replicas, id),
+            ReplicaEvent::ShareStateLogReopened => {
+                coordinators.reconcile_share_coordinators(cx, replicas, now)
+            }
         }
     }
 
@@ -383,8 +386,12 @@ impl Shard {
             InterShardMessage::ShareRecordsAvailable { waiter } => api::share::fetch::news(apis, waiter, now),
             InterShardMessage::ShareSessionOpened(member) => apis.state.forget_share_session(&member),
             InterShardMessage::ShareSessionClosed(member) => apis.share.release_member(apis.cx, &member),
-            InterShardMessage::DirectoryFailed { at } => apis.replicas.lose_directory(apis.cx, at),
-            InterShardMessage::FollowerClosed(connection) => apis.replicas.follower_gone(connection, now),
+            InterShardMessage::DirectoryFailed { dir_index } => {
+                apis.replicas.take_log_dir_offline(apis.cx, dir_index)
+            }
+            InterShardMessage::FollowerClosed(connection) => {
+                apis.replicas.on_follower_disconnected(connection, now)
+            }
             InterShardMessage::CleanerThreadFree => apis.replicas.wake_cleaner(),
         }
     }
@@ -395,11 +402,11 @@ impl Shard {
         let offsets = || decode_response::<ListOffsetsRequest>(response);
         match kind {
             OutboundRequestKind::Fetch(fetcher, number) => {
-                replicas.fetch_answered(cx, fetcher, number, response, now)
+                replicas.on_fetch_response(cx, fetcher, number, response, now)
             }
-            OutboundRequestKind::Bounds(request) => replicas.bounds_answered(cx, request, response, now),
+            OutboundRequestKind::Bounds(request) => replicas.on_bounds_response(cx, request, response, now),
             OutboundRequestKind::AlterPartition => {
-                replicas.isr_answered(decode_response::<AlterPartitionRequest>(response), now);
+                replicas.on_alter_partition_response(decode_response::<AlterPartitionRequest>(response), now);
             }
             OutboundRequestKind::CreateTopic(creation) => {
                 let response = decode_response::<CreateTopicsRequest>(response);
@@ -407,17 +414,17 @@ impl Shard {
             }
             OutboundRequestKind::WriteMarkers(part) => {
                 let response = decode_response::<WriteTxnMarkersRequest>(response);
-                coordinators.markers_written(part, response.as_ref(), now);
+                coordinators.on_markers_response(part, response.as_ref(), now);
             }
             OutboundRequestKind::ConfirmLeadership { partition, is_in_sync } => {
-                coordinators.leadership_confirmed(cx, replicas, partition, is_in_sync, response, now);
+                coordinators.on_leadership_response(cx, replicas, partition, is_in_sync, response, now);
             }
             OutboundRequestKind::Verify(producer_id) => {
                 let response = decode_response::<AddPartitionsToTxnRequest>(response);
                 api::verification::answered(&mut self.apis(), producer_id, response.as_ref(), now);
             }
             OutboundRequestKind::ShareStates(part) => {
-                share.on_remote_states(cx, replicas, part, response, now)
+                share.on_broker_states(cx, replicas, part, response, now)
             }
             OutboundRequestKind::ShareStart(key) => {
                 share.on_start_offset(cx, replicas, &key, offsets().as_ref())
@@ -431,27 +438,27 @@ impl Shard {
     fn on_job_done(&mut self, done: JobDone, now: Now) {
         let Self { cx, replicas, coordinators, share, .. } = self;
         match done {
-            JobDone::Flushed { partition, result } => replicas.flushed(cx, partition, result, now),
-            JobDone::Closed(result) => replicas.closed(result),
+            JobDone::Flushed { partition, result } => replicas.on_flushed(cx, partition, result, now),
+            JobDone::Closed(result) => replicas.on_logs_closed(result),
             JobDone::Cleaned { partition, bytes, result } => {
                 replicas.on_cleaned(cx, partition, bytes, result, now)
             }
             JobDone::Copied { partition, number, result } => {
-                replicas.copied(cx, partition, number, result, now)
+                replicas.on_copied(cx, partition, number, result, now)
             }
             JobDone::DirSynced { partition, number, result } => {
-                replicas.original_gone(cx, partition, number, result, now)
+                replicas.on_original_deleted(cx, partition, number, result, now)
             }
             JobDone::Load { partition, result } => {
-                coordinators.load_read(cx, replicas, partition, result, now)
+                coordinators.on_load_read(cx, replicas, partition, result, now)
             }
             JobDone::RegexesResolved { partition, resolved } => {
-                coordinators.regexes_resolved(cx, partition, resolved, now)
+                coordinators.on_regexes_resolved(cx, partition, resolved, now)
             }
             JobDone::ShareWarmed { waiter, is_read } => share.resume(cx, replicas, waiter, is_read, now),
             JobDone::Warmed { waiter, result } => delayed::on_warmed(&mut self.apis(), waiter, result, now),
-            JobDone::Searched { waiter, place, result } => {
-                api::list_offsets::searched(&mut self.apis(), waiter, place, result)
+            JobDone::Searched { waiter, index, result } => {
+                api::list_offsets::searched(&mut self.apis(), waiter, index, result)
             }
             JobDone::Validated(validated) => api::produce::validated(&mut self.apis(), validated, now),
             JobDone::Described { request, frame } => {
@@ -469,7 +476,7 @@ impl Shard {
         self.replicas.apply_metadata(&mut self.cx, changes, now);
         self.dispatch_events(now);
         if changes.configs.iter().any(|resource| resource.kind == ConfigResourceType::Group) {
-            self.share.configure_share_partitions(&mut self.cx);
+            self.share.apply_group_configs(&mut self.cx);
         }
         self.coordinators.on_metadata(&mut self.cx, &mut self.replicas, changes, now);
         self.run_coordinators(now);

@@ -1,4 +1,4 @@
-//! The topics that brokers keep for themselves, what they are created with, and what missing topics are created with.
+//! Internal topics, the configs of automatically created topics, and the context of internal requests.
 
 use std::net::{IpAddr, Ipv4Addr};
 
@@ -21,7 +21,8 @@ fn entry(name: &str, value: &impl ToString) -> CreatableTopicConfig {
     CreatableTopicConfig { name: name.to_owned(), value: Some(value.to_string()) }
 }
 
-/// How `__consumer_offsets` is created. Source: Kafka `GroupCoordinatorService.groupMetadataTopicConfigs`.
+/// Returns the creation request for `__consumer_offsets`.
+/// Source: Kafka `GroupCoordinatorService.groupMetadataTopicConfigs`.
 #[must_use]
 pub fn consumer_offsets(config: &BrokerConfig) -> CreatableTopic {
     CreatableTopic {
@@ -37,7 +38,8 @@ pub fn consumer_offsets(config: &BrokerConfig) -> CreatableTopic {
     }
 }
 
-/// How `__transaction_state` is created. Source: Kafka `TransactionStateManager.transactionTopicConfigs`.
+/// Returns the creation request for `__transaction_state`.
+/// Source: Kafka `TransactionStateManager.transactionTopicConfigs`.
 #[must_use]
 pub fn transaction_state(config: &BrokerConfig) -> CreatableTopic {
     let transactions = &config.transactions;
@@ -56,7 +58,8 @@ pub fn transaction_state(config: &BrokerConfig) -> CreatableTopic {
     }
 }
 
-/// How `__share_group_state` is created. Source: Kafka `ShareCoordinatorService.shareGroupStateTopicConfigs`.
+/// Returns the creation request for `__share_group_state`.
+/// Source: Kafka `ShareCoordinatorService.shareGroupStateTopicConfigs`.
 #[must_use]
 pub fn share_group_state(config: &BrokerConfig) -> CreatableTopic {
     let coordinator = &config.share_coordinator;
@@ -75,8 +78,9 @@ pub fn share_group_state(config: &BrokerConfig) -> CreatableTopic {
     }
 }
 
-/// How a topic is created that a client missed: with the controller's defaults, unless the configuration file sets its
-/// own. Source: Kafka `DefaultAutoTopicCreationManager`.
+/// Returns the creation request for a missing topic that a client has named. The controller's defaults apply,
+/// unless this broker's config file sets others.
+/// Source: Kafka `DefaultAutoTopicCreationManager`.
 #[must_use]
 pub fn auto_created(name: &str, config: &BrokerConfig) -> CreatableTopic {
     CreatableTopic {
@@ -87,18 +91,18 @@ pub fn auto_created(name: &str, config: &BrokerConfig) -> CreatableTopic {
     }
 }
 
-/// The listener of what a broker asks of itself: none has this name.
-pub const OWN_LISTENER: &str = "";
+/// The listener name of requests that a broker sends to itself. No real listener has this name.
+pub const INTERNAL_LISTENER: &str = "";
 
-/// Who asks if the broker does, in the newest version.
+/// Returns the context of a request that the broker sends to itself, in the API's newest version.
 #[must_use]
-pub fn own_context(api_key: ApiKey) -> RequestContext {
+pub fn internal_context(api_key: ApiKey) -> RequestContext {
     RequestContext {
         api_key,
         api_version: api_key.max_version(),
         correlation_id: 0,
         client_id: None,
         client_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        listener: OWN_LISTENER.into(),
+        listener: INTERNAL_LISTENER.into(),
     }
 }

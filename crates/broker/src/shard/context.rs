@@ -1,4 +1,5 @@
-//! The state that every component of a shard needs: identity, configuration, metadata image, budgets and [`Rpc`].
+//! The state that every component of a shard needs: identity, configuration, metadata image, budgets and
+//! [`Rpc`].
 
 use std::hash::BuildHasher;
 use std::sync::Arc;
@@ -61,16 +62,17 @@ pub(crate) struct ShardContext {
     pub secrets: SecretRandom,
     /// Set once the shard has received `ShardInput::Stop`. Nothing is retried after that.
     pub is_stopping: bool,
-    /// Expiry of the broker's session with the controller. Never, while this broker is the only node of its cluster.
+    /// Expiry of the broker's session with the controller. Never, while this broker is the only node of its
+    /// cluster.
     pub session_expires_at: Monotonic,
 }
 
 impl ShardContext {
     /// Returns the shard that owns a partition. The partitions of one topic are spread evenly.
     ///
-    /// The topic's name decides, not its id: a deleted topic and its successor share directory names, and only one
-    /// thread may create, open and rename a directory. For an unknown topic this shard is returned, which can send the
-    /// error response.
+    /// The topic's name decides, not its id: a deleted topic and its successor share directory names, and
+    /// only one thread may create, open and rename a directory. For an unknown topic this shard is returned,
+    /// which can send the error response.
     pub fn owner(&self, id: PartitionId) -> ShardId {
         if self.shard_count == 1 {
             // Not `self.id`: the extra shard that serves the controller listeners owns nothing.
@@ -110,10 +112,12 @@ impl ShardContext {
         self.session_expires_at <= now.mono
     }
 
-    /// Returns the error for a client's offset or epoch beyond the end of a log, or `None` for the API's usual result.
+    /// Returns the error for a client's offset or epoch beyond the end of a log, or `None` for the API's
+    /// usual result.
     ///
-    /// After the broker's session has expired, a new leader may have committed that offset. The usual result would make
-    /// a consumer reset its position, so the client gets a retriable error. Kafka lacks this check.
+    /// After the broker's session has expired, a new leader may have committed that offset. The usual result
+    /// would make a consumer reset its position, so the client gets a retriable error. Kafka lacks this
+    /// check.
     pub fn beyond_log_end_error(&self, now: Now) -> Option<ErrorCode> {
         self.is_session_expired(now).then_some(ErrorCode::NOT_LEADER_OR_FOLLOWER)
     }
@@ -126,7 +130,8 @@ impl ShardContext {
         led.map(|(index, _)| *index).collect()
     }
 
-    /// Returns a group's partition of `__consumer_offsets`. Errors: `NOT_COORDINATOR` if the topic does not exist.
+    /// Returns a group's partition of `__consumer_offsets`. Errors: `NOT_COORDINATOR` if the topic does not
+    /// exist.
     pub fn group_partition(&self, group: &str) -> Result<i32, ErrorCode> {
         self.partition_for(CONSUMER_OFFSETS, group)
     }
@@ -179,8 +184,9 @@ impl ShardContext {
         self.budgets.process_memory.for_coordinators(&self.config)
     }
 
-    /// Reserves memory for a response that copies `size` bytes of a coordinator's state, before it is built. Such
-    /// responses may take a quarter of the state's limit together; a larger one is admitted when it is the only one.
+    /// Reserves memory for a response that copies `size` bytes of a coordinator's state, before it is built.
+    /// Such responses may take a quarter of the state's limit together; a larger one is admitted when it is
+    /// the only one.
     ///
     /// Errors: `COORDINATOR_NOT_AVAILABLE`, which clients retry.
     pub fn reserve_response(&self, size: usize) -> Result<Option<Reservation>, ErrorCode> {

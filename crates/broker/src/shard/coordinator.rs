@@ -1,12 +1,12 @@
-//! Hosts coordinators on this shard's partitions of an internal topic: of groups on `__consumer_offsets`, of
-//! transactions on `__transaction_state`, of what share groups have delivered on `__share_group_state`.
+//! `CoordinatorRuntime`: runs the coordinators on this shard's partitions of `__consumer_offsets` (groups),
+//! `__transaction_state` (transactions) and `__share_group_state` (share partitions).
 //!
-//! What is the same for every kind of coordinator stands here: how one comes, is loaded, told and let go of. What a kind
-//! is asked and wants done is in the file of the kind.
+//! This file has the lifecycle that all kinds share: loading, passing requests and commits, and unloading.
+//! The requests and effects of each kind are in its own submodule.
 //!
 //! ```text
-//!   leader of the partition ──► loading, slice by slice ──► (synced) ──► serves ──► leads no longer: unloaded, gone
-//!                                       └── unreadable ──► answers NOT_COORDINATOR, and is loaded again later
+//!   elected ──► loading, slice by slice ──► (flushing) ──► active ──► leadership lost: unloaded
+//!                  └── unreadable ──► returns NOT_COORDINATOR, and is reloaded later
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -39,60 +39,63 @@ use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, SubResponse};
 use batch::CoordinatorBatch;
 use leadership_check::Confirmations;
-use loading::{Loading, ReplayError, Step};
+use loader::{Loader, ReplayError, Step};
 use producer_ids::ProducerIds;
 
 mod batch;
 mod consumer_groups;
 mod groups;
 mod leadership_check;
-mod loading;
+mod loader;
 mod memory;
 mod producer_ids;
 mod share_states;
 mod streams_groups;
 mod transactions;
 
-/// How long a coordinator whose log could not be read waits until it is loaded again: so long, and twice as long each time.
-const RELOAD_AFTER: Duration = Duration::from_secs(1);
-/// How often that time is doubled at most: then it is about a minute.
+/// Backoff before the first reload of a coordinator whose log could not be read. It doubles with each
+/// failure.
+const RELOAD_BACKOFF: Duration = Duration::from_secs(1);
+/// Maximum number of doublings of [`RELOAD_BACKOFF`], which gives about a minute.
 const RELOAD_DOUBLINGS_MAX: u32 = 6;
 
-/// One kind of coordinator, as its host deals with it.
+/// One kind of coordinator, as the [`CoordinatorRuntime`] sees it.
 trait Coordinator: Sized {
     /// The internal topic.
     const TOPIC: &'static str;
-    /// Whether it may act only when its log is as durable as what it will write.
-    const IS_LOADED_WHEN_SYNCED: bool;
-    /// Whether it acts in the leader epoch in which it was loaded, and is loaded again in another.
-    const IS_LOADED_IN_EACH_EPOCH: bool;
-    /// What it is asked.
+    /// `true` if the coordinator becomes active only once the loaded log is as durable as its own writes will
+    /// be.
+    const IS_ACTIVE_ONLY_WHEN_FLUSHED: bool;
+    /// `true` if the coordinator is bound to the leader epoch in which it was loaded, and is reloaded in a
+    /// new one.
+    const IS_RELOADED_IN_EACH_EPOCH: bool;
+    /// The coordinator's request type.
     type Request;
-    /// What it answers.
+    /// The coordinator's response type.
     type Response;
-    /// What it must know of who asks.
+    /// The details of the client and the request header that the coordinator needs.
     type Context: Clone;
-    /// What it wants done.
+    /// An action that the runtime performs for the coordinator.
     type Effect;
 
     /// Returns the coordinators of this kind, and the source of producer ids.
-    fn host(runtime: &mut CoordinatorRuntime) -> (&mut Host<Self>, &mut ProducerIds);
+    fn table(runtime: &mut CoordinatorRuntime) -> (&mut CoordinatorTable<Self>, &mut ProducerIds);
 
     fn into_sub_response(response: Self::Response) -> SubResponse;
 
-    /// The answer of a coordinator that cannot be asked.
-    fn refuse(request: &Self::Request, error: ErrorCode, context: &Self::Context) -> Self::Response;
-    /// Holds a question that must not be answered yet. Returns any other.
+    /// Builds the error response for a request that cannot be passed to a coordinator.
+    fn reject(request: &Self::Request, error: ErrorCode, context: &Self::Context) -> Self::Response;
+    /// Holds back a request that must not be handled yet, and returns any other.
     fn hold(
         _runtime: &mut CoordinatorRuntime,
         _cx: &mut ShardContext,
         _replicas: &mut ReplicaManager,
-        question: Question<Self>,
+        part: CoordinatorRequestPart<Self>,
         _now: Now,
-    ) -> Option<Question<Self>> {
-        Some(question)
+    ) -> Option<CoordinatorRequestPart<Self>> {
+        Some(part)
     }
-    /// Takes a request.
+    /// Handles a request.
     fn request(
         &mut self,
         token: RequestToken,
@@ -101,7 +104,7 @@ trait Coordinator: Sized {
         now: Now,
         producer_ids: &mut ProducerIds,
     );
-    /// Whether what it wants done must be done before the next request.
+    /// Returns `true` if the pending effects must be performed before the next request.
     fn is_urgent(&self) -> bool {
         false
     }
@@ -109,7 +112,7 @@ trait Coordinator: Sized {
     fn response_size(&self, request: &Self::Request) -> usize;
     /// Applies changes of the topic's `max.message.bytes` and of `ottla.coordinator.memory.max.bytes`.
     fn set_limits(&mut self, batch_size_max: usize, memory_size_max: usize);
-    /// One that knows nothing yet.
+    /// Creates a coordinator with empty state.
     fn new(runtime: &CoordinatorRuntime, cx: &ShardContext, partition: &Partition) -> Self;
     /// Replays a record, which may be part of a producer's transaction.
     fn load(
@@ -121,23 +124,23 @@ trait Coordinator: Sized {
     ) -> Result<(), ReplayError>;
     /// Replays the end of a producer's transaction.
     fn load_marker(&mut self, producer_id: ProducerId, result: TransactionResult);
-    /// Everything is replayed.
+    /// Activates the coordinator after the whole log is replayed.
     fn loaded(&mut self, now: Now);
-    /// It must not act any more.
+    /// Deactivates the coordinator.
     fn unload(&mut self);
-    /// The log took a batch, or refused it.
+    /// Handles the result of an append: the batch's base offset, or an error.
     fn appended(&mut self, batch: AppendToken, result: Result<Offset, ErrorCode>, now: Now);
-    /// The log is committed up to `end_offset`.
+    /// Handles a commit of the log up to `end_offset`.
     fn committed(&mut self, end_offset: Offset, now: Now);
-    /// Topics are gone.
+    /// Handles the deletion of topics.
     fn topics_deleted(&mut self, topics: Vec<(String, TopicId)>, now: Now);
-    /// Time has passed.
+    /// Runs the timers that are due.
     fn timer(&mut self, now: Now, producer_ids: &mut ProducerIds);
-    /// The next thing to do.
+    /// Returns the next effect.
     fn poll_effect(&mut self) -> Option<Self::Effect>;
-    /// When to tell it that time has passed.
+    /// Returns the time of the next call to [`Self::timer`].
     fn poll_deadline(&self) -> Monotonic;
-    /// Does what the coordinator of the partition wants done.
+    /// Performs an effect of the coordinator on `partition`.
     fn perform(
         runtime: &mut CoordinatorRuntime,
         cx: &mut ShardContext,
@@ -149,7 +152,7 @@ trait Coordinator: Sized {
 }
 
 /// A sub-request for the coordinator on one partition of this shard.
-struct Question<C: Coordinator> {
+struct CoordinatorRequestPart<C: Coordinator> {
     /// The receiver of the response.
     reply_to: RequestId,
     context: C::Context,
@@ -165,9 +168,9 @@ pub(crate) enum CoordinatorEvent {
 
 /// The group, transaction and share coordinators of one shard. Source: Kafka `CoordinatorRuntime`.
 pub(crate) struct CoordinatorRuntime {
-    groups: Host<GroupCoordinator>,
-    transactions: Host<TransactionCoordinator>,
-    share_states: Host<ShareStateCoordinator>,
+    groups: CoordinatorTable<GroupCoordinator>,
+    transactions: CoordinatorTable<TransactionCoordinator>,
+    share_states: CoordinatorTable<ShareStateCoordinator>,
     producer_ids: ProducerIds,
     /// The requests that coordinators are handling, by token, each with the memory reserved for its response.
     in_flight: BTreeMap<u64, (RequestId, Option<Reservation>)>,
@@ -185,9 +188,9 @@ pub(crate) struct CoordinatorRuntime {
 impl CoordinatorRuntime {
     pub fn new(seed: u64) -> Self {
         Self {
-            groups: Host::new(),
-            transactions: Host::new(),
-            share_states: Host::new(),
+            groups: CoordinatorTable::new(),
+            transactions: CoordinatorTable::new(),
+            share_states: CoordinatorTable::new(),
             producer_ids: ProducerIds::default(),
             in_flight: BTreeMap::new(),
             next_token: 0,
@@ -228,69 +231,71 @@ impl CoordinatorRuntime {
     }
 }
 
-/// A coordinator on its partition.
-struct Hosted<C> {
+/// A coordinator with its partition and lifecycle state. Source: Kafka
+/// `CoordinatorRuntime.CoordinatorContext`.
+struct CoordinatorSlot<C> {
     coordinator: C,
     partition: PartitionId,
-    /// The epoch in which it was loaded.
+    /// The leader epoch in which the coordinator was loaded.
     leader_epoch: LeaderEpoch,
-    /// The committed offset that the coordinator knows of.
-    told: Offset,
-    /// How often its log could not be read.
+    /// The last committed offset that was passed to the coordinator.
+    committed_offset: Offset,
+    /// Number of failed attempts to load the log.
     failures: u32,
-    state: HostedState,
-    /// Topics that were deleted while it was active. Each notification visits all groups, so they are passed together.
+    state: CoordinatorState,
+    /// Topics that were deleted while it was active. Each notification visits all groups, so they are passed
+    /// together.
     deleted_topics: DeletedTopics,
 }
 
 type DeletedTopics = Vec<(String, TopicId)>;
 
-enum HostedState {
-    /// Its log is being replayed; these topics were deleted meanwhile.
-    Loading(Loading, DeletedTopics),
-    /// It is replayed up to here, and acts when that is durable; these topics were deleted meanwhile.
-    Syncing(Offset, DeletedTopics),
+enum CoordinatorState {
+    /// The log is being replayed. Topics that are deleted meanwhile are collected.
+    Loading(Loader, DeletedTopics),
+    /// The log is replayed up to this offset; the coordinator becomes active once that is durable.
+    Flushing(Offset, DeletedTopics),
     Active,
-    /// Its log could not be replayed: it refuses everything, and is loaded again at that time.
+    /// Loading failed: the coordinator rejects every request, and is reloaded at this time.
     Failed(Monotonic, DeletedTopics),
-    /// It is led elsewhere, or gone: its last responses are on their way.
-    Leaving,
+    /// The partition is led elsewhere or deleted. The coordinator is removed after its last responses.
+    Unloading,
 }
 
 /// The coordinators of one kind on one shard.
-struct Host<C> {
-    /// By index of the partition.
-    hosted: BTreeMap<i32, Hosted<C>>,
+struct CoordinatorTable<C> {
+    /// Keyed by partition index.
+    slots: BTreeMap<i32, CoordinatorSlot<C>>,
     /// Coordinators that may have effects.
     dirty: BTreeSet<i32>,
-    /// When some coordinator must be told that time has passed. Right whenever nothing is dirty.
+    /// The earliest deadline of any coordinator. It is up to date whenever `dirty` is empty.
     deadline: Monotonic,
 }
 
-impl<C: Coordinator> Host<C> {
+impl<C: Coordinator> CoordinatorTable<C> {
     pub fn new() -> Self {
-        Self { hosted: BTreeMap::new(), dirty: BTreeSet::new(), deadline: Monotonic::NEVER }
+        Self { slots: BTreeMap::new(), dirty: BTreeSet::new(), deadline: Monotonic::NEVER }
     }
 
-    /// A partition's log is committed up to `end_offset`.
+    /// Handles a commit of a partition's log up to `end_offset`.
     pub fn committed(&mut self, partition: PartitionId, end_offset: Offset, now: Now) {
-        let Some(hosted) = self.hosted.get_mut(&partition.partition) else { return };
-        if hosted.partition != partition {
+        let Some(slot) = self.slots.get_mut(&partition.partition) else { return };
+        if slot.partition != partition {
             return;
         }
-        match hosted.state {
-            HostedState::Active if hosted.told < end_offset => {
-                hosted.told = end_offset;
-                hosted.coordinator.committed(end_offset, now);
+        match slot.state {
+            CoordinatorState::Active if slot.committed_offset < end_offset => {
+                slot.committed_offset = end_offset;
+                slot.coordinator.committed(end_offset, now);
                 self.dirty.insert(partition.partition);
             }
-            HostedState::Syncing(replayed, ref mut deleted) if replayed <= end_offset => {
+            CoordinatorState::Flushing(replayed, ref mut deleted) if replayed <= end_offset => {
                 let deleted = std::mem::take(deleted);
-                hosted.told = end_offset;
-                hosted.state = HostedState::Active;
-                hosted.coordinator.loaded(now);
+                slot.committed_offset = end_offset;
+                slot.state = CoordinatorState::Active;
+                slot.coordinator.loaded(now);
                 if !deleted.is_empty() {
-                    hosted.coordinator.topics_deleted(deleted, now);
+                    slot.coordinator.topics_deleted(deleted, now);
                 }
                 self.dirty.insert(partition.partition);
             }
@@ -298,80 +303,82 @@ impl<C: Coordinator> Host<C> {
         }
     }
 
-    /// A topic is gone: so is what is known of its partitions.
+    /// Records the deletion of a topic, so that each coordinator drops its state for the topic's partitions.
     pub fn topic_deleted(&mut self, name: &str, id: TopicId) {
-        for (index, hosted) in &mut self.hosted {
-            match &mut hosted.state {
-                HostedState::Loading(_, deleted)
-                | HostedState::Syncing(_, deleted)
-                | HostedState::Failed(_, deleted) => deleted.push((name.to_owned(), id)),
-                HostedState::Active => {
-                    hosted.deleted_topics.push((name.to_owned(), id));
+        for (index, slot) in &mut self.slots {
+            match &mut slot.state {
+                CoordinatorState::Loading(_, deleted)
+                | CoordinatorState::Flushing(_, deleted)
+                | CoordinatorState::Failed(_, deleted) => deleted.push((name.to_owned(), id)),
+                CoordinatorState::Active => {
+                    slot.deleted_topics.push((name.to_owned(), id));
                     self.dirty.insert(*index);
                 }
-                HostedState::Leaving => {}
+                CoordinatorState::Unloading => {}
             }
         }
     }
 
-    /// The partition is led here no longer, or its log is gone. What waits is answered by the last effects.
+    /// Unloads the coordinator of a partition that is led elsewhere or whose log is gone. Its last effects
+    /// complete the pending requests.
     pub fn unload(&mut self, partition: PartitionId) {
-        if let Some(hosted) = self.hosted.get_mut(&partition.partition)
-            && hosted.partition == partition
+        if let Some(slot) = self.slots.get_mut(&partition.partition)
+            && slot.partition == partition
         {
-            hosted.coordinator.unload();
-            hosted.state = HostedState::Leaving;
+            slot.coordinator.unload();
+            slot.state = CoordinatorState::Unloading;
             self.dirty.insert(partition.partition);
         }
     }
 
-    /// The partition is led here in a new epoch.
+    /// Unloads a coordinator that is bound to a leader epoch before `leader_epoch`.
     fn unload_older(&mut self, partition: PartitionId, leader_epoch: LeaderEpoch) {
-        let hosted = self.hosted.get(&partition.partition);
-        if C::IS_LOADED_IN_EACH_EPOCH && hosted.is_some_and(|hosted| hosted.leader_epoch < leader_epoch) {
+        let slot = self.slots.get(&partition.partition);
+        if C::IS_RELOADED_IN_EACH_EPOCH && slot.is_some_and(|slot| slot.leader_epoch < leader_epoch) {
             self.unload(partition);
         }
     }
 
-    /// The shard stops: everybody who waits is told to look elsewhere.
+    /// Unloads every coordinator, which redirects the clients of pending requests.
     pub fn unload_all(&mut self) {
-        let all: Vec<PartitionId> = self.hosted.values().map(|hosted| hosted.partition).collect();
+        let all: Vec<PartitionId> = self.slots.values().map(|slot| slot.partition).collect();
         all.into_iter().for_each(|partition| self.unload(partition));
     }
 
-    /// Whether no coordinator is here.
+    /// Returns `true` if this shard has no coordinator of this kind.
     pub fn is_empty(&self) -> bool {
-        self.hosted.is_empty()
+        self.slots.is_empty()
     }
 
-    /// Whether the coordinator of this very partition is here.
-    pub fn is_host_of(&self, partition: PartitionId) -> bool {
-        self.hosted.get(&partition.partition).is_some_and(|hosted| hosted.partition == partition)
+    /// Returns `true` if there is a coordinator for this partition index and topic id.
+    pub fn contains(&self, partition: PartitionId) -> bool {
+        self.slots.get(&partition.partition).is_some_and(|slot| slot.partition == partition)
     }
 
-    /// The coordinator of this very partition, to be handed a fact. A later life of the topic has others.
+    /// Returns the partition's coordinator and marks it dirty. A recreated topic has another id, and does not
+    /// match.
     fn coordinator_of(&mut self, partition: PartitionId) -> Option<&mut C> {
-        let hosted = self.hosted.get_mut(&partition.partition)?;
-        if hosted.partition != partition {
+        let slot = self.slots.get_mut(&partition.partition)?;
+        if slot.partition != partition {
             return None;
         }
         self.dirty.insert(partition.partition);
-        Some(&mut hosted.coordinator)
+        Some(&mut slot.coordinator)
     }
 
-    /// Every coordinator, to be handed a fact.
+    /// Returns all coordinators, and marks them dirty.
     fn coordinators(&mut self) -> impl Iterator<Item = &mut C> {
-        self.dirty.extend(self.hosted.keys());
-        self.hosted.values_mut().map(|hosted| &mut hosted.coordinator)
+        self.dirty.extend(self.slots.keys());
+        self.slots.values_mut().map(|slot| &mut slot.coordinator)
     }
 
     fn find_deadline(&self) -> Monotonic {
-        let deadlines = self.hosted.values().map(|hosted| match &hosted.state {
-            HostedState::Loading(loading, _) if loading.is_reading => Monotonic::NEVER,
-            HostedState::Loading(..) => Monotonic(0),
-            HostedState::Active => hosted.coordinator.poll_deadline(),
-            HostedState::Failed(reload_at, _) => *reload_at,
-            HostedState::Syncing(..) | HostedState::Leaving => Monotonic::NEVER,
+        let deadlines = self.slots.values().map(|slot| match &slot.state {
+            CoordinatorState::Loading(loader, _) if loader.is_reading => Monotonic::NEVER,
+            CoordinatorState::Loading(..) => Monotonic(0),
+            CoordinatorState::Active => slot.coordinator.poll_deadline(),
+            CoordinatorState::Failed(reload_at, _) => *reload_at,
+            CoordinatorState::Flushing(..) | CoordinatorState::Unloading => Monotonic::NEVER,
         });
         deadlines.min().unwrap_or(Monotonic::NEVER)
     }
@@ -380,9 +387,9 @@ impl<C: Coordinator> Host<C> {
 impl CoordinatorRuntime {
     /// Loads the coordinators of the first metadata image.
     pub(crate) fn start(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
-        self.adopt_coordinators::<GroupCoordinator>(cx, replicas, now);
-        self.adopt_coordinators::<TransactionCoordinator>(cx, replicas, now);
-        self.adopt_share_coordinators(cx, replicas, now);
+        self.reconcile::<GroupCoordinator>(cx, replicas, now);
+        self.reconcile::<TransactionCoordinator>(cx, replicas, now);
+        self.reconcile_share_coordinators(cx, replicas, now);
         if !self.transactions.is_empty() {
             self.request_producer_ids(cx);
         }
@@ -402,36 +409,36 @@ impl CoordinatorRuntime {
             self.share_states.topic_deleted(&topic.name, topic.id);
         }
         if !changes.configs.is_empty() {
-            self.update_coordinator_limits(cx, replicas);
+            self.update_limits(cx, replicas);
         }
-        self.tell_groups(cx, &image, changes, now);
-        self.tell_share_states(&image, now);
+        self.update_group_metadata(cx, changes, now);
+        self.update_share_state_metadata(&image, now);
         let has_changed =
-            |name| image.topics.by_name(name).is_some_and(|it| changes.topics.contains_key(&it.id));
+            |name| image.topics.by_name(name).is_some_and(|topic| changes.topics.contains_key(&topic.id));
         if has_changed(CONSUMER_OFFSETS) {
-            self.adopt_coordinators::<GroupCoordinator>(cx, replicas, now);
+            self.reconcile::<GroupCoordinator>(cx, replicas, now);
         }
         if has_changed(TRANSACTION_STATE) {
-            self.adopt_coordinators::<TransactionCoordinator>(cx, replicas, now);
+            self.reconcile::<TransactionCoordinator>(cx, replicas, now);
             // The first request to a new transaction coordinator needs a producer id.
             self.request_producer_ids(cx);
         }
         if has_changed(SHARE_GROUP_STATE) {
-            self.adopt_share_coordinators(cx, replicas, now);
+            self.reconcile_share_coordinators(cx, replicas, now);
         }
         if changes.features {
-            self.tell_transaction_version(cx, now);
+            self.update_transaction_version(cx, now);
         }
     }
 
     /// Loads and unloads share coordinators to match the partitions that this shard leads.
-    pub(crate) fn adopt_share_coordinators(
+    pub(crate) fn reconcile_share_coordinators(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         now: Now,
     ) {
-        self.adopt_coordinators::<ShareStateCoordinator>(cx, replicas, now);
+        self.reconcile::<ShareStateCoordinator>(cx, replicas, now);
     }
 
     /// Handles a sub-request for the coordinator on `partition`. The response is sent to `reply_to`.
@@ -470,15 +477,18 @@ impl CoordinatorRuntime {
         now: Now,
     ) {
         match partition {
-            Ok(partition) => {
-                self.ask_hosted::<C>(cx, replicas, Question { reply_to, context, partition, request }, now)
-            }
-            Err(error) => cx.rpc.reply(reply_to, C::into_sub_response(C::refuse(&request, error, &context))),
+            Ok(partition) => self.submit_or_hold::<C>(
+                cx,
+                replicas,
+                CoordinatorRequestPart { reply_to, context, partition, request },
+                now,
+            ),
+            Err(error) => cx.rpc.reply(reply_to, C::into_sub_response(C::reject(&request, error, &context))),
         }
     }
 
     /// Notifies the coordinator on a changed partition, if there is one, of the committed offset.
-    pub(crate) fn on_partition_changed(&mut self, replicas: &mut ReplicaManager, id: PartitionId, now: Now) {
+    pub(crate) fn on_partition_changed(&mut self, replicas: &ReplicaManager, id: PartitionId, now: Now) {
         let Some(partition) = replicas.partition(id) else { return };
         let committed = partition.acknowledgeable();
         match &*partition.topic {
@@ -492,9 +502,9 @@ impl CoordinatorRuntime {
     /// Runs the coordinators' timers that are due, and continues loading.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         self.release_expired_heartbeats(cx, replicas, now);
-        self.tick_coordinators::<GroupCoordinator>(cx, replicas, now);
-        self.tick_coordinators::<TransactionCoordinator>(cx, replicas, now);
-        self.tick_coordinators::<ShareStateCoordinator>(cx, replicas, now);
+        self.tick_kind::<GroupCoordinator>(cx, replicas, now);
+        self.tick_kind::<TransactionCoordinator>(cx, replicas, now);
+        self.tick_kind::<ShareStateCoordinator>(cx, replicas, now);
         if self.producer_ids.take_missed() {
             self.request_producer_ids(cx);
         }
@@ -502,20 +512,14 @@ impl CoordinatorRuntime {
 
     /// Requests a block of producer ids from the controller, unless ids are left or a request is in flight.
     pub(crate) fn request_producer_ids(&mut self, cx: &mut ShardContext) {
-        if self.producer_ids.should_ask() {
+        if self.producer_ids.begin_request() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::AllocateProducerIds { shard: cx.id }));
         }
     }
 
-    /// Begins to load the coordinators of partitions that have become ours, and lets go of those that are no longer.
-    fn adopt_coordinators<C: Coordinator>(
-        &mut self,
-        cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
-        now: Now,
-    ) {
-        let image = Arc::clone(&cx.image);
-        let Some(topic) = image.topics.by_name(C::TOPIC) else { return };
+    /// Begins to load the coordinators of partitions that this shard now leads, and unloads the others.
+    fn reconcile<C: Coordinator>(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        let Some(topic) = cx.image.topics.by_name(C::TOPIC) else { return };
         let mut led = Vec::new();
         for index in topic.partitions.keys() {
             let id = PartitionId { topic_id: topic.id, partition: *index };
@@ -523,28 +527,28 @@ impl CoordinatorRuntime {
                 Some(partition) if partition.is_leader && partition.is_online() => {
                     let leader_epoch = partition.leader_epoch;
                     led.push((id, leader_epoch));
-                    C::host(self).0.unload_older(id, leader_epoch);
+                    C::table(self).0.unload_older(id, leader_epoch);
                 }
-                _ => C::host(self).0.unload(id),
+                _ => C::table(self).0.unload(id),
             }
         }
-        // Whoever leaves makes room for who comes.
-        self.run_coordinators(cx, replicas, now);
+        // Remove the unloaded coordinators first: a new one may need the same slot.
+        self.run(cx, replicas, now);
         for (id, leader_epoch) in led {
-            let hosted = C::host(self).0.hosted.get(&id.partition);
-            let keeps = hosted.is_some_and(|hosted| {
-                !matches!(hosted.state, HostedState::Failed(..)) || hosted.leader_epoch >= leader_epoch
+            let slot = C::table(self).0.slots.get(&id.partition);
+            let keeps = slot.is_some_and(|slot| {
+                !matches!(slot.state, CoordinatorState::Failed(..)) || slot.leader_epoch >= leader_epoch
             });
             if !keeps {
                 self.begin_loading::<C>(cx, replicas, id, leader_epoch, 0, DeletedTopics::new());
             }
         }
-        let host = C::host(self).0;
-        host.deadline = host.find_deadline();
+        let table = C::table(self).0;
+        table.deadline = table.find_deadline();
     }
 
-    /// Begins to load the coordinator of a partition. `failures`: how often its log could not be read before; these topics were deleted
-    /// since the first time.
+    /// Begins to load a partition's coordinator. `failures` is the number of earlier failed attempts, and
+    /// `deleted` has the topics that were deleted since the first one.
     fn begin_loading<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
@@ -555,59 +559,59 @@ impl CoordinatorRuntime {
         deleted: DeletedTopics,
     ) {
         let Some(partition) = replicas.partition(id) else { return };
-        let hosted = Hosted {
+        let slot = CoordinatorSlot {
             coordinator: C::new(self, cx, partition),
             partition: id,
             leader_epoch,
-            told: Offset::ZERO,
+            committed_offset: Offset::ZERO,
             failures,
-            state: HostedState::Loading(Loading::new(), deleted),
+            state: CoordinatorState::Loading(Loader::new(), deleted),
             deleted_topics: DeletedTopics::new(),
         };
-        C::host(self).0.hosted.insert(id.partition, hosted);
+        C::table(self).0.slots.insert(id.partition, slot);
     }
 
-    /// Hands a part of a request to the coordinator on a partition of this shard.
-    fn ask_hosted<C: Coordinator>(
+    /// Passes a request to the coordinator on a partition of this shard, unless it must be held back.
+    fn submit_or_hold<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        question: Question<C>,
+        part: CoordinatorRequestPart<C>,
         now: Now,
     ) {
-        if let Some(question) = C::hold(self, cx, replicas, question, now) {
-            self.ask_present(cx, replicas, question, now);
+        if let Some(part) = C::hold(self, cx, replicas, part, now) {
+            self.submit_now(cx, replicas, part, now);
         }
     }
 
-    /// Hands it to the coordinator that is there now.
-    fn ask_present<C: Coordinator>(
+    /// Passes a request to the partition's current coordinator at once.
+    fn submit_now<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        question: Question<C>,
+        part: CoordinatorRequestPart<C>,
         now: Now,
     ) {
-        let Question { reply_to, context, partition, request } = question;
+        let CoordinatorRequestPart { reply_to, context, partition, request } = part;
         self.load_now::<C>(cx, replicas, partition, now);
-        self.maybe_warn_of_coordinator_memory(cx, now);
+        self.maybe_warn_of_memory(cx, now);
         let size =
-            C::host(self).0.hosted.get(&partition).map(|hosted| hosted.coordinator.response_size(&request));
+            C::table(self).0.slots.get(&partition).map(|slot| slot.coordinator.response_size(&request));
         let memory = match size.ok_or(ErrorCode::NOT_COORDINATOR).and_then(|size| cx.reserve_response(size)) {
             Ok(memory) => memory,
             Err(error) => {
-                return cx.rpc.reply(reply_to, C::into_sub_response(C::refuse(&request, error, &context)));
+                return cx.rpc.reply(reply_to, C::into_sub_response(C::reject(&request, error, &context)));
             }
         };
         let token = RequestToken(self.next_token);
         self.next_token += 1;
         self.in_flight.insert(token.0, (reply_to, memory));
-        let (host, producer_ids) = C::host(self);
-        if let Some(hosted) = host.hosted.get_mut(&partition) {
-            hosted.coordinator.request(token, context, request, now, producer_ids);
-            host.dirty.insert(partition);
-            if hosted.coordinator.is_urgent() {
-                self.run_coordinators_of::<C>(cx, replicas, now);
+        let (table, producer_ids) = C::table(self);
+        if let Some(slot) = table.slots.get_mut(&partition) {
+            slot.coordinator.request(token, context, request, now, producer_ids);
+            table.dirty.insert(partition);
+            if slot.coordinator.is_urgent() {
+                self.run_kind::<C>(cx, replicas, now);
             }
         }
         if self.producer_ids.take_missed() {
@@ -615,19 +619,15 @@ impl CoordinatorRuntime {
         }
     }
 
-    /// A coordinator has answered.
-    fn answered<C: Coordinator>(
-        &mut self,
-        cx: &mut ShardContext,
-        token: RequestToken,
-        response: C::Response,
-    ) {
+    /// Sends a coordinator's response.
+    fn respond<C: Coordinator>(&mut self, cx: &mut ShardContext, token: RequestToken, response: C::Response) {
         if let Some((reply_to, _)) = self.in_flight.remove(&token.0) {
             cx.rpc.reply(reply_to, C::into_sub_response(response));
         }
     }
 
-    /// Loads the partition's coordinator now if it is not loaded, and that takes but a moment.
+    /// Tries to finish loading the partition's coordinator now, which succeeds if its log is short and
+    /// cached.
     fn load_now<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
@@ -635,54 +635,51 @@ impl CoordinatorRuntime {
         index: i32,
         now: Now,
     ) {
-        let Some(hosted) = C::host(self).0.hosted.get(&index) else { return };
-        if matches!(&hosted.state, HostedState::Loading(loading, _) if !loading.is_reading) {
-            // The second step finds the end of a log that the first has read whole.
+        let Some(slot) = C::table(self).0.slots.get(&index) else { return };
+        if matches!(&slot.state, CoordinatorState::Loading(loader, _) if !loader.is_reading) {
+            // If the first step reads the whole log, the second one finds the end.
             self.load_slice::<C>(cx, replicas, index, now);
             self.load_slice::<C>(cx, replicas, index, now);
         }
     }
 
-    /// Tells every coordinator whose deadline has come, and goes on loading.
-    fn tick_coordinators<C: Coordinator>(
-        &mut self,
-        cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
-        now: Now,
-    ) {
-        let (host, producer_ids) = C::host(self);
-        if host.deadline > now.mono {
+    /// Runs the timers of the coordinators that are due, reloads failed ones, and loads one more slice.
+    fn tick_kind<C: Coordinator>(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        let (table, producer_ids) = C::table(self);
+        if table.deadline > now.mono {
             return;
         }
         let (mut to_load, mut to_reload) = (None, Vec::new());
-        for (index, hosted) in &mut host.hosted {
-            match &mut hosted.state {
-                HostedState::Active if hosted.coordinator.poll_deadline() <= now.mono => {
-                    hosted.coordinator.timer(now, producer_ids);
-                    host.dirty.insert(*index);
+        for (index, slot) in &mut table.slots {
+            match &mut slot.state {
+                CoordinatorState::Active if slot.coordinator.poll_deadline() <= now.mono => {
+                    slot.coordinator.timer(now, producer_ids);
+                    table.dirty.insert(*index);
                 }
-                HostedState::Loading(loading, _) if !loading.is_reading => to_load = to_load.or(Some(*index)),
-                HostedState::Failed(reload_at, deleted) if *reload_at <= now.mono => {
+                CoordinatorState::Loading(loader, _) if !loader.is_reading => {
+                    to_load = to_load.or(Some(*index))
+                }
+                CoordinatorState::Failed(reload_at, deleted) if *reload_at <= now.mono => {
                     let deleted = std::mem::take(deleted);
-                    to_reload.push((hosted.partition, hosted.leader_epoch, hosted.failures, deleted));
+                    to_reload.push((slot.partition, slot.leader_epoch, slot.failures, deleted));
                 }
                 _ => {}
             }
         }
         if !to_reload.is_empty() {
-            // What those that go have answered is still to be sent.
-            self.run_coordinators_of::<C>(cx, replicas, now);
+            // Send the pending responses of the coordinators that are about to be replaced.
+            self.run_kind::<C>(cx, replicas, now);
         }
         for (id, leader_epoch, failures, deleted) in to_reload {
             self.begin_loading::<C>(cx, replicas, id, leader_epoch, failures, deleted);
-            C::host(self).0.dirty.insert(id.partition);
+            C::table(self).0.dirty.insert(id.partition);
         }
         if let Some(index) = to_load {
             self.load_slice::<C>(cx, replicas, index, now);
         }
     }
 
-    fn load_read_of<C: Coordinator>(
+    fn on_load_read_of<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
@@ -690,14 +687,14 @@ impl CoordinatorRuntime {
         result: Result<Option<Vec<u8>>, StorageError>,
         now: Now,
     ) {
-        let Some(hosted) = C::host(self).0.hosted.get_mut(&id.partition) else { return };
-        let HostedState::Loading(loading, _) = &mut hosted.state else { return };
-        if hosted.partition != id || !loading.is_reading {
+        let Some(slot) = C::table(self).0.slots.get_mut(&id.partition) else { return };
+        let CoordinatorState::Loading(loader, _) = &mut slot.state else { return };
+        if slot.partition != id || !loader.is_reading {
             return;
         }
         match result {
             Ok(bytes) => {
-                loading.read_done(bytes);
+                loader.read_done(bytes);
                 self.load_slice::<C>(cx, replicas, id.partition, now);
             }
             Err(error) => self.load_failed::<C>(id.partition, &error, now),
@@ -712,113 +709,105 @@ impl CoordinatorRuntime {
         index: i32,
         now: Now,
     ) {
-        // The log is the shard's and the coordinator the host's: the one that is loaded is taken out for the time.
-        let Some(mut hosted) = C::host(self).0.hosted.remove(&index) else { return };
-        let result = Self::load_slice_of(cx, replicas, &mut hosted, now);
-        let id = hosted.partition;
-        let host = C::host(self).0;
-        host.hosted.insert(index, hosted);
-        host.dirty.insert(index);
+        // Take the slot out of the table while loading, and put it back afterwards.
+        let Some(mut slot) = C::table(self).0.slots.remove(&index) else { return };
+        let result = Self::load_slice_of(cx, replicas, &mut slot, now);
+        let id = slot.partition;
+        let table = C::table(self).0;
+        table.slots.insert(index, slot);
+        table.dirty.insert(index);
         match result {
             Ok(true) => {}
-            Ok(false) => host.unload(id),
+            Ok(false) => table.unload(id),
             Err(error) => self.load_failed::<C>(index, &error, now),
         }
     }
 
-    /// `false` if there is no log.
+    /// Replays one slice into `slot`. Returns `false` if the partition has no log.
     fn load_slice_of<C: Coordinator>(
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        hosted: &mut Hosted<C>,
+        slot: &mut CoordinatorSlot<C>,
         now: Now,
-    ) -> Result<bool, loading::LoadError> {
-        let HostedState::Loading(loading, deleted) = &mut hosted.state else { return Ok(true) };
-        let id = hosted.partition;
+    ) -> Result<bool, loader::LoadError> {
+        let CoordinatorState::Loading(loader, deleted) = &mut slot.state else { return Ok(true) };
+        let id = slot.partition;
         let Some(partition) = replicas.partition_mut(id) else { return Ok(false) };
-        if let Err(error) = partition.log(&cx.disk, now) {
-            // It may have been too many open files. If the log is offline, another replica will lead.
+        if let Err(error) = partition.get_or_open_log(&cx.disk, now) {
+            // The cause may be transient, such as too many open files. If the log is offline, another replica
+            // will lead.
             return if matches!(partition.log_state(), LogState::Offline) {
                 Ok(false)
             } else {
-                Err(loading::LoadError::Unopened(error))
+                Err(loader::LoadError::Unopened(error))
             };
         }
-        let Some(log) = partition.open_log() else { return Ok(false) };
-        match loading.step(&mut hosted.coordinator, log)? {
+        let Some(log) = partition.log_if_open() else { return Ok(false) };
+        match loader.step(&mut slot.coordinator, log)? {
             Step::More => {}
             Step::Read(read) => {
                 cx.rpc.push(ShardEffect::Run(Job::Load { partition: id, read }));
             }
             Step::Loaded => {
                 let (end, topics) = (log.log_end_offset(), std::mem::take(deleted));
-                // What the coordinator says must be as durable as what it will say: what only this replica has may be lost.
-                partition.want_sync(end);
-                let must_wait = C::IS_LOADED_WHEN_SYNCED || partition.replicas.is_some();
+                // The loaded state must be as durable as later writes: records that only this replica has may
+                // be lost.
+                partition.request_flush_if_required(end);
+                let must_wait = C::IS_ACTIVE_ONLY_WHEN_FLUSHED || partition.replicas.is_some();
                 if must_wait && partition.acknowledgeable() < end {
-                    hosted.state = HostedState::Syncing(end, topics);
+                    slot.state = CoordinatorState::Flushing(end, topics);
                 } else {
-                    hosted.told = end;
-                    hosted.state = HostedState::Active;
-                    hosted.coordinator.loaded(now);
+                    slot.committed_offset = end;
+                    slot.state = CoordinatorState::Active;
+                    slot.coordinator.loaded(now);
                     if !topics.is_empty() {
-                        hosted.coordinator.topics_deleted(topics, now);
+                        slot.coordinator.topics_deleted(topics, now);
                     }
                 }
-                replicas.touch(id);
+                replicas.mark_changed(id);
             }
         }
         Ok(true)
     }
 
     fn load_failed<C: Coordinator>(&mut self, index: i32, error: &dyn std::error::Error, now: Now) {
-        let host = C::host(self).0;
-        let Some(hosted) = host.hosted.get_mut(&index) else { return };
-        let pause = RELOAD_AFTER * 2_u32.pow(hosted.failures.min(RELOAD_DOUBLINGS_MAX));
-        hosted.failures = hosted.failures.saturating_add(1);
-        tracing::error!(topic = C::TOPIC, partition = index, %error, again_in = ?pause, "coordinator cannot be loaded: it serves nobody");
-        hosted.coordinator.unload();
-        let deleted = match &mut hosted.state {
-            HostedState::Loading(_, deleted) => std::mem::take(deleted),
+        let table = C::table(self).0;
+        let Some(slot) = table.slots.get_mut(&index) else { return };
+        let backoff = RELOAD_BACKOFF * 2_u32.pow(slot.failures.min(RELOAD_DOUBLINGS_MAX));
+        slot.failures = slot.failures.saturating_add(1);
+        tracing::error!(topic = C::TOPIC, partition = index, %error, backoff = ?backoff, "failed to load coordinator; retrying");
+        slot.coordinator.unload();
+        let deleted = match &mut slot.state {
+            CoordinatorState::Loading(_, deleted) => std::mem::take(deleted),
             _ => DeletedTopics::new(),
         };
-        hosted.state = HostedState::Failed(now.mono + pause, deleted);
-        host.dirty.insert(index);
+        slot.state = CoordinatorState::Failed(now.mono + backoff, deleted);
+        table.dirty.insert(index);
     }
 
     /// Performs the effects of all coordinators, until none has any.
-    pub(crate) fn run_coordinators(
-        &mut self,
-        cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
-        now: Now,
-    ) {
+    pub(crate) fn run(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
         while !self.is_idle() {
-            self.run_coordinators_of::<GroupCoordinator>(cx, replicas, now);
-            self.run_coordinators_of::<TransactionCoordinator>(cx, replicas, now);
-            self.run_coordinators_of::<ShareStateCoordinator>(cx, replicas, now);
+            self.run_kind::<GroupCoordinator>(cx, replicas, now);
+            self.run_kind::<TransactionCoordinator>(cx, replicas, now);
+            self.run_kind::<ShareStateCoordinator>(cx, replicas, now);
         }
     }
 
-    /// Performs what the group coordinators want done, now and not at the end of the round.
-    pub(crate) fn run_group_coordinators(
-        &mut self,
-        cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
-        now: Now,
-    ) {
-        self.run_coordinators_of::<GroupCoordinator>(cx, replicas, now);
+    /// Performs the effects of the group coordinators now, instead of at the end of the round.
+    pub(crate) fn run_groups(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        self.run_kind::<GroupCoordinator>(cx, replicas, now);
     }
 
-    /// The partition is led here no longer, or its log is gone, whatever coordinator is on it.
-    pub(crate) fn unload_coordinators(&mut self, partition: PartitionId) {
+    /// Unloads the coordinator, of any kind, of a partition that is led elsewhere or whose log is gone.
+    pub(crate) fn unload(&mut self, partition: PartitionId) {
         self.groups.unload(partition);
         self.transactions.unload(partition);
         self.share_states.unload(partition);
     }
 
-    /// A read for a coordinator has ended.
-    pub(crate) fn load_read(
+    /// Handles the result of a [`Job::Load`].
+    pub(crate) fn on_load_read(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
@@ -826,16 +815,16 @@ impl CoordinatorRuntime {
         result: Result<Option<Vec<u8>>, StorageError>,
         now: Now,
     ) {
-        if self.transactions.is_host_of(id) {
-            self.load_read_of::<TransactionCoordinator>(cx, replicas, id, result, now);
-        } else if self.share_states.is_host_of(id) {
-            self.load_read_of::<ShareStateCoordinator>(cx, replicas, id, result, now);
+        if self.transactions.contains(id) {
+            self.on_load_read_of::<TransactionCoordinator>(cx, replicas, id, result, now);
+        } else if self.share_states.contains(id) {
+            self.on_load_read_of::<ShareStateCoordinator>(cx, replicas, id, result, now);
         } else {
-            self.load_read_of::<GroupCoordinator>(cx, replicas, id, result, now);
+            self.on_load_read_of::<GroupCoordinator>(cx, replicas, id, result, now);
         }
     }
 
-    /// Has a transaction marker written to a partition that no coordinator is on. Returns its offset.
+    /// Appends a transaction marker to a partition without a coordinator. Returns its offset.
     pub(crate) fn append_marker(
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
@@ -844,44 +833,39 @@ impl CoordinatorRuntime {
         now: Now,
     ) -> Result<Offset, ErrorCode> {
         let built = batch::build(now.wall, BatchContents::Marker(marker), Compression::None)?;
-        Self::append_coordinator_batch(cx, replicas, id, &built, now)
+        Self::append_batch(cx, replicas, id, &built, now)
     }
 
-    /// When some coordinator must be told that time has passed, or goes on loading.
-    pub(crate) fn next_coordinator_deadline(&self) -> Monotonic {
+    /// Returns the time of the next coordinator timer or loading step.
+    pub(crate) fn next_deadline(&self) -> Monotonic {
         let groups = self.groups.deadline.min(self.confirmations.deadline());
         groups.min(self.transactions.deadline).min(self.share_states.deadline)
     }
 
-    /// Performs what the coordinators of one kind want done.
-    fn run_coordinators_of<C: Coordinator>(
-        &mut self,
-        cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
-        now: Now,
-    ) {
-        if C::host(self).0.dirty.is_empty() {
+    /// Performs the effects of the coordinators of one kind.
+    fn run_kind<C: Coordinator>(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager, now: Now) {
+        if C::table(self).0.dirty.is_empty() {
             return;
         }
-        while let Some(index) = C::host(self).0.dirty.pop_first() {
-            while let Some(hosted) = C::host(self).0.hosted.get_mut(&index) {
-                if !hosted.deleted_topics.is_empty() {
-                    hosted.coordinator.topics_deleted(std::mem::take(&mut hosted.deleted_topics), now);
+        while let Some(index) = C::table(self).0.dirty.pop_first() {
+            while let Some(slot) = C::table(self).0.slots.get_mut(&index) {
+                if !slot.deleted_topics.is_empty() {
+                    slot.coordinator.topics_deleted(std::mem::take(&mut slot.deleted_topics), now);
                 }
-                let Some(effect) = hosted.coordinator.poll_effect() else { break };
-                let partition = hosted.partition;
+                let Some(effect) = slot.coordinator.poll_effect() else { break };
+                let partition = slot.partition;
                 C::perform(self, cx, replicas, partition, effect, now);
             }
-            let host = C::host(self).0;
-            if host.hosted.get(&index).is_some_and(|hosted| matches!(hosted.state, HostedState::Leaving)) {
-                host.hosted.remove(&index);
+            let table = C::table(self).0;
+            if table.slots.get(&index).is_some_and(|slot| matches!(slot.state, CoordinatorState::Unloading)) {
+                table.slots.remove(&index);
             }
         }
-        let host = C::host(self).0;
-        host.deadline = host.find_deadline();
+        let table = C::table(self).0;
+        table.deadline = table.find_deadline();
     }
 
-    /// Writes a coordinator's batch and tells it what became of it.
+    /// Appends a coordinator's batch, and passes the result to the coordinator.
     fn append_for<C: Coordinator>(
         &mut self,
         cx: &mut ShardContext,
@@ -891,21 +875,20 @@ impl CoordinatorRuntime {
         built: Result<CoordinatorBatch, ErrorCode>,
         now: Now,
     ) {
-        let result =
-            built.and_then(|built| Self::append_coordinator_batch(cx, replicas, partition, &built, now));
+        let result = built.and_then(|built| Self::append_batch(cx, replicas, partition, &built, now));
         if let Err(error) = result {
             let topic = C::TOPIC;
-            tracing::warn!(topic, partition = partition.partition, %error, "a coordinator's records are refused");
+            tracing::warn!(topic, partition = partition.partition, %error, "failed to append coordinator records");
         }
-        if let Some(hosted) = C::host(self).0.hosted.get_mut(&partition.partition)
-            && hosted.partition == partition
+        if let Some(slot) = C::table(self).0.slots.get_mut(&partition.partition)
+            && slot.partition == partition
         {
-            hosted.coordinator.appended(batch, result, now);
+            slot.coordinator.appended(batch, result, now);
         }
-        replicas.touch(partition);
+        replicas.mark_changed(partition);
     }
 
-    fn append_coordinator_batch(
+    fn append_batch(
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
@@ -920,7 +903,7 @@ impl CoordinatorRuntime {
         if !partition.has_enough_replicas() {
             return Err(ErrorCode::NOT_ENOUGH_REPLICAS);
         }
-        if batch.bytes.len() > partition.settings.rules.batch_bytes_max as usize {
+        if batch.bytes.len() > partition.topic_config.rules.batch_bytes_max as usize {
             return Err(ErrorCode::MESSAGE_TOO_LARGE);
         }
         let context = AppendContext {
@@ -931,12 +914,12 @@ impl CoordinatorRuntime {
         };
         let mut leader_batch = LeaderBatch::new(&batch.bytes).map_err(|_| ErrorCode::CORRUPT_MESSAGE)?;
         let header = *leader_batch.header();
-        let is_part = header.attributes.is_transactional() && !header.attributes.is_control();
-        let has_asked = partition.verifications.sequence_min(header.producer_id).is_some();
-        let log = partition.log(&cx.disk, now)?;
-        if is_part
+        let is_transactional_data = header.attributes.is_transactional() && !header.attributes.is_control();
+        let is_verified = partition.verifications.sequence_min(header.producer_id).is_some();
+        let log = partition.get_or_open_log(&cx.disk, now)?;
+        if is_transactional_data
             && verifies
-            && !has_asked
+            && !is_verified
             && !log.has_open_transaction(header.producer_id, header.producer_epoch)
         {
             return Err(ErrorCode::INVALID_TXN_STATE);
@@ -951,10 +934,10 @@ impl CoordinatorRuntime {
         let appended = leader_batch.into_outcome().map_err(|error| ErrorCode::from(&error))?;
         partition.verifications.appended(&header);
         partition.advance_high_watermark(now.mono);
-        partition.want_sync(appended.last_offset.next());
+        partition.request_flush_if_required(appended.last_offset.next());
         if rolled {
-            // A segment that is complete is synced, as Kafka does: only then may it be compacted.
-            partition.sync_up_to(appended.base_offset);
+            // Flush the completed segment, as Kafka does: only then may it be compacted.
+            partition.request_flush(appended.base_offset);
         }
         Ok(appended.base_offset)
     }

@@ -1,4 +1,4 @@
-//! Work that waits for the disk, or takes long, handed out so that no shard does.
+//! Jobs: work that waits for the disk or takes long, and runs on other threads so that it blocks no shard.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use ottla_storage::log::{ColdRead, FlushTicket, Flushed, TimestampLookup, Timest
 
 use crate::message::JobQueue;
 use crate::request::RequestId;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use describe_configs::DescribeConfigsJob;
 use list_transactions::TransactionListing;
 use load::LoadRead;
@@ -24,80 +24,80 @@ pub(crate) mod load;
 pub(crate) mod replica_copy;
 pub(crate) mod validation;
 
-/// Something to do on another thread.
+/// A unit of work for another thread.
 #[derive(Debug)]
 pub enum Job {
-    /// Make a log durable up to where it stood when the ticket was made.
+    /// Flush a log up to the end offset that it had when the ticket was created.
     Flush {
         /// The partition.
         partition: PartitionId,
-        /// Its unsynced files.
+        /// The files to sync.
         ticket: FlushTicket,
     },
-    /// Make closed logs of one directory durable.
+    /// Flush the closed logs of one log directory.
     Close {
         /// The file system.
         disk: Arc<dyn Disk>,
         /// The log directory.
         path: PathBuf,
-        /// One of each log.
+        /// One ticket per log.
         tickets: Vec<FlushTicket>,
     },
-    /// Bring what a fetch needs into the page cache.
+    /// Read the data that a Fetch needs into the page cache.
     Warm {
-        /// The fetch.
-        waiter: ParkedId,
-        /// What it needs.
+        /// The delayed Fetch.
+        waiter: DelayedOperationId,
+        /// The data to read.
         read: ColdRead,
     },
     /// Read the records that a ShareFetch needs into the page cache.
     WarmShare {
         /// The delayed read in the share partition manager.
-        waiter: ParkedId,
+        waiter: DelayedOperationId,
         /// The records.
         read: ColdRead,
     },
-    /// Look for a timestamp.
+    /// Search a log for a timestamp.
     Search {
-        /// The request that waits.
-        waiter: ParkedId,
-        /// Which of its partitions.
-        place: Place,
+        /// The delayed ListOffsets.
+        waiter: DelayedOperationId,
+        /// The position of the partition in the response.
+        index: ResponseIndex,
         /// The search.
         lookup: TimestampLookup,
     },
-    /// Read ahead of searches for timestamps.
+    /// Read a log's timestamps ahead of later searches.
     ReadTimestamps(TimestampLookup),
     /// Read a slice of a coordinator's log.
     Load {
         /// The coordinator's partition.
         partition: PartitionId,
-        /// What to read.
+        /// The data to read.
         read: LoadRead,
     },
-    /// Go on with the compaction of a log.
+    /// Continue the compaction of a log.
     Clean {
         /// The partition.
         partition: PartitionId,
         /// The round.
         cleaning: Box<Cleaning>,
-        /// What to do.
+        /// The next step of the round.
         task: CleanTask,
     },
-    /// Go on with the copy of a replica in another log directory.
+    /// Continue copying a replica to another log directory.
     Copy {
         /// The partition.
         partition: PartitionId,
-        /// Which of its moves.
+        /// The sequence number of the move.
         number: u64,
-        /// What to do.
+        /// The next step of the copy.
         task: Box<CopyTask>,
     },
-    /// Make the names of replica folders durable, after a move.
+    /// Sync a log directory after a move, so that the renames in it are durable.
     SyncDir {
         /// The partition that has moved.
         partition: PartitionId,
-        /// Which of its moves.
+        /// The sequence number of the move.
         number: u64,
         /// The file system.
         disk: Arc<dyn Disk>,
@@ -117,64 +117,64 @@ pub enum Job {
     DescribeConfigs(Box<DescribeConfigsJob>),
     /// Match the ids in a ListTransactions response against the request's pattern.
     FilterTransactions(Box<TransactionListing>),
-    /// Remove files and folders that nobody reads any more.
+    /// Remove files and directories that have no readers any more.
     Remove {
         /// The file system.
         disk: Arc<dyn Disk>,
-        /// What to remove.
+        /// The paths to remove.
         unlink: Unlink,
     },
 }
 
-/// What to do with a round of compaction.
+/// A step of a compaction round.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CleanTask {
-    /// Go on, until about so many bytes are read and written.
+    /// Continue until about this number of bytes is read and written.
     Slice(u64),
-    /// Remove what it has written.
+    /// Abort the round, and remove the files that it has written.
     Abandon,
 }
 
-/// What a [`Job`] came to.
+/// The result of a [`Job`].
 #[derive(Debug)]
 pub enum JobDone {
     /// A flush ended. After an error the partition's log directory can no longer be trusted.
     Flushed {
         /// The partition.
         partition: PartitionId,
-        /// Everything below is on the disk.
+        /// The flushed part of the log, or the error.
         result: Result<Flushed, StorageError>,
     },
     /// The logs of a directory are closed.
     Closed(Result<(), StorageError>),
-    /// A fetch can be tried again.
+    /// A delayed Fetch can be retried.
     Warmed {
-        /// The fetch.
-        waiter: ParkedId,
-        /// Whether the disk gave the bytes.
+        /// The delayed Fetch.
+        waiter: DelayedOperationId,
+        /// The result of the read.
         result: Result<(), StorageError>,
     },
     /// A read for a ShareFetch can be retried.
     ShareWarmed {
         /// The delayed read in the share partition manager.
-        waiter: ParkedId,
+        waiter: DelayedOperationId,
         /// `false` if the disk failed.
         is_read: bool,
     },
     /// A search ended.
     Searched {
-        /// The request that waits.
-        waiter: ParkedId,
-        /// Which of its partitions.
-        place: Place,
-        /// What was found.
+        /// The delayed ListOffsets.
+        waiter: DelayedOperationId,
+        /// The position of the partition in the response.
+        index: ResponseIndex,
+        /// The offset that was found, if any.
         result: Result<Option<TimestampedOffset>, StorageError>,
     },
     /// A slice of a coordinator's log was read.
     Load {
         /// The coordinator's partition.
         partition: PartitionId,
-        /// The records, or `None` if they can be looked for again.
+        /// The records, or `None` if only the index was read and the lookup must be repeated.
         result: Result<Option<Vec<u8>>, StorageError>,
     },
     /// A part of a log's compaction was done.
@@ -183,32 +183,32 @@ pub enum JobDone {
         partition: PartitionId,
         /// Bytes read and written.
         bytes: u64,
-        /// What has come of the round; `None` if it was given up.
+        /// The round's next step; `None` if the round was abandoned.
         result: Option<Result<CleaningStep, CleanError>>,
     },
     /// A part of a replica was copied.
     Copied {
         /// The partition.
         partition: PartitionId,
-        /// Which of its moves.
+        /// The sequence number of the move.
         number: u64,
         /// The copy.
         result: Result<Copied, CopyError>,
     },
-    /// The names of replica folders are durable.
+    /// A log directory was synced after a move.
     DirSynced {
         /// The partition that has moved.
         partition: PartitionId,
-        /// Which of its moves.
+        /// The sequence number of the move.
         number: u64,
-        /// Whether the disk did it.
+        /// The result of the sync.
         result: Result<(), StorageError>,
     },
     /// Regular expressions are resolved.
     RegexesResolved {
         /// The coordinator's partition.
         partition: PartitionId,
-        /// What they match.
+        /// The matching topics.
         resolved: ResolvedRegexes,
     },
     /// Produced batches were validated.
@@ -222,18 +222,18 @@ pub enum JobDone {
     },
     /// A ListTransactions response is ready.
     TransactionsFiltered(Box<TransactionListing>),
-    /// Something that nobody waits for. Whether it succeeded changes nothing that is served.
+    /// A job whose result no component needs.
     Unawaited,
 }
 
 impl Job {
-    /// Whether acknowledgements wait for it: it must not queue behind work that takes long.
+    /// Returns `true` if acknowledgements wait for the job, so that it must not queue after slow work.
     #[must_use]
     pub const fn is_waited_for(&self) -> bool {
         matches!(self, Self::Flush { .. })
     }
 
-    /// The threads that it should run on.
+    /// Returns the queue that the job should run on.
     #[must_use]
     pub fn queue(&self) -> JobQueue<'_> {
         match self {
@@ -256,7 +256,7 @@ impl Job {
         }
     }
 
-    /// Does the work. Blocks for as long as the disk takes.
+    /// Runs the job. Blocks on disk I/O.
     #[must_use]
     pub fn run(self) -> JobDone {
         match self {
@@ -266,11 +266,11 @@ impl Job {
             }
             Self::Warm { waiter, read } => JobDone::Warmed { waiter, result: read.run() },
             Self::WarmShare { waiter, read } => JobDone::ShareWarmed { waiter, is_read: read.run().is_ok() },
-            Self::Search { waiter, place, lookup } => {
-                JobDone::Searched { waiter, place, result: lookup.run() }
+            Self::Search { waiter, index, lookup } => {
+                JobDone::Searched { waiter, index, result: lookup.run() }
             }
             Self::ReadTimestamps(lookup) => {
-                // A search that somebody waits for meets the same error, and tells it.
+                // A client's search would hit the same error, and report it.
                 let _ = lookup.run();
                 JobDone::Unawaited
             }
@@ -289,7 +289,7 @@ impl Job {
             Self::SyncDir { partition, number, disk, path } => {
                 JobDone::DirSynced { partition, number, result: disk.sync_dir(&path) }
             }
-            // Without an authorizer everybody may see every topic.
+            // Without an authorizer, every topic is visible to every client.
             Self::ResolveRegexes { partition, regexes } => {
                 JobDone::RegexesResolved { partition, resolved: regexes.run(|_| true) }
             }
@@ -301,7 +301,7 @@ impl Job {
             }
             Self::Remove { disk, unlink } => {
                 if let Err(error) = unlink.run(&*disk) {
-                    tracing::warn!(%error, "left behind until the next start");
+                    tracing::warn!(%error, "failed to delete files; will retry at the next start");
                 }
                 JobDone::Unawaited
             }
@@ -310,4 +310,4 @@ impl Job {
 }
 
 /// Indexes of a topic and of a partition in the response.
-pub(crate) type Place = (usize, usize);
+pub(crate) type ResponseIndex = (usize, usize);

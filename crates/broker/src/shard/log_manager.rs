@@ -1,7 +1,9 @@
-//! `LogManager`: the log directories of a shard, and the disk work on its logs: flushes, retention and compaction.
+//! `LogManager`: the log directories of a shard, and the disk work on its logs: flushes, retention and
+//! compaction.
 //!
-//! The logs themselves belong to the partitions of the `ReplicaManager`, so that a request finds a partition and its log
-//! with one lookup. This module sees them through [`ManagedLog`], and reports to their owner with [`LogEvent`]s.
+//! The logs themselves belong to the partitions of the `ReplicaManager`, so that a request finds a partition
+//! and its log with one lookup. This module sees them through [`ManagedLog`], and reports to their owner with
+//! [`LogEvent`]s.
 //!
 //! Source: Kafka `LogManager`.
 
@@ -21,8 +23,8 @@ use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
 use cleaner::LogCleaner;
 use dirs::LogDirs;
-use flush_limiter::SyncTurns;
-use free_space::Room;
+use flush_limiter::FlushLimiter;
+use free_space::FreeSpace;
 use retention::Removals;
 
 mod cleaner;
@@ -38,14 +40,14 @@ pub(crate) trait ManagedLog {
     fn name(&self) -> String;
     /// Index of the log directory in [`LogDirs`].
     fn log_dir(&self) -> usize;
-    fn settings(&self) -> &EffectiveTopicConfig;
+    fn topic_config(&self) -> &EffectiveTopicConfig;
     fn high_watermark(&self) -> Offset;
     /// Returns the log if it is open.
-    fn open_log(&mut self) -> Option<&mut Log>;
+    fn log_if_open(&mut self) -> Option<&mut Log>;
     /// Returns `true` if a flush is required and none is in flight.
-    fn wants_sync(&self) -> bool;
+    fn needs_flush(&self) -> bool;
     /// Begins a flush of everything that is written; `None` if there is nothing to flush.
-    fn start_sync(&mut self) -> Result<Option<FlushTicket>, StorageError>;
+    fn start_flush(&mut self) -> Result<Option<FlushTicket>, StorageError>;
 }
 
 /// The logs of a shard.
@@ -63,8 +65,8 @@ pub(crate) enum LogEvent {
 pub(crate) struct LogManager {
     log_dirs: LogDirs,
     /// Cached free space, by index in `log_dirs`.
-    rooms: Vec<Room>,
-    sync_turns: SyncTurns,
+    free_space: Vec<FreeSpace>,
+    flush_limiter: FlushLimiter,
     cleaner: LogCleaner,
     /// Files that are removed once their readers have had time to close them.
     removals: Removals,
@@ -80,8 +82,8 @@ impl LogManager {
     pub fn new(log_dirs: LogDirs, config: &LogManagerConfig, now: Now) -> Self {
         Self {
             log_dirs,
-            rooms: Vec::new(),
-            sync_turns: SyncTurns::default(),
+            free_space: Vec::new(),
+            flush_limiter: FlushLimiter::default(),
             cleaner: LogCleaner::new(now.mono, config),
             removals: Removals::default(),
             next_retention: now.mono + millis(config.initial_task_delay_ms),
@@ -103,8 +105,8 @@ impl LogManager {
         &mut self.cleaner
     }
 
-    pub fn flush_limiter(&mut self) -> &mut SyncTurns {
-        &mut self.sync_turns
+    pub fn flush_limiter(&mut self) -> &mut FlushLimiter {
+        &mut self.flush_limiter
     }
 
     pub fn poll_event(&mut self) -> Option<LogEvent> {

@@ -1,7 +1,7 @@
-//! Where requests wait: each with a deadline, found again by id, none kept twice.
+//! Purgatory: delayed operations, each stored once, with a deadline and an id.
 //!
-//! Whoever could complete a waiting request keeps its [`ParkedId`]; an id whose request has been answered meanwhile
-//! finds nothing. The number of waiting requests is bounded by the requests in flight per connection.
+//! Each component that could complete an operation keeps its [`DelayedOperationId`]. The id of a completed
+//! operation matches nothing. The number of operations is bounded by the requests in flight per connection.
 
 use std::collections::BTreeSet;
 
@@ -10,30 +10,30 @@ use slab::Slab;
 
 use crate::request::ConnectionId;
 
-/// Names a waiting request. Never finds another one, even after its place is used again.
+/// The id of a delayed operation. It never matches another operation, even after its slot is reused.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct ParkedId {
+pub struct DelayedOperationId {
     index: usize,
     generation: u64,
 }
 
-impl ParkedId {
+impl DelayedOperationId {
     const FIRST: Self = Self { index: 0, generation: 0 };
     const LAST: Self = Self { index: usize::MAX, generation: u64::MAX };
 }
 
-struct Parked<T> {
+struct Entry<T> {
     generation: u64,
     deadline: Monotonic,
     connection: Option<ConnectionId>,
-    waiting: T,
+    operation: T,
 }
 
-/// The waiting requests of one shard.
+/// The delayed operations of one shard.
 pub struct Purgatory<T> {
-    parked: Slab<Parked<T>>,
-    deadlines: BTreeSet<(Monotonic, ParkedId)>,
-    by_connection: BTreeSet<(ConnectionId, ParkedId)>,
+    parked: Slab<Entry<T>>,
+    deadlines: BTreeSet<(Monotonic, DelayedOperationId)>,
+    by_connection: BTreeSet<(ConnectionId, DelayedOperationId)>,
     generation: u64,
 }
 
@@ -49,19 +49,25 @@ impl<T> Default for Purgatory<T> {
 }
 
 impl<T> Purgatory<T> {
-    /// Parks a request until `deadline` at the latest. `connection` is where its client waits, if that is here.
-    pub fn park(&mut self, waiting: T, deadline: Monotonic, connection: Option<ConnectionId>) -> ParkedId {
+    /// Delays an operation until `deadline` at the latest. `connection` is the client's, if it is on this
+    /// shard.
+    pub fn park(
+        &mut self,
+        operation: T,
+        deadline: Monotonic,
+        connection: Option<ConnectionId>,
+    ) -> DelayedOperationId {
         self.generation += 1;
         let generation = self.generation;
-        let index = self.parked.insert(Parked { generation, deadline, connection, waiting });
-        let id = ParkedId { index, generation };
+        let index = self.parked.insert(Entry { generation, deadline, connection, operation });
+        let id = DelayedOperationId { index, generation };
         self.deadlines.insert((deadline, id));
         self.by_connection.extend(connection.map(|connection| (connection, id)));
         id
     }
 
-    /// Gives a request another deadline, if it still waits.
-    pub fn set_deadline(&mut self, id: ParkedId, deadline: Monotonic) {
+    /// Changes the deadline of an operation, if it is still delayed.
+    pub fn set_deadline(&mut self, id: DelayedOperationId, deadline: Monotonic) {
         if let Some(parked) = self.parked.get_mut(id.index)
             && parked.generation == id.generation
             && parked.deadline != deadline
@@ -72,20 +78,20 @@ impl<T> Purgatory<T> {
         }
     }
 
-    /// The request that waits under `id`, if it still does.
-    pub fn get_mut(&mut self, id: ParkedId) -> Option<&mut T> {
+    /// Returns the operation `id`, if it is still delayed.
+    pub fn get_mut(&mut self, id: DelayedOperationId) -> Option<&mut T> {
         let parked = self.parked.get_mut(id.index)?;
-        (parked.generation == id.generation).then_some(&mut parked.waiting)
+        (parked.generation == id.generation).then_some(&mut parked.operation)
     }
 
-    /// Whether the request still waits.
+    /// Returns `true` if the operation is still delayed.
     #[must_use]
-    pub fn contains(&self, id: ParkedId) -> bool {
+    pub fn contains(&self, id: DelayedOperationId) -> bool {
         self.parked.get(id.index).is_some_and(|parked| parked.generation == id.generation)
     }
 
-    /// Takes the request out, if it still waits.
-    pub fn take(&mut self, id: ParkedId) -> Option<T> {
+    /// Removes and returns the operation, if it is still delayed.
+    pub fn take(&mut self, id: DelayedOperationId) -> Option<T> {
         if !self.contains(id) {
             return None;
         }
@@ -94,39 +100,39 @@ impl<T> Purgatory<T> {
         if let Some(connection) = parked.connection {
             self.by_connection.remove(&(connection, id));
         }
-        Some(parked.waiting)
+        Some(parked.operation)
     }
 
-    /// Lets go of all requests of a connection: nobody waits for their responses.
+    /// Drops all operations of a closed connection.
     pub fn forget(&mut self, connection: ConnectionId) {
         for id in self.ids_of(connection) {
             self.take(id);
         }
     }
 
-    /// Returns the ids of a connection's parked requests.
+    /// Returns the ids of a connection's operations.
     #[must_use]
-    pub fn ids_of(&self, connection: ConnectionId) -> Vec<ParkedId> {
-        let all = (connection, ParkedId::FIRST)..=(connection, ParkedId::LAST);
+    pub fn ids_of(&self, connection: ConnectionId) -> Vec<DelayedOperationId> {
+        let all = (connection, DelayedOperationId::FIRST)..=(connection, DelayedOperationId::LAST);
         self.by_connection.range(all).map(|(_, id)| *id).collect()
     }
 
-    /// A request whose deadline is not after `now`, earliest first. It stays parked: take it by its id.
+    /// Returns the operation with the earliest deadline, if that is not after `now`. It is not removed.
     #[must_use]
-    pub fn first_due(&self, now: Monotonic) -> Option<ParkedId> {
+    pub fn first_due(&self, now: Monotonic) -> Option<DelayedOperationId> {
         self.deadlines.first().filter(|(deadline, _)| *deadline <= now).map(|(_, id)| *id)
     }
 
-    /// When the next request must be answered at the latest.
+    /// Returns the earliest deadline.
     #[must_use]
     pub fn next_deadline(&self) -> Option<Monotonic> {
         self.deadlines.first().map(|(deadline, _)| *deadline)
     }
 
-    /// The ids of all waiting requests for which `wanted` holds.
-    pub fn ids_where(&self, mut wanted: impl FnMut(&T) -> bool) -> Vec<ParkedId> {
-        let parked = self.parked.iter().filter(|(_, parked)| wanted(&parked.waiting));
-        parked.map(|(index, parked)| ParkedId { index, generation: parked.generation }).collect()
+    /// Returns the ids of all operations for which `predicate` holds.
+    pub fn ids_where(&self, mut predicate: impl FnMut(&T) -> bool) -> Vec<DelayedOperationId> {
+        let parked = self.parked.iter().filter(|(_, parked)| predicate(&parked.operation));
+        parked.map(|(index, parked)| DelayedOperationId { index, generation: parked.generation }).collect()
     }
 }
 
@@ -135,17 +141,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_finds_its_request_once_and_never_another() {
+    fn id_does_not_match_operation_that_reuses_its_slot() {
         let mut purgatory = Purgatory::default();
         let first = purgatory.park("first", Monotonic(10), None);
         assert_eq!(purgatory.take(first), Some("first"));
         let second = purgatory.park("second", Monotonic(20), None);
-        assert_eq!(purgatory.take(first), None, "the place is the same, the request is not");
+        assert_eq!(purgatory.take(first), None, "the slot is reused by another operation");
         assert_eq!(purgatory.get_mut(second), Some(&mut "second"));
     }
 
     #[test]
-    fn the_earliest_deadline_is_due_first() {
+    fn earliest_deadline_is_due_first() {
         let mut purgatory = Purgatory::default();
         let late = purgatory.park("late", Monotonic(30), None);
         let early = purgatory.park("early", Monotonic(10), None);
@@ -159,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_deadline_can_be_moved() {
+    fn deadline_can_be_changed() {
         let mut purgatory = Purgatory::default();
         let id = purgatory.park("moved", Monotonic(10), None);
         purgatory.set_deadline(id, Monotonic(20));
@@ -167,14 +173,15 @@ mod tests {
         assert_eq!(purgatory.first_due(Monotonic(20)), Some(id));
         purgatory.take(id);
         purgatory.set_deadline(id, Monotonic(5));
-        assert_eq!(purgatory.next_deadline(), None, "whoever waits no longer has no deadline");
+        assert_eq!(purgatory.next_deadline(), None, "a completed operation has no deadline");
     }
 
     #[test]
-    fn a_closed_connection_takes_its_own_requests_along_and_no_others() {
+    fn closed_connection_drops_only_its_own_operations() {
         let mut purgatory = Purgatory::default();
         let [gone, stays] = [ConnectionId(1), ConnectionId(2)];
-        let ids = [Some(gone), Some(stays), None, Some(gone)].map(|at| purgatory.park((), Monotonic(9), at));
+        let ids = [Some(gone), Some(stays), None, Some(gone)]
+            .map(|connection| purgatory.park((), Monotonic(9), connection));
         purgatory.forget(gone);
         assert_eq!(ids.map(|id| purgatory.contains(id)), [false, true, true, false]);
     }

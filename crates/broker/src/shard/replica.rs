@@ -1,8 +1,9 @@
-//! `ReplicaManager`: the replicas of a shard. It applies the controller's decisions, leads and follows partitions,
-//! moves replicas between log directories, and handles disk failures.
+//! `ReplicaManager`: the replicas of a shard. It applies the controller's decisions, leads and follows
+//! partitions, moves replicas between log directories, and handles disk failures.
 //!
-//! Changes that concern delayed requests, coordinators or share partitions are returned as [`ReplicaEvent`]s. Appends
-//! and flushes only mark a partition as changed; `Shard::end_round` then visits each changed partition once.
+//! Changes that concern delayed requests, coordinators or share partitions are returned as [`ReplicaEvent`]s.
+//! Appends and flushes only mark a partition as changed; `Shard::end_round` then visits each changed
+//! partition once.
 //!
 //! Source: Kafka `ReplicaManager`.
 
@@ -50,7 +51,8 @@ const OPEN_SLICE: usize = 16;
 
 /// A change of a replica that other components must handle.
 pub(crate) enum ReplicaEvent {
-    /// The partition is deleted, offline or led elsewhere: its delayed requests complete, writes with `error`.
+    /// The partition is deleted, offline or led elsewhere: its delayed requests complete, writes with
+    /// `error`.
     WaitersReleased { id: PartitionId, waiters: PartitionWaiters, error: ErrorCode },
     /// The log is deleted or offline: a coordinator on it must be unloaded.
     LogClosed(PartitionId),
@@ -65,7 +67,7 @@ pub(crate) struct ReplicaManager {
     partitions: Logs<Partition>,
     logs: LogManager,
     /// Partitions that were appended to, flushed or reconfigured in this round.
-    touched: Vec<PartitionId>,
+    changed_partitions: Vec<PartitionId>,
     events: VecDeque<ReplicaEvent>,
     /// The fetchers of the partitions that other brokers lead.
     fetchers: BTreeMap<FetcherKey, Fetcher>,
@@ -75,7 +77,7 @@ pub(crate) struct ReplicaManager {
     producer_entries: ProducerEntries,
     /// Partitions whose log has not been opened yet.
     unopened: VecDeque<PartitionId>,
-    /// Set until every log that a crash has left behind is recovered.
+    /// Set until every log is recovered after an unclean shutdown.
     is_recovering: bool,
     /// Partitions whose directory or recovery was reported to the controller and is not in the metadata yet.
     unconfirmed: BTreeSet<PartitionId>,
@@ -92,12 +94,12 @@ pub(crate) struct ReplicaManager {
 }
 
 impl ReplicaManager {
-    /// Creates a manager without replicas. [`Self::adopt`] adds those of the first metadata image.
+    /// Creates a manager without replicas. [`Self::start`] adds those of the first metadata image.
     pub fn new(cx: &ShardContext, log_dirs: LogDirs, now: Now) -> Self {
         Self {
             partitions: Logs::default(),
             logs: LogManager::new(log_dirs, &cx.config.log_manager, now),
-            touched: Vec::new(),
+            changed_partitions: Vec::new(),
             events: VecDeque::new(),
             fetchers: BTreeMap::new(),
             isr_changes: IsrChanges::new(),
@@ -136,13 +138,20 @@ impl ReplicaManager {
     }
 
     /// Records the log directory for a replica that does not exist yet (AlterReplicaLogDirs).
-    pub fn prefer_log_dir(&mut self, topic: &str, partition: i32, at: usize) {
-        self.logs.dirs_mut().prefer(topic, partition, at);
+    pub fn prefer_log_dir(&mut self, topic: &str, partition: i32, dir_index: usize) {
+        self.logs.dirs_mut().prefer(topic, partition, dir_index);
     }
 
-    /// Returns `true` if `size` bytes of a client's records may be appended in the log directory at index `at`.
-    pub fn has_free_space(&mut self, cx: &mut ShardContext, at: usize, size: usize, now: Monotonic) -> bool {
-        self.logs.has_room(cx, at, size, now)
+    /// Returns `true` if `size` bytes of a client's records may be appended in the log directory at index
+    /// `dir_index`.
+    pub fn has_free_space(
+        &mut self,
+        cx: &ShardContext,
+        dir_index: usize,
+        size: usize,
+        now: Monotonic,
+    ) -> bool {
+        self.logs.has_free_space(cx, dir_index, size, now)
     }
 
     /// Returns `true` if a topic of this name was deleted recently.
@@ -151,15 +160,15 @@ impl ReplicaManager {
     }
 
     /// Marks a partition as changed in this round.
-    pub fn touch(&mut self, id: PartitionId) {
-        if self.touched.last() != Some(&id) {
-            self.touched.push(id);
+    pub fn mark_changed(&mut self, id: PartitionId) {
+        if self.changed_partitions.last() != Some(&id) {
+            self.changed_partitions.push(id);
         }
     }
 
     /// Takes the next changed partition. The caller passes it to [`Self::advance`].
-    pub fn pop_touched(&mut self) -> Option<PartitionId> {
-        self.touched.pop()
+    pub fn pop_changed(&mut self) -> Option<PartitionId> {
+        self.changed_partitions.pop()
     }
 
     /// Returns the next event, after handling those of the [`LogManager`].
@@ -167,7 +176,7 @@ impl ReplicaManager {
         while let Some(event) = self.logs.poll_event() {
             match event {
                 LogEvent::Failed { id, error } => self.fail_directory(cx, id, &error),
-                LogEvent::Rolled { id, end } => self.request_sync(id, end),
+                LogEvent::Rolled { id, end } => self.request_flush(id, end),
             }
         }
         self.events.pop_front()
@@ -187,14 +196,14 @@ impl ReplicaManager {
 
     /// Advances a changed partition: its move, its high watermark, its flush and its ISR.
     pub(crate) fn advance(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        self.go_on_moving(cx, id, now);
+        self.continue_move(cx, id, now);
         self.apply_flush_policy(id, now);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         if partition.is_leader && partition.replicas.is_some() {
             partition.advance_high_watermark(now.mono);
         }
-        if partition.wants_sync() {
-            self.logs.sync_in_turn(cx, &mut self.partitions, id);
+        if partition.needs_flush() {
+            self.logs.flush_or_enqueue(cx, &mut self.partitions, id);
         }
         self.maybe_resume_fetching(id);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
@@ -206,15 +215,15 @@ impl ReplicaManager {
     /// Starts the work that the changes of a round share: AlterPartition, fetches and coordinator flushes.
     pub(crate) fn end_round(&mut self, cx: &mut ShardContext, now: Now) {
         self.logs.release_cleaner_threads(cx);
-        self.ask_isr_changes(cx, now);
+        self.send_isr_changes(cx, now);
         self.run_fetchers(cx, now);
-        self.logs.start_turns(cx, &mut self.partitions);
+        self.logs.start_queued_flushes(cx, &mut self.partitions);
     }
 
     /// Runs the periodic tasks that are due. Returns `true` if the checkpoint interval has elapsed.
     pub(crate) fn tick(&mut self, cx: &mut ShardContext, now: Now) -> bool {
         self.open_some(cx, OPEN_SLICE, now);
-        self.note_recovered(cx);
+        self.maybe_report_recovered(cx);
         let is_checkpoint_due = self.next_checkpoint <= now.mono;
         if is_checkpoint_due {
             self.next_checkpoint = now.mono + checkpoint_interval(&cx.config);
@@ -222,14 +231,16 @@ impl ReplicaManager {
             if !cx.is_stopping {
                 self.limit_producer_entries(cx);
                 self.fail_unopened(cx);
-                self.report_damaged_replicas(cx);
-                self.retry_syncs();
+                self.report_corrupt_replicas(cx);
+                self.retry_flushes();
                 self.report_checkpoints(cx);
             }
         }
         if self.logs.is_retention_due(cx, now) {
             for partition in self.partitions.values_mut() {
-                partition.verifications.expire(now.wall, partition.settings.log.producer_id_expiration_ms);
+                partition
+                    .verifications
+                    .expire(now.wall, partition.topic_config.log.producer_id_expiration_ms);
             }
             self.logs.retain(&mut self.partitions, now);
         }

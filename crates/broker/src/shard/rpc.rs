@@ -1,7 +1,8 @@
 //! Communication of a shard with its clients, the other shards, the control plane and other brokers.
 //!
-//! Components send through [`Rpc`] and never call the receiver. What leaves the shard becomes a [`ShardEffect`]. What
-//! arrives, or is addressed to the shard itself, becomes an [`RpcEvent`], which `Shard` passes to the right component.
+//! Components send through [`Rpc`] and never call the receiver. What leaves the shard becomes a
+//! [`ShardEffect`]. What arrives, or is addressed to the shard itself, becomes an [`RpcEvent`], which `Shard`
+//! passes to the right component.
 //!
 //! * [`fan_out`] splits work among shards and collects the responses.
 //! * [`outbound`] tracks the requests that this shard has sent as a client.
@@ -19,11 +20,11 @@ use crate::peer::{PeerRequest, PeerResponseBody};
 use crate::request::response::ResponseSink;
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use crate::shard::job::Job;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use fan_out::{FanOut, FanOutPurpose, SubRequest, SubResponse};
-use fetch::{Fetched, PeerRead, ReaderKind};
+use fetch::{Fetched, ReaderKind, ShardRead};
 use outbound::{Outbound, OutboundRequestKind};
-use produce::PeerAppend;
+use produce::ShardAppend;
 use share::Member;
 
 pub(crate) mod fan_out;
@@ -45,7 +46,8 @@ pub enum ShardEffect {
     Close(ConnectionId),
     /// Deliver a message to the control plane.
     ToNode(NodeMessage),
-    /// Deliver a message to another shard as `ShardInput::FromShard`, after all earlier messages to that shard.
+    /// Deliver a message to another shard as `ShardInput::FromShard`, after all earlier messages to that
+    /// shard.
     ToShard {
         /// The receiver.
         shard: ShardId,
@@ -72,7 +74,8 @@ impl std::fmt::Debug for InterShardEnvelope {
     }
 }
 
-/// A message between two shards. Messages from one shard to another arrive in the order in which they were sent.
+/// A message between two shards. Messages from one shard to another arrive in the order in which they were
+/// sent.
 pub(crate) enum InterShardMessage {
     /// A sub-request. The receiver passes its result to [`Rpc::reply`] with `id`.
     Request { id: RequestId, request: Box<SubRequest> },
@@ -81,25 +84,30 @@ pub(crate) enum InterShardMessage {
     /// Close one of the receiver's connections.
     Close(ConnectionId),
     /// Batches to append for a Produce.
-    Append(PeerAppend),
+    Append(ShardAppend),
     /// The results of an `Append`, each with its partition's index in the request.
-    Appended { waiter: ParkedId, results: Vec<(usize, PartitionProduceResponse)> },
+    Appended { waiter: DelayedOperationId, results: Vec<(usize, PartitionProduceResponse)> },
     /// Partitions to read for a Fetch.
-    Read(Box<PeerRead>),
+    Read(Box<ShardRead>),
     /// The results of a `Read`, in the order of its partitions.
-    ReadDone { waiter: ParkedId, fetched: Vec<Fetched> },
+    ReadDone { waiter: DelayedOperationId, fetched: Vec<Fetched> },
     /// Send `Changed` when one of the partitions is readable beyond its offset in `seen`, or at `until`.
-    Watch { waiter: ParkedId, reader: ReaderKind, seen: Vec<(PartitionId, Offset)>, until: Monotonic },
+    Watch {
+        waiter: DelayedOperationId,
+        reader: ReaderKind,
+        seen: Vec<(PartitionId, Offset)>,
+        until: Monotonic,
+    },
     /// A watched partition has changed, or the watch has expired.
-    Changed { waiter: ParkedId },
+    Changed { waiter: DelayedOperationId },
     /// A share partition may now have records for a ShareFetch that acquired none.
-    ShareRecordsAvailable { waiter: ParkedId },
+    ShareRecordsAvailable { waiter: DelayedOperationId },
     /// A member has opened a share session on the sender, which replaces its earlier session.
     ShareSessionOpened(Member),
     /// A member's share session has ended: release its acquired records.
     ShareSessionClosed(Member),
     /// The log directory at this index has failed.
-    DirectoryFailed { at: usize },
+    DirectoryFailed { dir_index: usize },
     /// A connection on which a follower fetched has closed.
     FollowerClosed(ConnectionId),
     /// The cleaner permit that the receiver waits for is free.
@@ -112,7 +120,8 @@ pub(crate) enum RpcEvent {
     Message { from: ShardId, message: InterShardMessage },
     /// A request that this shard sends to its own broker.
     InternalRequest { origin: RequestOrigin, body: Bytes },
-    /// Every sub-request of the fan-out `id` has its response. `responses` is in the order of the sub-requests.
+    /// Every sub-request of the fan-out `id` has its response. `responses` is in the order of the
+    /// sub-requests.
     FanOutCompleted { id: u64, purpose: FanOutPurpose, responses: Vec<SubResponse> },
     /// An outbound request has ended; `response` is `None` if it failed or timed out.
     Response { kind: OutboundRequestKind, response: Option<PeerResponseBody> },
@@ -179,7 +188,8 @@ impl Rpc {
         }
     }
 
-    /// Delivers the result of the request `id` to its sender: a client, a fan-out or an outbound request, on any shard.
+    /// Delivers the result of the request `id` to its sender: a client, a fan-out or an outbound request, on
+    /// any shard.
     pub fn reply(&mut self, id: RequestId, response: SubResponse) {
         let shard = id.connection.shard();
         if shard != self.shard {

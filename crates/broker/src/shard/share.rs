@@ -1,11 +1,12 @@
-//! Share groups on this broker: what members fetch and acknowledge, partition by partition.
+//! `SharePartitionManager`: acquires records for the members of share groups, and applies their
+//! acknowledgements.
 //!
 //! ```text
-//! connection's shard                          partition's shard                      share coordinator's shard
-//!   ShareFetch ─► session ─► Acknowledge ───►   share partition ─► written? ──────►    __share_group_state
-//!                        └──► Read       ───►   reads the log, acquires                   (persister)
-//!   one response           ◄── ReadDone, Acknowledged
-//!   nothing yet? waits     ◄── News: records came, or somebody gave some back
+//! connection's shard                          partition's shard               share coordinator's shard
+//!   ShareFetch ─► session ─► ShareAcknowledge ─► share partition ─► persister ─► __share_group_state
+//!                        └─► ShareRead ────────► reads the log, acquires
+//!   one response          ◄── the responses to the sub-requests
+//!   no records? waits     ◄── ShareRecordsAvailable: records were appended or released
 //! ```
 //! Source: Kafka `SharePartitionManager`, `DelayedShareFetch`.
 
@@ -21,33 +22,34 @@ use ottla_protocol::types::{PartitionId, TopicId};
 use crate::peer::PeerResponseBody;
 use crate::request::RequestId;
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::{ParkedId, Purgatory};
+use crate::shard::purgatory::{DelayedOperationId, Purgatory};
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::SubResponse;
-use crate::shard::rpc::share::{Acknowledge, CallPart, Member, PlaceKey, Reading};
+use crate::shard::rpc::share::{Acknowledge, CallPart, Member, SharePartitionId, ShareReadRequest};
 use partitions::SharePartitions;
 use persister::{Call, Calls, Purpose};
 
+mod config;
+mod inter_broker;
 mod partitions;
 mod persister;
-mod reading;
-mod remote;
-pub(crate) mod settings;
+mod read;
 
 /// An operation of the [`SharePartitionManager`] that waits.
 enum Delayed {
     /// A read, for the disk.
-    Read(RequestId, Box<Reading>),
+    Read(RequestId, Box<ShareReadRequest>),
     /// A call to share coordinators, for its next attempt.
     Call(Box<Call>),
 }
 
 /// The result of a call to share coordinators that another component has started.
 pub(crate) enum ShareEvent {
-    /// The job of the group coordinator on `partition` has ended, with an error code for each share partition.
+    /// The job of the group coordinator on `partition` has ended, with an error code for each share
+    /// partition.
     JobDone { partition: PartitionId, job: ShareJobToken, outcomes: BTreeMap<(TopicId, i32), ErrorCode> },
     /// The state summaries for a DescribeShareGroupOffsets, in the order of its requests.
-    Summaries { waiter: ParkedId, summaries: Vec<(ShareStateRequest, ShareStateResponse)> },
+    Summaries { waiter: DelayedOperationId, summaries: Vec<(ShareStateRequest, ShareStateResponse)> },
 }
 
 /// The share partitions of one shard, and the persister of their state.
@@ -75,10 +77,10 @@ impl SharePartitionManager {
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         reply_to: RequestId,
-        reading: Reading,
+        request: ShareReadRequest,
         now: Now,
     ) {
-        reading::begin(self, cx, replicas, reply_to, reading, now);
+        read::begin(self, cx, replicas, reply_to, request, now);
     }
 
     /// Applies a member's acknowledgements. The result is sent to `reply_to` once it is durable.
@@ -107,7 +109,7 @@ impl SharePartitionManager {
     pub(crate) fn read_summaries(
         &mut self,
         cx: &mut ShardContext,
-        waiter: ParkedId,
+        waiter: DelayedOperationId,
         requests: Vec<ShareStateRequest>,
     ) {
         persister::call(self, cx, Purpose::Summaries(waiter), requests);
@@ -123,13 +125,13 @@ impl SharePartitionManager {
         now: Now,
     ) {
         let responses = responses.into_iter().filter_map(SubResponse::into_share_state).collect();
-        if let Some(call) = self.calls.answered(part, responses) {
+        if let Some(call) = self.calls.on_part_response(part, responses) {
             persister::finished(self, cx, replicas, call, now);
         }
     }
 
     /// Handles another broker's response to its part of a call; `None` if the request failed.
-    pub(crate) fn on_remote_states(
+    pub(crate) fn on_broker_states(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
@@ -137,7 +139,7 @@ impl SharePartitionManager {
         response: Option<&PeerResponseBody>,
         now: Now,
     ) {
-        persister::answered(self, cx, replicas, part, response, now);
+        persister::on_broker_response(self, cx, replicas, part, response, now);
     }
 
     /// Handles the response to the search for a share partition's start offset.
@@ -145,26 +147,27 @@ impl SharePartitionManager {
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        key: &PlaceKey,
+        key: &SharePartitionId,
         response: Option<&ListOffsetsResponse>,
     ) {
         partitions::start_found(self, cx, replicas, key, response);
     }
 
-    /// Resumes a delayed operation. For a read, `is_read` is `true` if a job has brought its records into the page cache.
+    /// Resumes a delayed operation. For a read, `is_read` is `true` if a job has brought its records into the
+    /// page cache.
     pub(crate) fn resume(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        waiter: ParkedId,
+        waiter: DelayedOperationId,
         is_read: bool,
         now: Now,
     ) {
         match self.delayed.take(waiter) {
-            Some(Delayed::Read(reply_to, reading)) => {
-                reading::warmed(self, cx, replicas, reply_to, *reading, is_read, now)
+            Some(Delayed::Read(reply_to, request)) => {
+                read::warmed(self, cx, replicas, reply_to, *request, is_read, now)
             }
-            Some(Delayed::Call(call)) => persister::ask(self, cx, call),
+            Some(Delayed::Call(call)) => persister::send(self, cx, call),
             None => {}
         }
     }
@@ -174,7 +177,7 @@ impl SharePartitionManager {
         while let Some(waiter) = self.delayed.first_due(now.mono) {
             self.resume(cx, replicas, waiter, false, now);
         }
-        self.tick_share_partitions(cx, now);
+        self.expire_locks(cx, now);
     }
 
     /// Resumes every delayed operation, because the shard stops.

@@ -1,4 +1,5 @@
-//! Automatic creation of topics: those that clients request, internal topics, and the topics of streams groups.
+//! Automatic creation of topics: those that clients request, internal topics, and the topics of streams
+//! groups.
 //!
 //! Source: Kafka `DefaultAutoTopicCreationManager`.
 

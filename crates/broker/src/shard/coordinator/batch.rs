@@ -1,4 +1,4 @@
-//! A coordinator's decisions as one batch of its log.
+//! Encoding of a coordinator's records as one batch.
 
 use bytes::Bytes;
 use ottla_coordinator::group::{BatchContents, Record};
@@ -11,7 +11,7 @@ use ottla_protocol::types::{ProducerEpoch, ProducerId};
 /// Base sequence of every batch of a coordinator but its markers, as Kafka writes them.
 const BASE_SEQUENCE: i32 = 0;
 
-/// A coordinator's batch, and what its append must know.
+/// An encoded batch of a coordinator, with the parameters of its append.
 #[derive(Debug)]
 pub(super) struct CoordinatorBatch {
     pub bytes: Bytes,
@@ -19,10 +19,10 @@ pub(super) struct CoordinatorBatch {
     pub transaction_version: i16,
 }
 
-/// Makes the batch. Markers are never compressed.
+/// Builds a batch. Markers are never compressed.
 ///
-/// Errors: `RECORD_LIST_TOO_LARGE` if the records do not fit any batch; `UNKNOWN_SERVER_ERROR` if the producer of a
-/// transaction has no id or epoch.
+/// Errors: `RECORD_LIST_TOO_LARGE` if the records do not fit any batch; `UNKNOWN_SERVER_ERROR` if the
+/// producer of a transaction has no id or epoch.
 /// Source: Kafka `CoordinatorRuntime.maybeAllocateNewBatch`, `MemoryRecords.withEndTransactionMarker`.
 pub(super) fn build(
     timestamp: Timestamp,
@@ -53,7 +53,7 @@ fn check_producer(id: ProducerId, epoch: ProducerEpoch) -> Result<(), ErrorCode>
     if id.0 < 0 || epoch.0 < 0 { Err(ErrorCode::UNKNOWN_SERVER_ERROR) } else { Ok(()) }
 }
 
-/// Makes the batch of a transaction coordinator: without a sequence, never compressed.
+/// Builds the batch of a transaction coordinator: without a sequence, never compressed.
 ///
 /// Errors: `RECORD_LIST_TOO_LARGE` if the records do not fit any batch.
 /// Source: Kafka `TransactionStateManager.appendTransactionToLog`, `TransactionLog.EnforcedCompression`.
@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn batches_begin_at_sequence_0_and_markers_have_none() {
+    fn batches_start_at_sequence_0_and_markers_have_no_sequence() {
         let list = vec![Record { key: Bytes::from_static(b"k"), value: None }];
         let (producer_id, producer_epoch) = (ProducerId(7), ProducerEpoch(3));
         assert_eq!(header(BatchContents::Records(list.clone())), (-1, -1, 0, false, false, 0));

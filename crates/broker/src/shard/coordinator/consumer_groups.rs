@@ -1,4 +1,4 @@
-//! What consumer groups need of their host: the metadata image, and somebody to resolve regular expressions.
+//! Support for consumer and share groups: their configs, metadata updates, regex jobs and share state jobs.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -9,7 +9,6 @@ use ottla_coordinator::group::{
 };
 use ottla_metadata::config::{Bounded, BrokerConfig};
 use ottla_metadata::delta::MetadataChanges;
-use ottla_metadata::image::MetadataImage;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{PartitionId, TopicId};
@@ -59,32 +58,26 @@ pub(super) fn share_config(config: &BrokerConfig) -> ShareGroupConfig {
 }
 
 impl CoordinatorRuntime {
-    /// There is a new image: groups may have to be assigned anew.
-    pub(super) fn tell_groups(
-        &mut self,
-        cx: &mut ShardContext,
-        image: &Arc<MetadataImage>,
-        changes: &MetadataChanges,
-        now: Now,
-    ) {
+    /// Passes a new metadata image to the group coordinators: groups may need a new assignment.
+    pub(super) fn update_group_metadata(&mut self, cx: &ShardContext, changes: &MetadataChanges, now: Now) {
         let concerns_groups =
             !changes.topics.is_empty() || !changes.deleted_topics.is_empty() || !changes.configs.is_empty();
         if !concerns_groups || self.groups.is_empty() {
             return;
         }
-        // Some may be set while the broker runs.
-        let settings = changes.has_broker_configs().then(|| {
+        // Some group configs are dynamic.
+        let configs = changes.has_broker_configs().then(|| {
             let streams = Box::new(streams_groups::config(&cx.config));
             (Box::new(config(&cx.config)), streams, Box::new(share_config(&cx.config)))
         });
         let changes = Arc::new(changes.clone());
         for coordinator in self.groups.coordinators() {
-            if let Some((consumer, streams, share)) = &settings {
+            if let Some((consumer, streams, share)) = &configs {
                 coordinator.handle(Input::ConsumerGroupConfig(consumer.clone()), now);
                 coordinator.handle(Input::StreamsGroupConfig(streams.clone()), now);
                 coordinator.handle(Input::ShareGroupConfig(share.clone()), now);
             }
-            let (image, changes) = (Arc::clone(image), Some(Arc::clone(&changes)));
+            let (image, changes) = (Arc::clone(&cx.image), Some(Arc::clone(&changes)));
             coordinator.handle(Input::Metadata { image, changes }, now);
         }
     }
@@ -109,8 +102,8 @@ impl CoordinatorRuntime {
         cx.rpc.push(ShardEffect::Run(Job::ResolveRegexes { partition, regexes: Box::new(regexes) }));
     }
 
-    /// What a group coordinator wanted done at share coordinators is done, or is not.
-    pub(crate) fn share_job_done(
+    /// Passes the result of a share state job to the group coordinator that started it.
+    pub(crate) fn on_share_job_done(
         &mut self,
         partition: PartitionId,
         job: ShareJobToken,
@@ -122,8 +115,8 @@ impl CoordinatorRuntime {
         }
     }
 
-    /// It is known what regular expressions match.
-    pub(crate) fn regexes_resolved(
+    /// Handles the result of a regex job, and starts the next one.
+    pub(crate) fn on_regexes_resolved(
         &mut self,
         cx: &mut ShardContext,
         partition: PartitionId,

@@ -13,10 +13,11 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
 
-use super::loading::ReplayError;
+use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
 use super::{
-    Coordinator, CoordinatorEvent, CoordinatorRuntime, Host, Question, batch, consumer_groups, streams_groups,
+    Coordinator, CoordinatorEvent, CoordinatorRequestPart, CoordinatorRuntime, CoordinatorTable, batch,
+    consumer_groups, streams_groups,
 };
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::shard::context::ShardContext;
@@ -26,14 +27,14 @@ use crate::shard::rpc::fan_out::SubResponse;
 
 impl Coordinator for GroupCoordinator {
     const TOPIC: &'static str = CONSUMER_OFFSETS;
-    const IS_LOADED_WHEN_SYNCED: bool = false;
-    const IS_LOADED_IN_EACH_EPOCH: bool = false;
+    const IS_ACTIVE_ONLY_WHEN_FLUSHED: bool = false;
+    const IS_RELOADED_IN_EACH_EPOCH: bool = false;
     type Request = GroupRequest;
     type Response = GroupResponse;
     type Context = RequestContext;
     type Effect = Effect;
 
-    fn host(runtime: &mut CoordinatorRuntime) -> (&mut Host<Self>, &mut ProducerIds) {
+    fn table(runtime: &mut CoordinatorRuntime) -> (&mut CoordinatorTable<Self>, &mut ProducerIds) {
         (&mut runtime.groups, &mut runtime.producer_ids)
     }
 
@@ -41,7 +42,7 @@ impl Coordinator for GroupCoordinator {
         SubResponse::Group(response)
     }
 
-    fn refuse(request: &GroupRequest, error: ErrorCode, context: &RequestContext) -> GroupResponse {
+    fn reject(request: &GroupRequest, error: ErrorCode, context: &RequestContext) -> GroupResponse {
         request.error_response(error, context.api_version)
     }
 
@@ -49,10 +50,10 @@ impl Coordinator for GroupCoordinator {
         runtime: &mut CoordinatorRuntime,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        question: Question<Self>,
+        part: CoordinatorRequestPart<Self>,
         now: Now,
-    ) -> Option<Question<Self>> {
-        runtime.hold_unconfirmed(cx, replicas, question, now)
+    ) -> Option<CoordinatorRequestPart<Self>> {
+        runtime.hold_unconfirmed(cx, replicas, part, now)
     }
 
     fn is_urgent(&self) -> bool {
@@ -153,7 +154,7 @@ impl Coordinator for GroupCoordinator {
             Effect::ShareState(job) => {
                 runtime.events.push_back(CoordinatorEvent::ShareStateJob { partition, job })
             }
-            Effect::Respond { token, response } => runtime.answered::<Self>(cx, token, response),
+            Effect::Respond { token, response } => runtime.respond::<Self>(cx, token, response),
         }
     }
 }
@@ -173,7 +174,7 @@ fn group_config(config: &BrokerConfig, partition: &Partition) -> GroupConfig {
         consumer: consumer_groups::config(config),
         streams: streams_groups::config(config),
         share: consumer_groups::share_config(config),
-        batch_size_max: partition.settings.rules.batch_bytes_max as usize,
+        batch_size_max: partition.topic_config.rules.batch_bytes_max as usize,
     }
 }
 

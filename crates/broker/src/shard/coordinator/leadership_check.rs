@@ -1,19 +1,22 @@
-//! Leadership confirmation: a group coordinator returns stable offsets only while no other broker has replaced it
-//! (docs/decisions/0020).
+//! Leadership confirmation: a group coordinator returns stable offsets only while no other broker has
+//! replaced it (docs/decisions/0020).
 //!
-//! A broker that was paused or isolated may consider itself the leader of a partition while its successor has committed
-//! newer offsets. Its writes fail, because no follower accepts them, but a response from memory would make a transactional
-//! consumer repeat its work. So it first checks with every electable replica (ISR and ELR, KIP-966) that none knows a newer
-//! leader epoch. One such round costs a round trip, and needs no more replicas than a commit. Kafka responds from memory.
+//! A broker that was paused or isolated may consider itself the leader of a partition while its successor has
+//! committed newer offsets. Its writes fail, because no follower accepts them, but a response from memory
+//! would make a transactional consumer repeat its work. So it first checks with every electable replica (ISR
+//! and ELR, KIP-966) that none knows a newer leader epoch. One such round costs a round trip, and needs no
+//! more replicas than a commit. Kafka responds from memory.
 //!
 //! ```text
-//!   OffsetFetch ──► OffsetForLeaderEpoch to each of them ──► none knows a newer epoch ──► the coordinator responds
-//!       └── arrives during a round: waits for the next       ├── one does ──► NOT_COORDINATOR
-//!                                                            └── one does not respond ──► COORDINATOR_LOAD_IN_PROGRESS
+//!   OffsetFetch ──► OffsetForLeaderEpoch to each of them
+//!       │              ├── none knows a newer epoch ──► the coordinator responds
+//!       │              ├── one does ──► NOT_COORDINATOR
+//!       │              └── one does not respond ──► COORDINATOR_LOAD_IN_PROGRESS
+//!       └── arrives during a round: waits for the next
 //! ```
 //!
-//! Heartbeats use the same rounds, but never depend on them: a heartbeat waits [`HEARTBEAT_WAIT_MAX`] at most, and an
-//! unresponsive follower does not make it fail.
+//! Heartbeats use the same rounds, but never depend on them: a heartbeat waits [`HEARTBEAT_WAIT_MAX`] at
+//! most, and an unresponsive follower does not make it fail.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -26,7 +29,7 @@ use ottla_protocol::messages::offset_for_leader_epoch_request::{
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId};
 
-use super::{Coordinator, CoordinatorRuntime, Question};
+use super::{Coordinator, CoordinatorRequestPart, CoordinatorRuntime};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::peer::{PeerBody, PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
@@ -34,63 +37,63 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
-/// Timeout of a round. A held OffsetFetch also delays the next heartbeat on its connection, so this and the default heartbeat
-/// interval (3 s) together must stay below the minimum session timeout (6 s).
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
+/// Timeout of a round. A held OffsetFetch also delays the next heartbeat on its connection, so this and the
+/// default heartbeat interval (3 s) together must stay below the minimum session timeout (6 s).
+const ROUND_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time after the start of a round during which heartbeats need no other.
-const BELIEVED: Duration = Duration::from_secs(1);
+const CONFIRMATION_TTL: Duration = Duration::from_secs(1);
 /// Maximum time that a heartbeat waits for a round.
 const HEARTBEAT_WAIT_MAX: Duration = Duration::from_millis(250);
 /// Minimum replication factor at which the loss of all in-sync followers means more than one failure.
 const ISOLATION_REPLICAS_MIN: usize = 3;
 
 /// A request that waits for a round.
-type Held = Question<GroupCoordinator>;
+type Held = CoordinatorRequestPart<GroupCoordinator>;
 
 /// The electable replicas other than this broker, each with `true` if it may be in sync.
-type Rivals = BTreeMap<BrokerId, bool>;
+type ElectableReplicas = BTreeMap<BrokerId, bool>;
 
 /// A round in flight.
 struct Round {
     epoch: LeaderEpoch,
     began: Monotonic,
-    rivals: Rivals,
+    electable: ElectableReplicas,
     /// Number of outstanding responses.
     missing: usize,
     /// A replica knows a newer leader epoch.
     is_replaced: bool,
     /// A replica has not responded.
-    is_silent: bool,
+    has_missing_response: bool,
     /// Some replica has responded.
     has_response: bool,
     /// An in-sync replica has responded.
     has_in_sync_response: bool,
     /// OffsetFetch requests that wait for this round.
-    asked: Vec<Held>,
+    waiting_fetches: Vec<Held>,
     /// OffsetFetch requests that arrived after the round began, so its responses are too old for them.
     next: Vec<Held>,
 }
 
 /// The results of the rounds in one leader epoch.
-struct Reign {
+struct EpochState {
     epoch: LeaderEpoch,
     /// A replica has reported a newer leader epoch.
     is_replaced: bool,
     /// Start of the last round in which an in-sync follower responded, or in which there was none.
     confirmed: Option<Monotonic>,
     /// Start of the first round after `confirmed`.
-    doubted: Option<Monotonic>,
+    unconfirmed_since: Option<Monotonic>,
     /// No replica responded in the last round.
     is_unreachable: bool,
     /// End and replicas of the last round, if it failed slowly.
-    timed_out: Option<(Monotonic, Rivals)>,
+    timed_out: Option<(Monotonic, ElectableReplicas)>,
 }
 
-/// The partitions whose leadership is confirmed by others.
+/// The state of the leadership checks of a shard's group coordinators.
 #[derive(Default)]
 pub(super) struct Confirmations {
     rounds: BTreeMap<PartitionId, Round>,
-    reigns: BTreeMap<PartitionId, Reign>,
+    epochs: BTreeMap<PartitionId, EpochState>,
     /// Heartbeats that wait for a round, in order of their deadline.
     heartbeats: VecDeque<(Monotonic, PartitionId, Held)>,
 }
@@ -101,77 +104,81 @@ impl Confirmations {
         self.heartbeats.front().map_or(Monotonic::NEVER, |(deadline, ..)| *deadline)
     }
 
-    fn reign(&mut self, id: PartitionId, epoch: LeaderEpoch) -> &mut Reign {
-        let new = || Reign {
+    fn epoch_state(&mut self, id: PartitionId, epoch: LeaderEpoch) -> &mut EpochState {
+        let new = || EpochState {
             epoch,
             is_replaced: false,
             confirmed: None,
-            doubted: None,
+            unconfirmed_since: None,
             is_unreachable: false,
             timed_out: None,
         };
-        let reign = self.reigns.entry(id).or_insert_with(new);
-        if reign.epoch != epoch {
-            *reign = new();
+        let state = self.epochs.entry(id).or_insert_with(new);
+        if state.epoch != epoch {
+            *state = new();
         }
-        reign
+        state
     }
 }
 
 impl CoordinatorRuntime {
-    /// Holds a question that only the partition's present leader may answer. Returns any other.
+    /// Holds back a request that only the partition's current leader may handle, and returns any other.
     pub(super) fn hold_unconfirmed(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        question: Question<GroupCoordinator>,
+        part: CoordinatorRequestPart<GroupCoordinator>,
         now: Now,
-    ) -> Option<Question<GroupCoordinator>> {
-        let is_heartbeat = is_heartbeat(&question.request);
-        let must_be_newest = is_heartbeat
-            || matches!(&question.request, GroupRequest::OffsetFetch(fetch) if fetch.require_stable);
-        let hosted = self.groups.hosted.get(&question.partition).filter(|_| must_be_newest);
-        let Some(id) = hosted.map(|hosted| hosted.partition) else { return Some(question) };
-        let rivals = Self::rivals(cx, replicas, id);
-        if rivals.is_empty() {
-            return Some(question);
+    ) -> Option<CoordinatorRequestPart<GroupCoordinator>> {
+        let is_heartbeat = is_heartbeat(&part.request);
+        let must_be_newest =
+            is_heartbeat || matches!(&part.request, GroupRequest::OffsetFetch(fetch) if fetch.require_stable);
+        let slot = self.groups.slots.get(&part.partition).filter(|_| must_be_newest);
+        let Some(id) = slot.map(|slot| slot.partition) else { return Some(part) };
+        let electable = Self::electable_replicas(cx, replicas, id);
+        if electable.is_empty() {
+            return Some(part);
         }
-        let (epoch, has_session) = (Self::epoch_led(replicas, id), !cx.is_session_expired(now));
+        let (epoch, has_session) = (Self::leader_epoch_of(replicas, id), !cx.is_session_expired(now));
         let confirmations = &mut self.confirmations;
         let has_round = confirmations.rounds.contains_key(&id);
-        let reign = confirmations.reign(id, epoch);
-        if reign.is_replaced {
-            self.release(cx, replicas, question, Some(ErrorCode::NOT_COORDINATOR), now);
+        let state = confirmations.epoch_state(id, epoch);
+        if state.is_replaced {
+            self.release(cx, replicas, part, Some(ErrorCode::NOT_COORDINATOR), now);
             return None;
         }
-        let is_confirmed = reign.confirmed.is_some_and(|at| now.mono.since(at) <= BELIEVED);
-        if is_heartbeat && is_confirmed && (has_session || !reign.is_unreachable) {
-            return Some(question);
+        let is_confirmed = state.confirmed.is_some_and(|began| now.mono.since(began) <= CONFIRMATION_TTL);
+        if is_heartbeat && is_confirmed && (has_session || !state.is_unreachable) {
+            return Some(part);
         }
-        let expects_timeout = reign.timed_out.as_ref().is_some_and(|(ended, earlier_rivals)| {
-            *earlier_rivals == rivals && (has_round || now.mono.since(*ended) <= ANSWER_TIMEOUT)
+        let expects_timeout = state.timed_out.as_ref().is_some_and(|(ended, earlier_electable)| {
+            *earlier_electable == electable && (has_round || now.mono.since(*ended) <= ROUND_TIMEOUT)
         });
         if !has_round {
-            self.confirm_leadership(cx, replicas, id, rivals, now);
+            self.confirm_leadership(cx, replicas, id, electable, now);
         }
         let confirmations = &mut self.confirmations;
         if is_heartbeat {
-            confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, id, question));
+            confirmations.heartbeats.push_back((now.mono + HEARTBEAT_WAIT_MAX, id, part));
         } else if expects_timeout {
             // Waiting again would only block the client's connection, and with it the client's heartbeats.
-            self.release(cx, replicas, question, Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), now);
+            self.release(cx, replicas, part, Some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), now);
         } else if let Some(round) = confirmations.rounds.get_mut(&id) {
-            if has_round { &mut round.next } else { &mut round.asked }.push(question);
+            if has_round { &mut round.next } else { &mut round.waiting_fetches }.push(part);
         }
         None
     }
 
-    fn epoch_led(replicas: &ReplicaManager, id: PartitionId) -> LeaderEpoch {
+    fn leader_epoch_of(replicas: &ReplicaManager, id: PartitionId) -> LeaderEpoch {
         replicas.partition(id).map_or(LeaderEpoch::UNKNOWN, |partition| partition.leader_epoch)
     }
 
-    /// The brokers that could lead a partition instead of this one, if it leads, and whether they may be in sync.
-    fn rivals(cx: &ShardContext, replicas: &ReplicaManager, id: PartitionId) -> Rivals {
+    /// Returns the other replicas that could be elected leader; none unless this broker leads the partition.
+    fn electable_replicas(
+        cx: &ShardContext,
+        replicas: &ReplicaManager,
+        id: PartitionId,
+    ) -> ElectableReplicas {
         let replicas = replicas.partition(id).and_then(|partition| partition.replicas.as_ref());
         let Some(leader) = replicas.and_then(|replicas| replicas.leading()) else { return BTreeMap::new() };
         let eligible = cx.image.topics.partition(id).into_iter().flat_map(|partition| &partition.elr);
@@ -180,16 +187,16 @@ impl CoordinatorRuntime {
         eligible.chain(leader.electable_replicas().map(|broker| (broker, true))).collect()
     }
 
-    /// Begins a round with `rivals`, of which there is at least one.
+    /// Begins a round with the `electable` replicas, of which there is at least one.
     fn confirm_leadership(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
-        rivals: Rivals,
+        electable: ElectableReplicas,
         now: Now,
     ) {
-        let epoch = Self::epoch_led(replicas, id);
+        let epoch = Self::leader_epoch_of(replicas, id);
         let partition = OffsetForLeaderPartition {
             partition: id.partition,
             current_leader_epoch: epoch.0,
@@ -197,69 +204,70 @@ impl CoordinatorRuntime {
         };
         let topic = OffsetForLeaderTopic { topic: CONSUMER_OFFSETS.to_owned(), partitions: vec![partition] };
         let request = OffsetForLeaderEpochRequest { replica_id: cx.identity.node_id.0, topics: vec![topic] };
-        for (&rival, &is_in_sync) in &rivals {
+        for (&replica, &is_in_sync) in &electable {
             let purpose = OutboundRequestKind::ConfirmLeadership { partition: id, is_in_sync };
             let body = PeerBody::new(request.clone());
-            let to = cx.broker_address(rival);
-            cx.rpc.send_to_peer(to, PeerChannel::Leadership, body, ANSWER_TIMEOUT, purpose);
+            let to = cx.broker_address(replica);
+            cx.rpc.send_to_peer(to, PeerChannel::Leadership, body, ROUND_TIMEOUT, purpose);
         }
         let round = Round {
             epoch,
             began: now.mono,
-            missing: rivals.len(),
-            rivals,
+            missing: electable.len(),
+            electable,
             is_replaced: false,
-            is_silent: false,
+            has_missing_response: false,
             has_response: false,
             has_in_sync_response: false,
-            asked: Vec::new(),
+            waiting_fetches: Vec::new(),
             next: Vec::new(),
         };
         self.confirmations.rounds.insert(id, round);
     }
 
     /// Handles one replica's response to a round; `None` if it has not responded.
-    pub(crate) fn leadership_confirmed(
+    pub(crate) fn on_leadership_response(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
         is_in_sync: bool,
-        answer: Option<&PeerResponseBody>,
+        body: Option<&PeerResponseBody>,
         now: Now,
     ) {
-        let epoch = Self::epoch_led(replicas, id);
+        let epoch = Self::leader_epoch_of(replicas, id);
         let Some(mut round) = self.confirmations.rounds.remove(&id) else { return };
         round.missing -= 1;
-        match answer.and_then(code) {
-            // Only a leader answers without an error, and not one of the same epoch.
+        match body.and_then(error_code_of) {
+            // Only a leader responds without an error, and it cannot be the leader of the same epoch.
             Some(ErrorCode::NONE | ErrorCode::FENCED_LEADER_EPOCH) => round.is_replaced = true,
             Some(_) => {
                 round.has_response = true;
                 round.has_in_sync_response |= is_in_sync;
             }
-            None => round.is_silent = true,
+            None => round.has_missing_response = true,
         }
-        let reign = self.confirmations.reign(id, epoch);
-        reign.is_replaced |= round.is_replaced && round.epoch == epoch;
+        let state = self.confirmations.epoch_state(id, epoch);
+        state.is_replaced |= round.is_replaced && round.epoch == epoch;
         if round.missing > 0 {
             self.confirmations.rounds.insert(id, round);
             return;
         }
         if round.epoch == epoch {
-            reign.is_unreachable = !round.has_response;
-            if round.has_in_sync_response || !round.rivals.values().any(|is_in_sync| *is_in_sync) {
-                (reign.confirmed, reign.doubted) = (Some(round.began), None);
+            state.is_unreachable = !round.has_response;
+            if round.has_in_sync_response || !round.electable.values().any(|is_in_sync| *is_in_sync) {
+                (state.confirmed, state.unconfirmed_since) = (Some(round.began), None);
             } else {
-                reign.doubted.get_or_insert(round.began);
+                state.unconfirmed_since.get_or_insert(round.began);
             }
             let is_slow = now.mono.since(round.began) > HEARTBEAT_WAIT_MAX;
-            reign.timed_out = (round.is_silent && is_slow).then(|| (now.mono, round.rivals.clone()));
+            state.timed_out =
+                (round.has_missing_response && is_slow).then(|| (now.mono, round.electable.clone()));
         }
-        self.end_round_of(cx, replicas, id, round, now);
+        self.complete_round(cx, replicas, id, round, now);
     }
 
-    fn end_round_of(
+    fn complete_round(
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
@@ -270,24 +278,25 @@ impl CoordinatorRuntime {
         let error = if round.is_replaced {
             Some(ErrorCode::NOT_COORDINATOR)
         } else {
-            round.is_silent.then_some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
+            round.has_missing_response.then_some(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS)
         };
-        round.asked.into_iter().for_each(|held| self.release(cx, replicas, held, error, now));
-        // They are handled as if they arrived now: this broker may have lost the leadership, or its last follower.
-        round.next.into_iter().for_each(|question| self.ask_hosted(cx, replicas, question, now));
+        round.waiting_fetches.into_iter().for_each(|held| self.release(cx, replicas, held, error, now));
+        // They are handled as if they arrived now: this broker may have lost the leadership, or its last
+        // follower.
+        round.next.into_iter().for_each(|part| self.submit_or_hold(cx, replicas, part, now));
         // The first of them has begun a round whose requests are not sent yet, so it serves the others too.
         if let Some(round) = self.confirmations.rounds.get_mut(&id) {
-            round.asked.append(&mut round.next);
+            round.waiting_fetches.append(&mut round.next);
         }
 
         // This broker may have been paused since an old round began, so the heartbeats wait for another.
-        let is_outdated =
-            round.epoch != Self::epoch_led(replicas, id) || now.mono.since(round.began) > BELIEVED;
-        let rivals = Self::rivals(cx, replicas, id);
+        let is_outdated = round.epoch != Self::leader_epoch_of(replicas, id)
+            || now.mono.since(round.began) > CONFIRMATION_TTL;
+        let electable = Self::electable_replicas(cx, replicas, id);
         let Confirmations { rounds, heartbeats, .. } = &mut self.confirmations;
-        if is_outdated && !rivals.is_empty() {
+        if is_outdated && !electable.is_empty() {
             if !rounds.contains_key(&id) && heartbeats.iter().any(|(_, partition, _)| *partition == id) {
-                self.confirm_leadership(cx, replicas, id, rivals, now);
+                self.confirm_leadership(cx, replicas, id, electable, now);
             }
             return;
         }
@@ -311,8 +320,8 @@ impl CoordinatorRuntime {
         }
     }
 
-    /// Passes a heartbeat to the coordinator, unless this broker has been replaced, or has been isolated for so long that
-    /// it probably was.
+    /// Passes a heartbeat to the coordinator, unless this broker has been replaced, or has been isolated for
+    /// so long that it probably was.
     fn release_heartbeat(
         &mut self,
         cx: &mut ShardContext,
@@ -323,20 +332,21 @@ impl CoordinatorRuntime {
     ) {
         let session = Duration::from_millis(cx.config.node.session_timeout_ms.max(0).unsigned_abs().into());
         let replica_count = cx.image.topics.partition(id).map_or(0, |partition| partition.replicas.len());
-        let may_be_isolated =
-            replica_count >= ISOLATION_REPLICAS_MIN && Self::rivals(cx, replicas, id).values().any(|it| *it);
-        // Without an in-sync follower, silence is normal. But the controller may then elect a replica from the ELR.
+        let may_be_isolated = replica_count >= ISOLATION_REPLICAS_MIN
+            && Self::electable_replicas(cx, replicas, id).values().any(|is_in_sync| *is_in_sync);
+        // Without an in-sync follower, silence is normal. But the controller may then elect a replica from
+        // the ELR.
         let may_be_fenced = replica_count >= ISOLATION_REPLICAS_MIN && cx.is_session_expired(now);
-        let epoch = Self::epoch_led(replicas, id);
-        let reign = self.confirmations.reign(id, epoch);
-        let error = if reign.is_replaced {
+        let epoch = Self::leader_epoch_of(replicas, id);
+        let state = self.confirmations.epoch_state(id, epoch);
+        let error = if state.is_replaced {
             Some(ErrorCode::NOT_COORDINATOR)
         } else {
-            // The Java client treats COORDINATOR_LOAD_IN_PROGRESS in a heartbeat as fatal; this error makes it look for
-            // the coordinator again.
-            let is_isolated =
-                may_be_isolated && reign.doubted.is_some_and(|since| now.mono.since(since) > session);
-            (is_isolated || (may_be_fenced && reign.is_unreachable))
+            // The Java client treats COORDINATOR_LOAD_IN_PROGRESS in a heartbeat as fatal; this error makes
+            // it look for the coordinator again.
+            let is_isolated = may_be_isolated
+                && state.unconfirmed_since.is_some_and(|since| now.mono.since(since) > session);
+            (is_isolated || (may_be_fenced && state.is_unreachable))
                 .then_some(ErrorCode::COORDINATOR_NOT_AVAILABLE)
         };
         self.release(cx, replicas, held, error, now);
@@ -347,13 +357,13 @@ impl CoordinatorRuntime {
         &mut self,
         cx: &mut ShardContext,
         replicas: &mut ReplicaManager,
-        question: Held,
+        part: Held,
         error: Option<ErrorCode>,
         now: Now,
     ) {
-        let Some(error) = error else { return self.ask_present(cx, replicas, question, now) };
-        let response = <GroupCoordinator as Coordinator>::refuse(&question.request, error, &question.context);
-        cx.rpc.reply(question.reply_to, SubResponse::Group(response));
+        let Some(error) = error else { return self.submit_now(cx, replicas, part, now) };
+        let response = <GroupCoordinator as Coordinator>::reject(&part.request, error, &part.context);
+        cx.rpc.reply(part.reply_to, SubResponse::Group(response));
     }
 }
 
@@ -367,8 +377,8 @@ fn is_heartbeat(request: &GroupRequest) -> bool {
     )
 }
 
-fn code(answer: &PeerResponseBody) -> Option<ErrorCode> {
-    let response = answer.decode::<OffsetForLeaderEpochRequest>().ok()?;
+fn error_code_of(body: &PeerResponseBody) -> Option<ErrorCode> {
+    let response = body.decode::<OffsetForLeaderEpochRequest>().ok()?;
     let partition = response.topics.first()?.partitions.first()?;
     Some(ErrorCode(partition.error_code))
 }

@@ -23,26 +23,26 @@ impl CoordinatorRuntime {
     }
 
     /// Passes the current memory limit and `max.message.bytes` to every coordinator of this shard.
-    pub(super) fn update_coordinator_limits(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager) {
+    pub(super) fn update_limits(&mut self, cx: &ShardContext, replicas: &ReplicaManager) {
         self.update_limits_of::<GroupCoordinator>(cx, replicas);
         self.update_limits_of::<TransactionCoordinator>(cx, replicas);
         self.update_limits_of::<ShareStateCoordinator>(cx, replicas);
     }
 
-    fn update_limits_of<C: Coordinator>(&mut self, cx: &mut ShardContext, replicas: &mut ReplicaManager) {
-        // All partitions of a topic have the same settings.
-        let ids: Vec<_> = C::host(self).0.hosted.values().map(|hosted| hosted.partition).collect();
+    fn update_limits_of<C: Coordinator>(&mut self, cx: &ShardContext, replicas: &ReplicaManager) {
+        // All partitions of a topic have the same config.
+        let ids: Vec<_> = C::table(self).0.slots.values().map(|slot| slot.partition).collect();
         let Some(partition) = ids.iter().find_map(|id| replicas.partition(*id)) else { return };
-        let batch_size_max = partition.settings.rules.batch_bytes_max as usize;
+        let batch_size_max = partition.topic_config.rules.batch_bytes_max as usize;
         let memory_size_max = cx.coordinator_memory_max();
-        for hosted in C::host(self).0.hosted.values_mut() {
-            hosted.coordinator.set_limits(batch_size_max, memory_size_max);
+        for slot in C::table(self).0.slots.values_mut() {
+            slot.coordinator.set_limits(batch_size_max, memory_size_max);
         }
     }
 
-    /// Logs a warning from time to time while the state is near its limit: most responses cannot carry the reason for a
-    /// rejection.
-    pub(super) fn maybe_warn_of_coordinator_memory(&mut self, cx: &mut ShardContext, now: Now) {
+    /// Logs a warning from time to time while the state is near its limit: most responses cannot carry the
+    /// reason for a rejection.
+    pub(super) fn maybe_warn_of_memory(&mut self, cx: &ShardContext, now: Now) {
         let (used, limit) = (cx.budgets.coordinator_state.used(), cx.coordinator_memory_max());
         if used > limit - limit / 10 && self.next_memory_warning <= now.mono {
             self.next_memory_warning = now.mono + WARNING_INTERVAL;

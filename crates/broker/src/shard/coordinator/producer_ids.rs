@@ -1,4 +1,4 @@
-//! Producer ids for clients that want one, out of blocks that the control plane gives.
+//! Allocation of producer ids from the blocks that the controller assigns.
 //!
 //! Source: KIP-730; Kafka `RPCProducerIdManager`.
 
@@ -8,13 +8,13 @@ use ottla_protocol::types::ProducerId;
 
 use crate::message::ProducerIdBlock;
 
-/// The ids that are left, and whether more are on their way.
+/// The remaining ids of the current block, and the state of the request for the next one.
 #[derive(Debug, Default)]
 pub(crate) struct ProducerIds {
     next: i64,
     end: i64,
-    is_asked: bool,
-    /// A coordinator went without one.
+    is_request_in_flight: bool,
+    /// Set if a coordinator needed an id while none was left.
     is_missed: bool,
 }
 
@@ -27,7 +27,7 @@ impl transaction::ProducerIds for ProducerIds {
 }
 
 impl ProducerIds {
-    /// The next id, if one is left.
+    /// Takes the next id, if one is left.
     pub fn take(&mut self) -> Option<ProducerId> {
         (self.next < self.end).then(|| {
             self.next += 1;
@@ -35,21 +35,21 @@ impl ProducerIds {
         })
     }
 
-    /// Whether to ask for a block now. Says so once until an answer comes.
-    pub fn should_ask(&mut self) -> bool {
-        let asks = self.next >= self.end && !self.is_asked;
-        self.is_asked |= asks;
-        asks
+    /// Returns `true` if a block must be requested now, and marks that request as in flight.
+    pub fn begin_request(&mut self) -> bool {
+        let is_needed = self.next >= self.end && !self.is_request_in_flight;
+        self.is_request_in_flight |= is_needed;
+        is_needed
     }
 
-    /// Whether a coordinator has missed an id since this was last asked.
+    /// Returns `true` if a coordinator has found no id since the last call.
     pub fn take_missed(&mut self) -> bool {
         std::mem::take(&mut self.is_missed)
     }
 
-    /// Takes the answer to the asking; `None` if there was none to give.
+    /// Handles the response to the request for a block; `None` if it failed.
     pub fn refill(&mut self, block: Option<ProducerIdBlock>) {
-        self.is_asked = false;
+        self.is_request_in_flight = false;
         if let Some(block) = block {
             self.next = block.first.0;
             self.end = block.first.0 + i64::from(block.count);

@@ -15,9 +15,9 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId, ProducerId, TopicId};
 
-use super::loading::ReplayError;
+use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
-use super::{Coordinator, CoordinatorRuntime, Host, batch};
+use super::{Coordinator, CoordinatorRuntime, CoordinatorTable, batch};
 use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
@@ -26,15 +26,16 @@ use crate::shard::rpc::fan_out::SubResponse;
 
 impl Coordinator for ShareStateCoordinator {
     const TOPIC: &'static str = SHARE_GROUP_STATE;
-    // What a leader reads must not be taken back by a power cut: it gives records out by it.
-    const IS_LOADED_WHEN_SYNCED: bool = true;
-    const IS_LOADED_IN_EACH_EPOCH: bool = false;
+    // A share partition leader delivers records based on the state that it reads, so a power loss must not
+    // revert it.
+    const IS_ACTIVE_ONLY_WHEN_FLUSHED: bool = true;
+    const IS_RELOADED_IN_EACH_EPOCH: bool = false;
     type Request = ShareStateRequest;
     type Response = ShareStateResponse;
     type Context = ();
     type Effect = Effect;
 
-    fn host(runtime: &mut CoordinatorRuntime) -> (&mut Host<Self>, &mut ProducerIds) {
+    fn table(runtime: &mut CoordinatorRuntime) -> (&mut CoordinatorTable<Self>, &mut ProducerIds) {
         (&mut runtime.share_states, &mut runtime.producer_ids)
     }
 
@@ -42,7 +43,7 @@ impl Coordinator for ShareStateCoordinator {
         SubResponse::ShareState(response)
     }
 
-    fn refuse(_request: &ShareStateRequest, error: ErrorCode, (): &()) -> ShareStateResponse {
+    fn reject(_request: &ShareStateRequest, error: ErrorCode, (): &()) -> ShareStateResponse {
         ShareStateResponse::Refused(error, error.message().to_owned())
     }
 
@@ -136,7 +137,7 @@ impl Coordinator for ShareStateCoordinator {
             Effect::DeleteRecords { before } => {
                 CoordinatorRuntime::delete_share_states(cx, replicas, partition, before, now)
             }
-            Effect::Respond { token, response } => runtime.answered::<Self>(cx, token, response),
+            Effect::Respond { token, response } => runtime.respond::<Self>(cx, token, response),
         }
     }
 }
@@ -149,7 +150,7 @@ fn config(config: &BrokerConfig, partition: &Partition) -> ShareStateConfig {
         write_timeout_ms: coordinator.write_timeout_ms,
         prune_interval_ms: coordinator.prune_interval_ms,
         cold_snapshot_interval_ms: coordinator.cold_snapshot_interval_ms,
-        batch_size_max: partition.settings.rules.batch_bytes_max as usize,
+        batch_size_max: partition.topic_config.rules.batch_bytes_max as usize,
     }
 }
 
@@ -159,27 +160,26 @@ fn compression(config: &BrokerConfig) -> Compression {
 }
 
 impl CoordinatorRuntime {
-    /// There is a new image: share coordinators refuse what is about topics that do not exist.
-    pub(super) fn tell_share_states(&mut self, image: &Arc<MetadataImage>, now: Now) {
+    /// Passes a new metadata image to the share coordinators, which reject requests for unknown topics.
+    pub(super) fn update_share_state_metadata(&mut self, image: &Arc<MetadataImage>, now: Now) {
         for coordinator in self.share_states.coordinators() {
             coordinator.handle(Input::Metadata(Arc::clone(image)), now);
         }
     }
 
-    /// Deletes the beginning of a share coordinator's log, which nobody needs.
+    /// Deletes the obsolete records before `before` in a share coordinator's log.
     fn delete_share_states(
-        cx: &mut ShardContext,
+        cx: &ShardContext,
         replicas: &mut ReplicaManager,
         id: PartitionId,
         before: Offset,
         now: Now,
     ) {
-        let disk = Arc::clone(&cx.disk);
         let Some(partition) = replicas.partition_mut(id).filter(|partition| partition.is_leader) else {
             return;
         };
         let before = before.min(partition.high_watermark);
-        if let Ok(log) = partition.log(&disk, now)
+        if let Ok(log) = partition.get_or_open_log(&cx.disk, now)
             && before > log.log_start_offset()
         {
             log.advance_log_start_offset(before);

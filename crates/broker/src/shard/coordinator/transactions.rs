@@ -17,9 +17,9 @@ use ottla_protocol::record::control::TransactionResult;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{BrokerId, Offset, PartitionId, ProducerId, TopicId};
 
-use super::loading::ReplayError;
+use super::loader::ReplayError;
 use super::producer_ids::ProducerIds;
-use super::{Coordinator, CoordinatorRuntime, Host, batch};
+use super::{Coordinator, CoordinatorRuntime, CoordinatorTable, batch};
 use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::peer::{PeerBody, PeerChannel};
 use crate::shard::context::ShardContext;
@@ -30,17 +30,17 @@ use crate::shard::rpc::outbound::{MarkerPart, OutboundRequestKind};
 
 impl Coordinator for TransactionCoordinator {
     const TOPIC: &'static str = TRANSACTION_STATE;
-    // Markers must not be written for an end that a power cut may take back.
-    const IS_LOADED_WHEN_SYNCED: bool = true;
+    // Markers must not be written for a commit or abort that a power loss could revert.
+    const IS_ACTIVE_ONLY_WHEN_FLUSHED: bool = true;
     // Markers carry the epoch.
-    const IS_LOADED_IN_EACH_EPOCH: bool = true;
+    const IS_RELOADED_IN_EACH_EPOCH: bool = true;
     type Request = TransactionRequest;
     type Response = TransactionResponse;
     /// Version of the request.
     type Context = i16;
     type Effect = Effect;
 
-    fn host(runtime: &mut CoordinatorRuntime) -> (&mut Host<Self>, &mut ProducerIds) {
+    fn table(runtime: &mut CoordinatorRuntime) -> (&mut CoordinatorTable<Self>, &mut ProducerIds) {
         (&mut runtime.transactions, &mut runtime.producer_ids)
     }
 
@@ -48,7 +48,7 @@ impl Coordinator for TransactionCoordinator {
         SubResponse::Transaction(response)
     }
 
-    fn refuse(request: &TransactionRequest, error: ErrorCode, api_version: &i16) -> TransactionResponse {
+    fn reject(request: &TransactionRequest, error: ErrorCode, api_version: &i16) -> TransactionResponse {
         request.error_response(error, *api_version)
     }
 
@@ -91,7 +91,7 @@ impl Coordinator for TransactionCoordinator {
         Ok(self.load(offset, key, value)?)
     }
 
-    /// There are no transactions in the log of transactions.
+    /// The transaction log itself has no transactions.
     fn load_marker(&mut self, _producer_id: ProducerId, _result: TransactionResult) {}
 
     fn loaded(&mut self, now: Now) {
@@ -110,7 +110,7 @@ impl Coordinator for TransactionCoordinator {
         self.handle(Input::Committed { end_offset }, now, &mut ProducerIds::default());
     }
 
-    /// A transaction's partitions are told of its end, and found to be gone then.
+    /// Does nothing: a deleted partition is detected when its marker is written.
     fn topics_deleted(&mut self, _topics: Vec<(String, TopicId)>, _now: Now) {}
 
     fn timer(&mut self, now: Now, producer_ids: &mut ProducerIds) {
@@ -138,7 +138,7 @@ impl Coordinator for TransactionCoordinator {
                 let built = batch::build_transactions(timestamp, &records);
                 runtime.append_for::<Self>(cx, replicas, partition, batch, built, now);
             }
-            Effect::Respond { token, response } => runtime.answered::<Self>(cx, token, response),
+            Effect::Respond { token, response } => runtime.respond::<Self>(cx, token, response),
             Effect::WriteMarkers { token, markers } => {
                 runtime.write_markers(cx, partition, token, &markers, now)
             }
@@ -157,22 +157,22 @@ fn transaction_config(config: &BrokerConfig, level: i16, partition: &Partition) 
         is_two_phase_commit_enabled: transactions.is_two_phase_commit_enabled,
         transaction_version: level,
         add_hold_ms: transactions.add_partitions_retry_backoff_ms_max,
-        batch_size_max: partition.settings.rules.batch_bytes_max as usize,
+        batch_size_max: partition.topic_config.rules.batch_bytes_max as usize,
         ..TransactionConfig::default()
     }
 }
 
 impl CoordinatorRuntime {
-    /// The cluster's transaction version may be another.
-    pub(super) fn tell_transaction_version(&mut self, cx: &mut ShardContext, now: Now) {
+    /// Passes the cluster's current `transaction.version` to the transaction coordinators.
+    pub(super) fn update_transaction_version(&mut self, cx: &ShardContext, now: Now) {
         let level = cx.image.features.level(TRANSACTION_VERSION);
         for coordinator in self.transactions.coordinators() {
             coordinator.handle(Input::TransactionVersion(level), now, &mut self.producer_ids);
         }
     }
 
-    /// Has the markers of a coordinator written: by a request of this shard's own where this broker leads, and by the same
-    /// request to every other leader. A partition that nobody leads for a moment is not gone (KAFKA-20734): it is told later.
+    /// Sends WriteTxnMarkers to the leader of each partition, as an internal request if that is this broker.
+    /// A partition without a leader is not deleted (KAFKA-20734): its marker is retried later.
     fn write_markers(
         &mut self,
         cx: &mut ShardContext,
@@ -196,7 +196,7 @@ impl CoordinatorRuntime {
             }
         }
         if !outcomes.is_empty() {
-            self.tell_of_markers(coordinator, token, outcomes, now);
+            self.report_marker_outcomes(coordinator, token, outcomes, now);
         }
         for (leader, partitions) in by_leader {
             let request = markers_request(markers, &partitions);
@@ -210,15 +210,16 @@ impl CoordinatorRuntime {
         }
     }
 
-    /// A leader has written markers that a coordinator wanted, or not. Without an answer none of them is.
-    pub(crate) fn markers_written(
+    /// Handles a leader's WriteTxnMarkers response. Without a response, no marker counts as written.
+    pub(crate) fn on_markers_response(
         &mut self,
         part: MarkerPart,
-        answer: Option<&WriteTxnMarkersResponse>,
+        response: Option<&WriteTxnMarkersResponse>,
         now: Now,
     ) {
         let mut errors = BTreeMap::new();
-        for topic in answer.iter().flat_map(|answer| &answer.markers).flat_map(|marker| &marker.topics) {
+        for topic in response.iter().flat_map(|response| &response.markers).flat_map(|marker| &marker.topics)
+        {
             let partitions = topic.partitions.iter();
             errors.extend(
                 partitions.map(|partition| ((&*topic.name, partition.partition_index), partition.error_code)),
@@ -231,11 +232,11 @@ impl CoordinatorRuntime {
             (partition, outcome)
         };
         let outcomes = part.partitions.into_iter().map(outcome).collect();
-        self.tell_of_markers(part.coordinator, part.token, outcomes, now);
+        self.report_marker_outcomes(part.coordinator, part.token, outcomes, now);
     }
 
-    /// Tells a coordinator what became of markers that it wanted written.
-    fn tell_of_markers(
+    /// Passes the outcomes of marker writes to the coordinator that requested them.
+    fn report_marker_outcomes(
         &mut self,
         coordinator: PartitionId,
         markers: MarkerToken,

@@ -1,4 +1,4 @@
-//! DescribeConfigs: what is configured, where it comes from, and what it means.
+//! The DescribeConfigs response: the values, sources and documentation of configs.
 //!
 //! Source: KIP-133, KIP-226, KIP-569; Kafka `ConfigHelper`.
 
@@ -52,11 +52,12 @@ impl DescribeConfigsJob {
             include_synonyms: request.include_synonyms,
             include_documentation: request.include_documentation,
         };
-        // A resource that is named many times is answered once.
+        // A resource that the request repeats gets one result.
         let mut seen = BTreeSet::new();
         let resources = request.resources.iter();
-        let distinct: Vec<_> =
-            resources.filter(|one| seen.insert((one.resource_type, &one.resource_name))).collect();
+        let distinct: Vec<_> = resources
+            .filter(|resource| seen.insert((resource.resource_type, &resource.resource_name)))
+            .collect();
         let mut frame = FrameWriter::begin(sink, &self.origin.context);
         let writer = &mut frame.writer;
         let end = writer.len() + bytes_max;
@@ -64,7 +65,8 @@ impl DescribeConfigsJob {
         let throttle_time_ms = 0;
         writer.i32(throttle_time_ms);
         writer.length(Some(distinct.len()));
-        // Only whole messages can be encoded, so a result is cut out of a response that has no other.
+        // Only whole messages can be encoded, so each result is extracted from a response with just that
+        // result.
         let tail_size = usize::from(writer.is_flexible());
         let head_size = DescribeConfigsResponse::default().to_vec(version).len() - tail_size;
         for resource in distinct {
@@ -93,7 +95,7 @@ fn omitted(resource: &DescribeConfigsResource) -> DescribeConfigsResult {
     }
 }
 
-/// The log levels of this broker.
+/// Describes the log levels of this broker.
 fn loggers(
     source: &ConfigResolver,
     node_id: BrokerId,
@@ -109,9 +111,9 @@ fn loggers(
         result.error_message = Some(reason);
         return result;
     }
-    let asked = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
-    let is_asked = |name: &str| asked.is_none_or(|keys| keys.iter().any(|key| key == name));
-    let levels = source.log_levels().list().into_iter().filter(|(name, _)| is_asked(name));
+    let requested = resource.configuration_keys.as_ref().filter(|keys| !keys.is_empty());
+    let is_requested = |name: &str| requested.is_none_or(|keys| keys.iter().any(|key| key == name));
+    let levels = source.log_levels().list().into_iter().filter(|(name, _)| is_requested(name));
     result.configs = levels
         .map(|(name, level)| DescribeConfigsResourceResult {
             name: name.to_owned(),

@@ -8,13 +8,13 @@ use ottla_storage::log::ColdRead;
 /// A read for a coordinator that is being loaded.
 #[derive(Debug)]
 pub enum LoadRead {
-    /// Of what leads to the records.
+    /// A read of the index that locates the records.
     Index(ColdRead),
-    /// Of the records.
+    /// A read of the records.
     Records {
         /// The segment's file.
         file: Arc<dyn DiskFile>,
-        /// Where they begin, in bytes.
+        /// Position of the records in the file, in bytes.
         position: u64,
         /// Their size in bytes.
         size: u32,
@@ -22,7 +22,8 @@ pub enum LoadRead {
 }
 
 impl LoadRead {
-    /// Reads: the records, or `None` if they must be looked for again. Waits for the disk.
+    /// Returns the records, or `None` if only the index was read and the lookup must be repeated. Blocks on
+    /// disk I/O.
     pub fn run(self) -> Result<Option<Vec<u8>>, StorageError> {
         match self {
             Self::Index(cold) => cold.run().map(|()| None),

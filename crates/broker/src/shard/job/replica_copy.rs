@@ -1,4 +1,4 @@
-//! The copy of a replica in another log directory, as it grows: work for another thread, slice by slice.
+//! The job that copies a replica to another log directory, one slice at a time.
 //!
 //! Source: KIP-113; Kafka `ReplicaAlterLogDirsThread`.
 
@@ -19,37 +19,37 @@ pub(crate) const REST_BYTES: u32 = 256 << 10;
 /// The copy's log.
 #[derive(Debug)]
 pub(crate) enum CopyLog {
-    /// Its folder may hold what an earlier life of the broker copied, or not exist.
-    Closed { folder: PathBuf, open: OpenContext, config: Arc<LogConfig> },
-    /// In use.
+    /// Not open. The directory may not exist, or may hold data that was copied before the broker restarted.
+    Closed { partition_dir: PathBuf, open: OpenContext, config: Arc<LogConfig> },
+    /// Open.
     Open(Box<Log>),
 }
 
-/// What to do in a step. One with nothing to do opens the copy.
+/// The work of one copy step. An empty step only opens the copy.
 #[derive(Debug, Default)]
 pub(crate) struct Step {
-    /// What lies behind is not the original's.
+    /// The offset from which the copy diverges from the original.
     pub truncate_to: Option<Offset>,
-    /// What must be in the page cache for the next step.
+    /// Data to read into the page cache for the next step.
     pub warm: Option<ColdRead>,
     /// Batches of the original to append.
     pub region: Option<Region>,
-    /// Whether all of the copy shall be on the disk afterwards.
-    pub syncs: bool,
+    /// `true` if the copy is flushed at the end of the step.
+    pub flushes: bool,
 }
 
-/// A step of the copying, for another thread.
+/// A copy step with everything that another thread needs to run it.
 #[derive(Debug)]
 pub struct CopyTask {
     pub(crate) disk: Arc<dyn Disk>,
     pub(crate) log: CopyLog,
-    /// Where the original begins.
+    /// The log start offset of the original.
     pub(crate) start: Offset,
     pub(crate) step: Step,
     pub(crate) now: Now,
 }
 
-/// What a step came to.
+/// The result of a successful step.
 #[derive(Debug)]
 pub struct Copied {
     /// The copy.
@@ -58,20 +58,20 @@ pub struct Copied {
     pub(crate) bytes: u64,
 }
 
-/// Why a copy does not go on.
+/// An error of a copy step.
 #[derive(Debug, thiserror::Error)]
 pub enum CopyError {
     /// The original cannot be read.
-    #[error("the original cannot be read: {0}")]
+    #[error("failed to read the source log: {0}")]
     Original(StorageError),
     /// The disk of the copy failed, or is full.
     #[error(transparent)]
     Storage(#[from] StorageError),
-    /// What was to be appended is damaged.
-    #[error("the original is damaged: {0}")]
-    Damaged(AppendError),
-    /// The original's next batch is not taken.
-    #[error("the copy does not get past offset {0}")]
+    /// The batches to append are corrupt.
+    #[error("the source log is corrupt: {0}")]
+    Corrupt(AppendError),
+    /// The copy does not accept the original's next batch.
+    #[error("the copy makes no progress at offset {0}")]
     Stuck(Offset),
 }
 
@@ -81,17 +81,17 @@ impl CopyTask {
         match (&self.step.warm, &self.log) {
             (Some(read), _) => read.path(),
             (None, CopyLog::Open(log)) => log.dir(),
-            (None, CopyLog::Closed { folder, .. }) => folder,
+            (None, CopyLog::Closed { partition_dir, .. }) => partition_dir,
         }
     }
 
-    /// Does the step. Waits for both disks. After an error the copy is closed; its files stay.
+    /// Runs the step. Blocks on both disks. After an error the copy is closed; its files stay.
     pub(crate) fn run(self) -> Result<Copied, CopyError> {
         let Self { disk, log, start, step, now } = self;
         let mut log = match log {
             CopyLog::Open(log) => log,
-            CopyLog::Closed { folder, open: context, config } => {
-                Box::new(open(&disk, &folder, config, &context)?)
+            CopyLog::Closed { partition_dir, open: context, config } => {
+                Box::new(open(&disk, &partition_dir, config, &context)?)
             }
         };
         let end = step.truncate_to.unwrap_or(log.log_end_offset());
@@ -109,7 +109,7 @@ impl CopyTask {
             Some(region) => append(&mut log, region, now)?,
             None => 0,
         };
-        if step.syncs
+        if step.flushes
             && let Some(ticket) = log.flush_ticket()?
         {
             let flushed = ticket.run()?;
@@ -119,26 +119,26 @@ impl CopyTask {
     }
 }
 
-/// Opens what there is of the copy. What cannot be read is worth nothing: the copy begins anew.
+/// Opens the existing copy. An unreadable one is deleted, and the copy restarts from an empty log.
 pub(crate) fn open(
     disk: &Arc<dyn Disk>,
-    folder: &Path,
+    partition_dir: &Path,
     config: Arc<LogConfig>,
     context: &OpenContext,
 ) -> Result<Log, StorageError> {
-    match Log::open(Arc::clone(disk), folder, Arc::clone(&config), context) {
+    match Log::open(Arc::clone(disk), partition_dir, Arc::clone(&config), context) {
         Ok((log, _)) => Ok(log),
         Err(OpenError::Storage(error)) if !error.is_corruption() => Err(error),
         Err(error) => {
-            tracing::warn!(folder = %folder.display(), %error, "the copy of a replica is begun anew");
-            disk.remove_dir_all(folder)?;
+            tracing::warn!(partition_dir = %partition_dir.display(), %error, "failed to open future replica; recreating it");
+            disk.remove_dir_all(partition_dir)?;
             let OpenContext { topic_id, log_start_offset, now, seed, .. } = *context;
-            Log::create(Arc::clone(disk), folder, config, topic_id, log_start_offset, now, seed)
+            Log::create(Arc::clone(disk), partition_dir, config, topic_id, log_start_offset, now, seed)
         }
     }
 }
 
-/// Copies what the copy still lacks, which must be little, and lets it take over what batches do not tell.
+/// Copies the remaining records, which must be few, and the state that cannot be derived from batches.
 pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(), CopyError> {
     let end = original.log_end_offset();
     while copy.log_end_offset() < end {
@@ -152,7 +152,7 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
             ReadError::Storage(error) => CopyError::Original(error),
             ReadError::OffsetOutOfRange { .. } => unreachable!("the offset was clamped to the log"),
         })?;
-        // The original may end behind its last batch.
+        // The original's log end offset may be after its last batch.
         let Some(region) = region else { break };
         if append(copy, &region, now)? == 0 {
             return Err(CopyError::Stuck(copy.log_end_offset()));
@@ -166,11 +166,11 @@ pub(crate) fn finish(copy: &mut Log, original: &mut Log, now: Now) -> Result<(),
 fn append(log: &mut Log, region: &Region, now: Now) -> Result<u64, CopyError> {
     let mut bytes = vec![0; region.size as usize];
     read_exact_at(&*region.file, &mut bytes, region.position).map_err(CopyError::Original)?;
-    // What the original has, the copy takes, whoever led then.
+    // The copy accepts the original's batches of any leader epoch.
     let context = FollowerContext { leader_epoch: LeaderEpoch(i32::MAX), now };
     match log.append_as_follower(&bytes, &context) {
         Ok(appended) => Ok(appended.size),
         Err(AppendError::Storage(error)) => Err(error.into()),
-        Err(error) => Err(CopyError::Damaged(error)),
+        Err(error) => Err(CopyError::Corrupt(error)),
     }
 }

@@ -39,13 +39,13 @@ pub struct Validated {
 
 impl ValidationJob {
     pub(crate) fn run(self) -> Validated {
-        let results = self.batches.iter().map_while(|(records, settings)| {
+        let results = self.batches.iter().map_while(|(records, topic_config)| {
             let result = match self.reservation {
                 Some((_, decompressed_bytes_max)) => {
-                    let rules = BatchRules { decompressed_bytes_max, ..settings.rules.clone() };
+                    let rules = BatchRules { decompressed_bytes_max, ..topic_config.rules.clone() };
                     validation::validate(records, &rules, self.now)
                 }
-                None => validate_within(records, &settings.rules, UNRESERVED_BYTES_MAX, self.now)?,
+                None => validate_within(records, &topic_config.rules, UNRESERVED_BYTES_MAX, self.now)?,
             };
             Some(result.map(LeaderBatch::into_owned))
         });

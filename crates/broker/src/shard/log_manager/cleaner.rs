@@ -1,12 +1,13 @@
-//! Compaction: the dirtiest of a shard's logs is compacted, and then the next.
+//! Log cleaner: compacts a shard's logs, the dirtiest first.
 //!
 //! ```text
-//!  every backoff ─► the dirtiest log ─► plan ─► slice ─► slice ─► … ─► a group is ready: swap ─► slice … ─► done ─► the next
-//!                                         └ Job::Clean ┘ └ a pause for the throttle
+//!  scan ─► dirtiest log ─► plan ─► slice ─► … ─► a group is ready: swap ─► slice … ─► done ─► scan
+//!                                  └ Job::Clean, then a pause for the throttle
 //! ```
-//! A round is done in slices on other threads, so that it holds up neither a shard nor the syncs of others for long, keeps to its
-//! rate, and ends soon when its log is deleted. The threads, the key map and the rate belong to the broker: a shard needs one
-//! of the [permits](crate::budget::cleaner_threads) for a round, which then has a whole thread's part of the key map.
+//! A round runs in slices on other threads, so that it blocks neither a shard nor other logs' flushes for
+//! long, keeps to its rate, and ends soon when its log is deleted. The threads, the key map and the rate
+//! belong to the broker: a shard needs one of the [permits](crate::budget::cleaner_threads) for a round,
+//! which then has a whole thread's part of the key map.
 //!
 //! Source: Kafka `LogCleaner.CleanerThread`, `LogCleanerManager.grabFilthiestCompactedLog`.
 
@@ -32,67 +33,68 @@ use crate::shard::rpc::{InterShardMessage, ShardEffect};
 const SLICE_BYTES_MAX: u64 = 2 << 20;
 /// Bytes of a slice under a tight throttle.
 const SLICE_BYTES_MIN: u64 = 64 << 10;
-/// A look at all logs is not for nothing.
+/// Minimum time between two scans, each of which visits every log.
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
-/// How long a swap waits for whoever reads the segments by name.
-const BUSY_WAIT: Duration = Duration::from_millis(100);
+/// Backoff of a segment swap while a reader accesses the segments by name.
+const SWAP_BACKOFF: Duration = Duration::from_millis(100);
 
-/// What a shard compacts, and what it does not.
+/// The compaction state of one shard.
 #[derive(Debug, Default)]
 pub(crate) struct LogCleaner {
-    /// When to look for the dirtiest log next.
-    next_look: Monotonic,
+    /// Time of the next scan for the dirtiest log.
+    next_scan: Monotonic,
     rounds: BTreeMap<PartitionId, Round>,
     /// Cancelled rounds whose slice is still running. Its result must not touch a new log of the partition.
     cancelled: BTreeSet<PartitionId>,
-    /// Logs of which a round has failed: they stay as they are until the broker starts again.
+    /// Logs whose compaction has failed. They are skipped until the broker restarts.
     uncleanable: BTreeSet<PartitionId>,
-    /// Transaction indexes that were made anew because a round wanted more of them: once.
+    /// Transaction indexes that were rebuilt because a round found them incomplete. Each is rebuilt only
+    /// once.
     recovered: BTreeSet<(PartitionId, Offset)>,
     /// One for each round that is not cancelled.
     permits: BTreeMap<PartitionId, CleanerPermit>,
 }
 
-/// A round under way.
+/// A compaction round in progress.
 #[derive(Debug)]
 enum Round {
-    /// A slice of it is being done elsewhere, of the log as it was in this generation.
+    /// A job is running a slice on this generation of the log.
     Running { generation: u32 },
-    /// It goes on at a time.
+    /// The round continues with `step` at `until`.
     Paused { until: Monotonic, step: CleaningStep },
 }
 
 impl LogCleaner {
     pub(crate) fn new(now: Monotonic, config: &LogManagerConfig) -> Self {
-        Self { next_look: now + backoff(config), ..Self::default() }
+        Self { next_scan: now + backoff(config), ..Self::default() }
     }
 
-    /// Applies changed settings at once: the pause that the old backoff began may last for hours.
+    /// Applies a changed config at once: the pause that the old backoff began may last for hours.
     pub(crate) fn reconfigure(&mut self, now: Monotonic, config: &LogManagerConfig) {
-        self.next_look = self.next_look.min(now + backoff(config));
+        self.next_scan = self.next_scan.min(now + backoff(config));
     }
 
-    /// When there may be something to do.
+    /// Returns the time of the next scan, or the end of the next pause.
     pub(crate) fn next_deadline(&self) -> Monotonic {
         let paused = self.rounds.values().filter_map(|round| match round {
             Round::Running { .. } => None,
             Round::Paused { until, .. } => Some(*until),
         });
-        paused.min().unwrap_or(Monotonic::NEVER).min(self.next_look)
+        paused.min().unwrap_or(Monotonic::NEVER).min(self.next_scan)
     }
 
     /// Makes the next tick look for a dirty log.
     pub(crate) fn wake(&mut self) {
-        self.next_look = Monotonic(0);
+        self.next_scan = Monotonic(0);
     }
 
-    /// Whether the log is being compacted: retention waits.
+    /// Returns `true` if the log is being compacted. Retention skips it meanwhile.
     pub(crate) fn is_cleaning(&self, id: PartitionId) -> bool {
         self.rounds.contains_key(&id)
     }
 
-    /// Ends the round of a log that is deleted or whose disk is unusable. The files that it leaves are removed
-    /// with the directory, or by the next round.
+    /// Ends the round of a log that is deleted or whose disk is unusable. The files that it leaves are
+    /// removed with the directory, or by the next round.
     pub(crate) fn cancel(&mut self, id: PartitionId) {
         match self.rounds.get(&id) {
             Some(Round::Running { .. }) => drop(self.cancelled.insert(id)),
@@ -101,14 +103,14 @@ impl LogCleaner {
         }
     }
 
-    /// Whether anything is being done elsewhere.
+    /// Returns `true` if a compaction job is in flight.
     pub(crate) fn is_running(&self) -> bool {
         self.rounds.values().any(|round| matches!(round, Round::Running { .. }))
     }
 }
 
 impl LogManager {
-    /// Goes on with rounds that waited, and looks for the next.
+    /// Resumes the paused rounds that are due, and scans for the next log to compact.
     pub(crate) fn tick_cleaner(
         &mut self,
         cx: &mut ShardContext,
@@ -121,15 +123,15 @@ impl LogManager {
             self.cleaner.rounds.iter().filter(|(_, round)| is_due(round)).map(|(id, _)| *id).collect();
         for id in due {
             if let Some(Round::Paused { step, .. }) = self.cleaner.rounds.remove(&id) {
-                self.go_on_cleaning(cx, logs, id, step, now);
+                self.continue_cleaning(cx, logs, id, step, now);
             }
         }
-        while self.cleaner.next_look <= now.mono {
-            self.cleaner.next_look = now.mono + backoff(&cx.config.log_manager);
+        while self.cleaner.next_scan <= now.mono {
+            self.cleaner.next_scan = now.mono + backoff(&cx.config.log_manager);
             if self.clean_dirtiest(cx, logs, is_moving, now)
-                && self.cleaner.rounds.len() < self.cleaner_threads(cx)
+                && self.cleaner.rounds.len() < Self::cleaner_threads(cx)
             {
-                self.cleaner.next_look = now.mono;
+                self.cleaner.next_scan = now.mono;
             } else {
                 break;
             }
@@ -137,7 +139,7 @@ impl LogManager {
     }
 
     /// Number of logs that the broker may compact at once.
-    fn cleaner_threads(&self, cx: &ShardContext) -> usize {
+    fn cleaner_threads(cx: &ShardContext) -> usize {
         usize::try_from(cx.config.log_manager.cleaner_threads).unwrap_or(0)
     }
 
@@ -151,9 +153,9 @@ impl LogManager {
         }
     }
 
-    /// Notifies the shards that are next in line for a free permit.
+    /// Notifies the shards that are first in the queue for a free permit.
     fn wake_cleaners(&mut self, cx: &mut ShardContext) {
-        for shard in cx.budgets.cleaner_threads.admitted(self.cleaner_threads(cx)) {
+        for shard in cx.budgets.cleaner_threads.admitted(Self::cleaner_threads(cx)) {
             if shard == cx.id {
                 self.cleaner.wake();
             } else {
@@ -162,7 +164,7 @@ impl LogManager {
         }
     }
 
-    /// Begins a round on the log that is dirtiest. Whether there is one.
+    /// Begins a round on the dirtiest log. Returns `true` if a round has begun.
     fn clean_dirtiest(
         &mut self,
         cx: &mut ShardContext,
@@ -172,19 +174,20 @@ impl LogManager {
     ) -> bool {
         let config = &cx.config.log_manager;
         let is_enabled = config.cleaner_enable && !cx.is_stopping;
-        let Some((id, dirt)) = is_enabled.then(|| self.find_dirtiest(logs, is_moving, now)).flatten() else {
+        let Some((id, cleanable)) = is_enabled.then(|| self.find_dirtiest(logs, is_moving, now)).flatten()
+        else {
             if cx.budgets.cleaner_threads.withdraw(cx.id) {
                 self.wake_cleaners(cx);
             }
             return false;
         };
         self.release_cleaner_threads(cx);
-        let Some(permit) = cx.budgets.cleaner_threads.acquire(cx.id, self.cleaner_threads(cx)) else {
+        let Some(permit) = cx.budgets.cleaner_threads.acquire(cx.id, Self::cleaner_threads(cx)) else {
             return false;
         };
         self.cleaner.permits.insert(id, permit);
-        tracing::debug!(partition = name_of(logs, id), ?dirt, "compaction begins");
-        self.begin_cleaning(cx, logs, id, &dirt, now)
+        tracing::debug!(partition = name_of(logs, id), ?cleanable, "compaction started");
+        self.begin_cleaning(cx, logs, id, &cleanable, now)
     }
 
     fn find_dirtiest(
@@ -197,31 +200,31 @@ impl LogManager {
         let mut dirtiest: Option<(f64, PartitionId, CleanableStats)> = None;
         let (mut failed, mut rolled) = (Vec::new(), Vec::new());
         for (id, partition) in logs.iter_mut() {
-            let settings = &partition.settings().log;
-            let (compaction, compacts) = (settings.compaction, settings.cleanup_policy.compact);
-            let is_taken = self.cleaner.is_cleaning(*id) || is_moving(*id);
+            let config = &partition.topic_config().log;
+            let (compaction, compacts) = (config.compaction, config.cleanup_policy.compact);
+            let is_busy = self.cleaner.is_cleaning(*id) || is_moving(*id);
             let is_stalled = self.log_dirs.get(partition.log_dir()).is_stalled;
-            if !compacts || is_taken || is_stalled || self.cleaner.uncleanable.contains(id) {
+            if !compacts || is_busy || is_stalled || self.cleaner.uncleanable.contains(id) {
                 continue;
             }
             let high_watermark = partition.high_watermark();
-            let Some(log) = partition.open_log() else { continue };
+            let Some(log) = partition.log_if_open() else { continue };
             match log.roll_if_overdue(now.wall) {
                 Ok(true) => rolled.push((*id, log.log_end_offset())),
                 Ok(false) => {}
                 Err(error) => failed.push((*id, error)),
             }
-            // What is not on the disk yet may be lost, and must not take the place of what is.
+            // Unflushed records may be lost, so they must not supersede flushed ones.
             match log.cleanable_stats(high_watermark.min(log.recovery_point()), now.wall) {
-                Ok(Some(dirt)) if dirt.needs_cleaning(compaction.min_cleanable_dirty_ratio) => {
-                    // Of equals, the one with the lower id, so that the same facts have the same effects.
+                Ok(Some(cleanable)) if cleanable.needs_cleaning(compaction.min_cleanable_dirty_ratio) => {
+                    // Break ties by the lower id, so that the same inputs have the same effects.
                     let rank = |(ratio, id): (f64, PartitionId)| (ratio, std::cmp::Reverse(id));
-                    let own = dirt.ratio();
+                    let own = cleanable.ratio();
                     if dirtiest
                         .as_ref()
                         .is_none_or(|(ratio, other, _)| rank((own, *id)) > rank((*ratio, *other)))
                     {
-                        dirtiest = Some((own, *id, dirt));
+                        dirtiest = Some((own, *id, cleanable));
                     }
                 }
                 Ok(_) => {}
@@ -234,7 +237,7 @@ impl LogManager {
         for (id, error) in failed {
             self.cleaning_failed(logs, id, error.into());
         }
-        dirtiest.map(|(_, id, dirt)| (id, dirt))
+        dirtiest.map(|(_, id, cleanable)| (id, cleanable))
     }
 
     fn begin_cleaning(
@@ -242,16 +245,16 @@ impl LogManager {
         cx: &mut ShardContext,
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
-        dirt: &CleanableStats,
+        cleanable: &CleanableStats,
         now: Now,
     ) -> bool {
-        let options = self.cleaner_options(cx, id);
-        let Some(log) = logs.get_mut(&id).and_then(|partition| partition.open_log()) else {
+        let options = Self::cleaner_options(cx, id);
+        let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             return false;
         };
-        match log.plan_cleaning(dirt, options, now.wall) {
+        match log.plan_cleaning(cleanable, options, now.wall) {
             Ok(cleaning) => {
-                self.go_on_cleaning(cx, logs, id, CleaningStep::More(cleaning), now);
+                self.continue_cleaning(cx, logs, id, CleaningStep::More(cleaning), now);
                 true
             }
             Err(error) => {
@@ -261,12 +264,13 @@ impl LogManager {
         }
     }
 
-    fn cleaner_options(&mut self, cx: &mut ShardContext, id: PartitionId) -> CleanerOptions {
+    fn cleaner_options(cx: &mut ShardContext, id: PartitionId) -> CleanerOptions {
         let registration = cx.image.topics.partition(id);
-        let is_complete = registration.is_some_and(|it| it.replicas.iter().all(|id| it.isr.contains(id)));
+        let is_complete = registration
+            .is_some_and(|registration| registration.replicas.iter().all(|id| registration.isr.contains(id)));
         let hash_secret = HashSecret([(); 2].map(|()| u64::from_le_bytes(cx.secrets.bytes())));
         let config = &cx.config.log_manager;
-        let rounds = self.cleaner_threads(cx).max(1);
+        let rounds = Self::cleaner_threads(cx).max(1);
         CleanerOptions {
             dedupe_buffer_size: u64::try_from(config.cleaner_dedupe_buffer_bytes).unwrap_or(0)
                 / rounds as u64,
@@ -278,12 +282,12 @@ impl LogManager {
     }
 
     /// Bytes that the broker's cleaner may read and write in a second.
-    fn cleaner_rate(&self, cx: &ShardContext) -> f64 {
+    fn cleaner_rate(cx: &ShardContext) -> f64 {
         cx.config.log_manager.cleaner_bytes_per_second_max
     }
 
-    /// Does the next thing of a round: a slice elsewhere, or the swap of a group here.
-    fn go_on_cleaning(
+    /// Runs the next step of a round: a slice as a job, or the swap of a segment group on this thread.
+    fn continue_cleaning(
         &mut self,
         cx: &mut ShardContext,
         logs: &mut Logs<impl ManagedLog>,
@@ -293,17 +297,17 @@ impl LogManager {
     ) {
         match step {
             CleaningStep::Done(cleaned) => self.cleaned(logs, id, &cleaned, now),
-            CleaningStep::More(cleaning) if self.has_log_to_clean(cx, logs, id) => {
+            CleaningStep::More(cleaning) if Self::has_log_to_clean(cx, logs, id) => {
                 if let Some(until) = cx.budgets.cleaner_io.exceeded_until(now.mono) {
                     let step = CleaningStep::More(cleaning);
                     self.cleaner.rounds.insert(id, Round::Paused { until, step });
                 } else {
-                    let slice = (self.cleaner_rate(cx) / 10.0) as u64;
+                    let slice = (Self::cleaner_rate(cx) / 10.0) as u64;
                     let slice = slice.clamp(SLICE_BYTES_MIN, SLICE_BYTES_MAX);
                     self.run_cleaning(cx, id, cleaning, CleanTask::Slice(slice));
                 }
             }
-            CleaningStep::Ready(cleaning) if self.has_log_to_clean(cx, logs, id) => {
+            CleaningStep::Ready(cleaning) if Self::has_log_to_clean(cx, logs, id) => {
                 self.swap_in(cx, logs, id, cleaning, now)
             }
             CleaningStep::More(cleaning) | CleaningStep::Ready(cleaning) => {
@@ -312,14 +316,9 @@ impl LogManager {
         }
     }
 
-    /// Whether the log is still there, and not on its way out.
-    fn has_log_to_clean(
-        &mut self,
-        cx: &mut ShardContext,
-        logs: &mut Logs<impl ManagedLog>,
-        id: PartitionId,
-    ) -> bool {
-        let log = logs.get_mut(&id).and_then(|partition| partition.open_log());
+    /// Returns `true` if the log is still open and compacted, and the shard is not stopping.
+    fn has_log_to_clean(cx: &ShardContext, logs: &mut Logs<impl ManagedLog>, id: PartitionId) -> bool {
+        let log = logs.get_mut(&id).and_then(|partition| partition.log_if_open());
         log.is_some_and(|log| log.config().cleanup_policy.compact) && !cx.is_stopping
     }
 
@@ -343,19 +342,19 @@ impl LogManager {
         now: Now,
     ) {
         let Some(partition) = logs.get_mut(&id) else { return };
-        let delay = partition.settings().log.file_delete_delay;
-        let Some(log) = partition.open_log() else { return };
+        let delay = partition.topic_config().log.file_delete_delay;
+        let Some(log) = partition.log_if_open() else { return };
         match log.swap_in(&mut cleaning) {
             Ok(unlink) => {
                 self.remove_later(unlink, now.mono + delay);
-                self.go_on_cleaning(cx, logs, id, CleaningStep::More(cleaning), now);
+                self.continue_cleaning(cx, logs, id, CleaningStep::More(cleaning), now);
             }
             Err(SwapError::Busy) => {
-                let (until, step) = (now.mono + BUSY_WAIT, CleaningStep::Ready(cleaning));
+                let (until, step) = (now.mono + SWAP_BACKOFF, CleaningStep::Ready(cleaning));
                 self.cleaner.rounds.insert(id, Round::Paused { until, step });
             }
             Err(error @ SwapError::Stale) => {
-                tracing::info!(partition = name_of(logs, id), %error, "compaction is begun anew later");
+                tracing::info!(partition = name_of(logs, id), %error, "compaction aborted; will restart later");
                 self.run_cleaning(cx, id, cleaning, CleanTask::Abandon);
             }
             Err(SwapError::Storage(error)) => {
@@ -365,7 +364,7 @@ impl LogManager {
         }
     }
 
-    /// A slice has been done, or a round given up (`None`).
+    /// Handles the result of a slice; `None` if the round was abandoned.
     pub(crate) fn cleaning_done(
         &mut self,
         cx: &mut ShardContext,
@@ -376,33 +375,28 @@ impl LogManager {
         now: Now,
     ) {
         let round = self.cleaner.rounds.remove(&id);
-        cx.budgets.cleaner_io.record(bytes, self.cleaner_rate(cx) as i64, now.mono);
+        cx.budgets.cleaner_io.record(bytes, Self::cleaner_rate(cx) as i64, now.mono);
         let is_cancelled = self.cleaner.cancelled.remove(&id);
         match result.filter(|_| !is_cancelled) {
-            Some(Ok(step)) => self.go_on_cleaning(cx, logs, id, step, now),
-            Some(Err(error)) if self.was_cut_since(logs, id, round.as_ref()) => {
-                tracing::info!(partition = name_of(logs, id), %error, "compaction is begun anew later");
+            Some(Ok(step)) => self.continue_cleaning(cx, logs, id, step, now),
+            Some(Err(error)) if Self::was_truncated_since(logs, id, round.as_ref()) => {
+                tracing::info!(partition = name_of(logs, id), %error, "compaction aborted; will restart later");
             }
             Some(Err(error)) => self.cleaning_failed(logs, id, error),
             None => {}
         }
     }
 
-    /// Whether the log is another than the one that the round was about: what it looked for may be gone.
-    fn was_cut_since(
-        &mut self,
-        logs: &mut Logs<impl ManagedLog>,
-        id: PartitionId,
-        round: Option<&Round>,
-    ) -> bool {
-        let log = logs.get_mut(&id).and_then(|partition| partition.open_log());
+    /// Returns `true` if the log was truncated since the slice began, so that the round's input may be gone.
+    fn was_truncated_since(logs: &mut Logs<impl ManagedLog>, id: PartitionId, round: Option<&Round>) -> bool {
+        let log = logs.get_mut(&id).and_then(|partition| partition.log_if_open());
         matches!((log, round), (Some(log), Some(Round::Running { generation })) if log.generation() != *generation)
     }
 
-    /// A round has ended well.
+    /// Completes a successful round.
     fn cleaned(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, cleaned: &Cleaned, now: Now) {
         let name = name_of(logs, id);
-        let Some(log) = logs.get_mut(&id).and_then(|partition| partition.open_log()) else {
+        let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
             return;
         };
         log.mark_cleaned(cleaned);
@@ -412,18 +406,19 @@ impl LogManager {
             tracing::warn!(
                 partition = name,
                 count = stats.records_without_key,
-                "records without a key in a compacted topic are gone"
+                "compaction removed records without a key"
             );
         }
-        // Where one was dirty, others may be.
-        self.cleaner.next_look = now.mono;
+        // Other logs may be dirty too, so scan again at once.
+        self.cleaner.next_scan = now.mono;
     }
 
-    /// A round has ended badly. What the disk may have got over is tried again; anything else stays as it is, and is told.
+    /// Handles a failed round. A transient error is retried; any other is logged, and makes the log
+    /// uncleanable.
     fn cleaning_failed(&mut self, logs: &mut Logs<impl ManagedLog>, id: PartitionId, error: CleanError) {
         let partition = name_of(logs, id);
-        let Some(log) = logs.get_mut(&id).and_then(|partition| partition.open_log()) else {
-            // Deleted or offline meanwhile: of course it failed.
+        let Some(log) = logs.get_mut(&id).and_then(|partition| partition.log_if_open()) else {
+            // The failure is expected: the log was deleted or went offline meanwhile.
             return;
         };
         match error {
@@ -431,12 +426,12 @@ impl LogManager {
                 if self.cleaner.recovered.insert((id, *base_offset))
                     && log.recover_transaction_index(*base_offset).is_ok()
                 {
-                    tracing::warn!(partition, %error, "transaction index made anew");
+                    tracing::warn!(partition, %error, "transaction index rebuilt");
                     return;
                 }
             }
             CleanError::Storage(error) if error.is_full() || error.is_transient() => {
-                tracing::warn!(partition, %error, "not compacted for now");
+                tracing::warn!(partition, %error, "compaction failed; will retry");
                 return;
             }
             CleanError::Storage(error) if is_failed_sync(&error) => {
@@ -444,18 +439,17 @@ impl LogManager {
             }
             CleanError::Storage(_) | CleanError::Corrupt { .. } | CleanError::TooLarge { .. } => {}
         }
-        tracing::error!(partition, %error, "log cannot be compacted: it stays as it is until the broker starts again");
+        tracing::error!(partition, %error, "compaction failed; the log is uncleanable until the broker restarts");
         self.cleaner.uncleanable.insert(id);
     }
 
-    /// Partitions that are gone are no longer uncleanable.
-    fn forget_uncleanable(&mut self, logs: &mut Logs<impl ManagedLog>) {
-        let partitions = &*logs;
-        self.cleaner.uncleanable.retain(|id| partitions.contains_key(id));
-        self.cleaner.recovered.retain(|(id, _)| partitions.contains_key(id));
+    /// Drops the failure records of deleted partitions.
+    fn forget_uncleanable(&mut self, logs: &Logs<impl ManagedLog>) {
+        self.cleaner.uncleanable.retain(|id| logs.contains_key(id));
+        self.cleaner.recovered.retain(|(id, _)| logs.contains_key(id));
     }
 
-    /// Gives up every round that waits: the shard stops.
+    /// Abandons every paused round, because the shard stops.
     pub(crate) fn stop_cleaning(
         &mut self,
         cx: &mut ShardContext,
@@ -467,18 +461,18 @@ impl LogManager {
                 Round::Running { .. } => {
                     self.cleaner.rounds.insert(id, round);
                 }
-                Round::Paused { step, .. } => self.go_on_cleaning(cx, logs, id, step, now),
+                Round::Paused { step, .. } => self.continue_cleaning(cx, logs, id, step, now),
             }
         }
     }
 }
 
-/// How long to wait when nothing is dirty.
+/// Returns the time between two scans when no log is dirty.
 fn backoff(config: &LogManagerConfig) -> Duration {
     millis(config.cleaner_backoff_ms).max(BACKOFF_MIN)
 }
 
-/// After a sync that failed nothing in its directory can be trusted.
+/// Returns `true` for a failed sync, after which nothing in the log directory can be trusted.
 fn is_failed_sync(error: &StorageError) -> bool {
     matches!(error.operation, Operation::Sync | Operation::SyncDir)
 }

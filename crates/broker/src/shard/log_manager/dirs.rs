@@ -1,4 +1,4 @@
-//! The log directories as a shard sees them: which replica lies where, and where a new one goes.
+//! The log directories as a shard sees them: the directory of each replica, and the placement of new ones.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -7,22 +7,22 @@ use std::sync::Arc;
 use ottla_protocol::types::{DirectoryId, Offset, TopicId};
 use ottla_storage::io::{Disk, DiskSpace, StorageError};
 
-use crate::message::{BootedLogDir, ReplicaFolder};
+use crate::message::{BootedLogDir, ReplicaDir};
 use crate::request::ShardId;
 
-/// Most replicas whose directories are chosen before they are there.
-pub(crate) const WISHES_MAX: usize = 10_000;
+/// Maximum number of preferred log directories for replicas that do not exist yet.
+pub(crate) const PREFERRED_DIRS_MAX: usize = 10_000;
 
 /// One log directory.
 #[derive(Clone, Debug)]
 pub struct LogDirState {
     /// Index in `log.dirs`.
     pub index: usize,
-    /// Where it is.
+    /// The path of the directory.
     pub path: PathBuf,
     /// Its `directory.id`.
     pub directory_id: DirectoryId,
-    /// Whether it failed, and serves nothing until the broker starts again.
+    /// `true` if the directory has failed. It is not used until the broker restarts.
     pub is_offline: bool,
     /// Whether a job in it is overdue. Unlike a failure, a stall can end.
     pub is_stalled: bool,
@@ -30,40 +30,40 @@ pub struct LogDirState {
     pub is_cordoned: bool,
     /// Whether the broker stopped cleanly before this start.
     pub clean_shutdown: bool,
-    /// Replicas in it.
+    /// Number of replicas in the directory.
     pub replica_count: usize,
 }
 
-/// A replica's folder found at start, with what the checkpoint files say of it.
+/// A replica found at startup, with its entries in the checkpoint files.
 #[derive(Clone, Debug)]
 pub struct FoundReplica {
     /// Index of its directory in [`LogDirs`].
     pub log_dir: usize,
-    /// Where recovery begins.
+    /// The offset at which recovery begins.
     pub recovery_point: Offset,
     /// First offset that may be read.
     pub log_start_offset: Offset,
     /// High watermark.
     pub high_watermark: Offset,
-    /// Up to where it is compacted; `None` if it never was.
+    /// Offset below which the log is compacted; `None` if it was never compacted.
     pub cleaned_up_to: Option<Offset>,
 }
 
-/// The copy of a replica that was on its way into another directory when the broker ended.
+/// A future replica found at startup: the copy of an interrupted move between log directories.
 #[derive(Clone, Debug)]
 pub struct FoundCopy {
-    /// Its folder.
-    pub folder: PathBuf,
-    /// What the checkpoint files say of it.
+    /// The partition directory of the copy.
+    pub partition_dir: PathBuf,
+    /// The copy's entries in the checkpoint files.
     pub replica: FoundReplica,
 }
 
-/// Where a replica goes, by index in [`LogDirs`].
+/// The log directory for a new replica, by index in [`LogDirs`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Place {
-    /// Into this directory.
+pub enum Placement {
+    /// The replica is created in this directory.
     Online(usize),
-    /// Nowhere: it may lie in this directory, which is offline.
+    /// The replica must not be created: it may exist in this offline directory.
     Offline(usize),
 }
 
@@ -73,18 +73,18 @@ pub struct LogDirs {
     dirs: Vec<LogDirState>,
     found: BTreeMap<(String, i32), FoundReplica>,
     copies: BTreeMap<(String, i32), FoundCopy>,
-    /// Checkpointed recovery points that the start has discarded.
+    /// Checkpointed recovery points that were discarded at startup.
     missing: BTreeMap<(String, i32), Offset>,
-    /// Where replicas shall go that are not here yet.
-    wishes: BTreeMap<(String, i32), usize>,
+    /// The preferred log directories of replicas that do not exist yet.
+    preferred: BTreeMap<(String, i32), usize>,
 }
 
 impl LogDirs {
-    /// The directories that the control plane opened.
+    /// Creates the list from the directories that the control plane opened.
     #[must_use]
     pub fn new(booted: &[BootedLogDir]) -> Self {
         let mut dirs = Self::default();
-        for (at, dir) in booted.iter().enumerate() {
+        for (dir_index, dir) in booted.iter().enumerate() {
             dirs.dirs.push(LogDirState {
                 index: dir.index,
                 path: dir.path.clone(),
@@ -95,8 +95,8 @@ impl LogDirs {
                 clean_shutdown: dir.clean_shutdown,
                 replica_count: 0,
             });
-            let found = |replica: &ReplicaFolder| FoundReplica {
-                log_dir: at,
+            let found = |replica: &ReplicaDir| FoundReplica {
+                log_dir: dir_index,
                 recovery_point: replica.recovery_point,
                 log_start_offset: replica.log_start_offset,
                 high_watermark: replica.high_watermark,
@@ -109,22 +109,22 @@ impl LogDirs {
                 dirs.missing.insert((partition.topic.to_string(), partition.partition), *recovery_point);
             }
             for copy in &dir.copies {
-                let found = FoundCopy { folder: dir.path.join(&copy.name), replica: found(copy) };
+                let found = FoundCopy { partition_dir: dir.path.join(&copy.name), replica: found(copy) };
                 dirs.copies.insert((copy.topic.clone(), copy.partition), found);
             }
         }
         dirs
     }
 
-    /// The directory at an index of this list.
+    /// Returns the directory at an index of this list.
     #[must_use]
-    pub fn get(&self, at: usize) -> &LogDirState {
-        &self.dirs[at]
+    pub fn get(&self, dir_index: usize) -> &LogDirState {
+        &self.dirs[dir_index]
     }
 
-    /// Where the directory with this index in `log.dirs` stands in this list.
+    /// Returns the index in this list of the directory with the index `log_dir` in `log.dirs`.
     #[must_use]
-    pub fn at(&self, log_dir: usize) -> Option<usize> {
+    pub fn position_of(&self, log_dir: usize) -> Option<usize> {
         self.dirs.iter().position(|dir| dir.index == log_dir)
     }
 
@@ -133,67 +133,72 @@ impl LogDirs {
         self.dirs.iter()
     }
 
-    /// Takes the folder that was found for a partition at start; there is none after the first call.
+    /// Takes the replica that was found for a partition at startup. Later calls return `None`.
     pub fn take_found(&mut self, topic: &str, partition: i32) -> Option<FoundReplica> {
         self.found.remove(&(topic.to_owned(), partition))
     }
 
-    /// The checkpointed recovery point of a replica, if the start has discarded it; otherwise 0.
+    /// Returns the checkpointed recovery point of a replica if it was discarded at startup, and otherwise 0.
     #[must_use]
     pub fn former_recovery_point(&self, topic: &str, partition: i32) -> Offset {
         self.missing.get(&(topic.to_owned(), partition)).copied().unwrap_or(Offset::ZERO)
     }
 
-    /// Takes the copy of a replica that was found at start; there is none after the first call.
+    /// Takes the future replica that was found for a partition at startup. Later calls return `None`.
     pub fn take_copy(&mut self, topic: &str, partition: i32) -> Option<FoundCopy> {
         self.copies.remove(&(topic.to_owned(), partition))
     }
 
-    /// A topic is deleted. What was found of it at start is not true of another one of its name.
+    /// Drops what was found of a deleted topic at startup: it does not apply to a new topic of the same name.
     pub fn forget_topic(&mut self, topic: &str) {
         self.found.retain(|(name, _), _| name != topic);
         self.copies.retain(|(name, _), _| name != topic);
     }
 
-    /// Takes note of where a replica shall go that is not here yet. Source: Kafka `LogManager.maybeUpdatePreferredLogDir`.
-    pub fn prefer(&mut self, topic: &str, partition: i32, at: usize) {
-        let wish = (topic.to_owned(), partition);
-        if self.wishes.len() < WISHES_MAX || self.wishes.contains_key(&wish) {
-            self.wishes.insert(wish, at);
+    /// Records the preferred directory of a replica that does not exist yet.
+    /// Source: Kafka `LogManager.maybeUpdatePreferredLogDir`.
+    pub fn prefer(&mut self, topic: &str, partition: i32, dir_index: usize) {
+        let key = (topic.to_owned(), partition);
+        if self.preferred.len() < PREFERRED_DIRS_MAX || self.preferred.contains_key(&key) {
+            self.preferred.insert(key, dir_index);
         }
     }
 
-    /// Takes the wish for a replica that is being made, if its directory is online.
-    pub fn take_wish(&mut self, topic: &str, partition: i32) -> Option<usize> {
-        let at = self.wishes.remove(&(topic.to_owned(), partition))?;
-        (!self.dirs[at].is_offline).then_some(at)
+    /// Takes the preferred directory of a replica that is being created, if that directory is online.
+    pub fn take_preferred(&mut self, topic: &str, partition: i32) -> Option<usize> {
+        let dir_index = self.preferred.remove(&(topic.to_owned(), partition))?;
+        (!self.dirs[dir_index].is_offline).then_some(dir_index)
     }
 
-    /// Where a replica goes that has no folder: the directory that the cluster's state names, else the one with the fewest
-    /// replicas that is not cordoned. `shard` decides between equals, so that not all shards begin with the same one.
+    /// Chooses the log directory for a new replica: the one that the metadata assigns, or else the uncordoned
+    /// one with the fewest replicas. `shard` breaks ties, so that not all shards begin with the same
+    /// directory.
     ///
-    /// If the named directory is not online, but some directory is offline, the replica may lie in that one: an empty one
-    /// must not take its place. Source: Kafka `Partition.createLogInAssignedDirectoryId`, `LogManager.nextLogDirs`.
+    /// If the assigned directory is not online and some directory is offline, the replica may exist there,
+    /// and an empty log must not replace it.
+    /// Source: Kafka `Partition.createLogInAssignedDirectoryId`, `LogManager.nextLogDirs`.
     #[must_use]
-    pub fn place(&self, assigned: Option<DirectoryId>, shard: ShardId) -> Place {
+    pub fn choose(&self, assigned: Option<DirectoryId>, shard: ShardId) -> Placement {
         let online = || self.dirs.iter().enumerate().filter(|(_, dir)| !dir.is_offline);
         let named = assigned.and_then(|id| online().find(|(_, dir)| dir.directory_id == id));
-        if let Some((at, _)) = named {
-            return Place::Online(at);
+        if let Some((dir_index, _)) = named {
+            return Placement::Online(dir_index);
         }
         let offline = self.dirs.iter().position(|dir| dir.is_offline);
         let is_named = assigned.is_some_and(|id| id != DirectoryId::UNASSIGNED);
-        if let Some(at) = offline.filter(|_| is_named || online().next().is_none()) {
-            return Place::Offline(at);
+        if let Some(dir_index) = offline.filter(|_| is_named || online().next().is_none()) {
+            return Placement::Offline(dir_index);
         }
-        let distance =
-            |at: usize| (at + self.dirs.len() - usize::from(shard.0) % self.dirs.len()) % self.dirs.len();
+        let distance = |dir_index: usize| {
+            (dir_index + self.dirs.len() - usize::from(shard.0) % self.dirs.len()) % self.dirs.len()
+        };
         let open = online().filter(|(_, dir)| !dir.is_cordoned);
-        let best = open.min_by_key(|(at, dir)| (dir.is_stalled, dir.replica_count, distance(*at)));
-        Place::Online(best.or_else(|| online().next()).map_or(0, |(at, _)| at))
+        let best =
+            open.min_by_key(|(dir_index, dir)| (dir.is_stalled, dir.replica_count, distance(*dir_index)));
+        Placement::Online(best.or_else(|| online().next()).map_or(0, |(dir_index, _)| dir_index))
     }
 
-    /// Whether a replica that has no folder had one, in a directory that this broker has no more.
+    /// Returns `true` if the metadata assigns a replica to a directory that this broker no longer has.
     #[must_use]
     pub fn has_lost(&self, assigned: Option<DirectoryId>) -> bool {
         let unnamed = [DirectoryId::UNASSIGNED, DirectoryId::LOST, DirectoryId::MIGRATING];
@@ -201,46 +206,46 @@ impl LogDirs {
             .is_some_and(|id| !unnamed.contains(&id) && self.dirs.iter().all(|dir| dir.directory_id != id))
     }
 
-    /// Only the directories with these paths get no new replicas; `*` stands for all.
+    /// Cordons exactly the directories with these paths; `*` matches all.
     pub fn cordon(&mut self, paths: &[String]) {
         for dir in &mut self.dirs {
-            // The configs may name a directory from where the broker was started.
-            let is_meant = |path: &String| path == "*" || dir.path.ends_with(path.trim_start_matches("./"));
-            dir.is_cordoned = paths.iter().any(is_meant);
+            // A configured path may be relative to the broker's working directory.
+            let is_match = |path: &String| path == "*" || dir.path.ends_with(path.trim_start_matches("./"));
+            dir.is_cordoned = paths.iter().any(is_match);
         }
     }
 
-    /// Counts a replica in or out.
-    pub fn count(&mut self, at: usize, change: isize) {
-        let count = &mut self.dirs[at].replica_count;
+    /// Adds `change` to a directory's replica count.
+    pub fn adjust_replica_count(&mut self, dir_index: usize, change: isize) {
+        let count = &mut self.dirs[dir_index].replica_count;
         *count = count.saturating_add_signed(change);
     }
 
     /// Marks a directory as failed.
-    pub fn take_offline(&mut self, at: usize) {
-        self.dirs[at].is_offline = true;
+    pub fn take_offline(&mut self, dir_index: usize) {
+        self.dirs[dir_index].is_offline = true;
     }
 
     /// Marks a directory as stalled, or as responding again.
-    pub fn set_stalled(&mut self, at: usize, is_stalled: bool) {
-        self.dirs[at].is_stalled = is_stalled;
+    pub fn set_stalled(&mut self, dir_index: usize, is_stalled: bool) {
+        self.dirs[dir_index].is_stalled = is_stalled;
     }
 
-    /// The folder of a replica.
+    /// Returns the partition directory of a replica.
     #[must_use]
-    pub fn folder(&self, at: usize, topic: &str, partition: i32) -> PathBuf {
-        self.dirs[at].path.join(format!("{topic}-{partition}"))
+    pub fn partition_dir(&self, dir_index: usize, topic: &str, partition: i32) -> PathBuf {
+        self.dirs[dir_index].path.join(format!("{topic}-{partition}"))
     }
 
-    /// Room on a directory's file system.
-    pub fn space(&self, disk: &Arc<dyn Disk>, at: usize) -> Result<DiskSpace, StorageError> {
-        disk.space(&self.dirs[at].path)
+    /// Returns the size and free space of a directory's file system.
+    pub fn space(&self, disk: &Arc<dyn Disk>, dir_index: usize) -> Result<DiskSpace, StorageError> {
+        disk.space(&self.dirs[dir_index].path)
     }
 }
 
-/// A topic's id as the log wants it: none for a topic from before ids.
+/// Returns the topic id for a log: `None` for a topic that predates topic ids.
 #[must_use]
-pub fn known(id: TopicId) -> Option<TopicId> {
+pub fn known_topic_id(id: TopicId) -> Option<TopicId> {
     (id != TopicId::ZERO).then_some(id)
 }
 
@@ -254,7 +259,7 @@ mod tests {
         DirectoryId(Uuid::from_u128(1000 + index as u128))
     }
 
-    /// Directories with so many replicas each, some of which are offline.
+    /// Creates directories with these replica counts; those with an index in `offline` are offline.
     fn dirs(replicas: &[usize], offline: &[usize]) -> LogDirs {
         let dir = |index| BootedLogDir {
             index,
@@ -267,8 +272,8 @@ mod tests {
             missing: Vec::new(),
         };
         let mut dirs = LogDirs::new(&(0..replicas.len()).map(dir).collect::<Vec<_>>());
-        for (at, count) in replicas.iter().enumerate() {
-            dirs.count(at, isize::try_from(*count).unwrap());
+        for (dir_index, count) in replicas.iter().enumerate() {
+            dirs.adjust_replica_count(dir_index, isize::try_from(*count).unwrap());
         }
         dirs
     }
@@ -276,33 +281,37 @@ mod tests {
     const ANYWHERE: Option<DirectoryId> = Some(DirectoryId::UNASSIGNED);
 
     #[test]
-    fn a_replica_goes_where_the_cluster_says_or_where_fewest_are() {
+    fn new_replica_goes_to_assigned_or_least_used_directory() {
         let dirs = dirs(&[2, 1, 1], &[]);
-        assert_eq!(dirs.place(Some(id(0)), ShardId(0)), Place::Online(0));
-        for (shard, at) in [(0, 1), (1, 1), (2, 2), (3, 1), (5, 2)] {
-            assert_eq!(dirs.place(ANYWHERE, ShardId(shard)), Place::Online(at), "shard {shard}");
+        assert_eq!(dirs.choose(Some(id(0)), ShardId(0)), Placement::Online(0));
+        for (shard, dir_index) in [(0, 1), (1, 1), (2, 2), (3, 1), (5, 2)] {
+            assert_eq!(dirs.choose(ANYWHERE, ShardId(shard)), Placement::Online(dir_index), "shard {shard}");
         }
-        assert_eq!(dirs.place(None, ShardId(0)), Place::Online(1), "the state knows no directories");
+        assert_eq!(dirs.choose(None, ShardId(0)), Placement::Online(1), "the metadata has no directory ids");
     }
 
     #[test]
-    fn a_replica_that_may_lie_in_a_directory_that_is_offline_is_not_made_again() {
+    fn replica_that_may_be_in_offline_directory_is_not_recreated() {
         let two = dirs(&[0, 0], &[1]);
-        assert_eq!(two.place(Some(id(1)), ShardId(0)), Place::Offline(1));
-        assert_eq!(two.place(Some(DirectoryId::LOST), ShardId(0)), Place::Offline(1));
+        assert_eq!(two.choose(Some(id(1)), ShardId(0)), Placement::Offline(1));
+        assert_eq!(two.choose(Some(DirectoryId::LOST), ShardId(0)), Placement::Offline(1));
         assert_eq!(
-            two.place(Some(id(7)), ShardId(0)),
-            Place::Offline(1),
+            two.choose(Some(id(7)), ShardId(0)),
+            Placement::Offline(1),
             "it may be the one that is offline"
         );
-        assert_eq!(two.place(ANYWHERE, ShardId(1)), Place::Online(0));
+        assert_eq!(two.choose(ANYWHERE, ShardId(1)), Placement::Online(0));
         let taken_away = dirs(&[0, 0], &[]);
-        assert_eq!(taken_away.place(Some(id(7)), ShardId(0)), Place::Online(0), "it is gone for good");
-        assert_eq!(dirs(&[0], &[0]).place(ANYWHERE, ShardId(0)), Place::Offline(0));
+        assert_eq!(
+            taken_away.choose(Some(id(7)), ShardId(0)),
+            Placement::Online(0),
+            "the directory was removed"
+        );
+        assert_eq!(dirs(&[0], &[0]).choose(ANYWHERE, ShardId(0)), Placement::Offline(0));
     }
 
     #[test]
-    fn a_replica_whose_directory_is_gone_has_lost_its_log() {
+    fn replica_in_removed_directory_has_lost_its_log() {
         let dirs = dirs(&[0, 0], &[]);
         for (assigned, expected) in [
             (Some(id(0)), false),
@@ -317,14 +326,18 @@ mod tests {
     }
 
     #[test]
-    fn cordoned_directories_get_nothing_unless_all_are() {
+    fn cordoned_directory_gets_no_replica_unless_all_are_cordoned() {
         let mut dirs = dirs(&[0, 5], &[]);
         dirs.cordon(&["/0".into(), "/elsewhere".into()]);
-        assert_eq!(dirs.place(ANYWHERE, ShardId(0)), Place::Online(1));
-        assert_eq!(dirs.place(Some(id(0)), ShardId(0)), Place::Online(0), "what is named stays named");
+        assert_eq!(dirs.choose(ANYWHERE, ShardId(0)), Placement::Online(1));
+        assert_eq!(
+            dirs.choose(Some(id(0)), ShardId(0)),
+            Placement::Online(0),
+            "an assignment overrides the cordon"
+        );
         dirs.cordon(&["*".into()]);
-        assert_eq!(dirs.place(ANYWHERE, ShardId(0)), Place::Online(0));
+        assert_eq!(dirs.choose(ANYWHERE, ShardId(0)), Placement::Online(0));
         dirs.cordon(&[]);
-        assert_eq!(dirs.place(ANYWHERE, ShardId(0)), Place::Online(0));
+        assert_eq!(dirs.choose(ANYWHERE, ShardId(0)), Placement::Online(0));
     }
 }

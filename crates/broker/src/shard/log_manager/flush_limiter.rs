@@ -1,7 +1,8 @@
-//! Logs of coordinators take turns at the disk.
+//! Concurrency limit for the flushes of coordinator logs.
 //!
-//! Thousands of groups that commit keep all their logs in want of a sync. If each had one at once, a producer's would stand in line
-//! behind them: so many run at a time and no more, and what is written meanwhile shares the next.
+//! Thousands of committing groups keep all coordinator logs in need of a flush. If all those flushes started
+//! at once, a producer's flush would queue after them. So only a few run at a time, and the records that are
+//! written meanwhile share the next one.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -13,17 +14,19 @@ use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
 
-/// Concurrent syncs of coordinator logs in one log directory, over all shards: half of its sync threads.
+/// Maximum concurrent flushes of coordinator logs in one log directory, over all shards: half of its sync
+/// threads.
 const BROKER_RUNNING_MAX: u16 = 8;
-/// The same for one shard, which may run one in any case.
+/// The same limit for one shard, which may always run one flush.
 const RUNNING_MAX: u16 = 2;
 
-/// The coordinators' logs of a shard that are synced, and those that wait for it.
+/// The running and queued flushes of a shard's coordinator logs.
 #[derive(Default)]
-pub(crate) struct SyncTurns {
-    /// With the index of the log directory: syncs that hang in one must not take the turns of another.
+pub(crate) struct FlushLimiter {
+    /// With the index of the log directory: flushes that hang in one directory must not block those of
+    /// another.
     running: BTreeMap<PartitionId, usize>,
-    /// In the order in which they came.
+    /// In order of arrival.
     waiting: VecDeque<PartitionId>,
     /// Partitions of any topic whose log was deleted while its flush was in flight.
     orphaned: BTreeSet<PartitionId>,
@@ -31,22 +34,22 @@ pub(crate) struct SyncTurns {
 
 /// The log that a completed flush belongs to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SyncOwner {
+pub(crate) enum FlushOwner {
     CurrentLog,
     DeletedLog,
 }
 
-impl SyncTurns {
-    fn want(&mut self, id: PartitionId) {
+impl FlushLimiter {
+    fn enqueue(&mut self, id: PartitionId) {
         if !self.waiting.contains(&id) {
             self.waiting.push_back(id);
         }
     }
 
-    /// A sync has ended.
-    pub fn end(&mut self, id: PartitionId) -> SyncOwner {
+    /// Records the end of a flush.
+    pub fn end(&mut self, id: PartitionId) -> FlushOwner {
         self.running.remove(&id);
-        if self.orphaned.remove(&id) { SyncOwner::DeletedLog } else { SyncOwner::CurrentLog }
+        if self.orphaned.remove(&id) { FlushOwner::DeletedLog } else { FlushOwner::CurrentLog }
     }
 
     /// Marks the flush in flight as that of a deleted log. No other flush of the partition starts until it
@@ -56,52 +59,52 @@ impl SyncTurns {
     }
 
     fn running_in(&self, log_dir: usize) -> usize {
-        self.running.values().filter(|at| **at == log_dir).count()
+        self.running.values().filter(|dir_index| **dir_index == log_dir).count()
     }
 }
 
 impl LogManager {
-    /// Has a partition synced that wants it: at once, or in its turn.
-    pub(crate) fn sync_in_turn(
+    /// Starts the flush that a partition needs, or queues it if the partition belongs to an internal topic.
+    pub(crate) fn flush_or_enqueue(
         &mut self,
         cx: &mut ShardContext,
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
     ) {
         match logs.get(&id) {
-            Some(partition) if is_internal(partition.topic()) => self.sync_turns.want(id),
-            _ => drop(self.start_sync(cx, logs, id)),
+            Some(partition) if is_internal(partition.topic()) => self.flush_limiter.enqueue(id),
+            _ => drop(self.start_flush(cx, logs, id)),
         }
     }
 
-    /// Begins the syncs whose turn has come.
-    pub(crate) fn start_turns(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>) {
+    /// Starts the queued flushes that the limit allows.
+    pub(crate) fn start_queued_flushes(&mut self, cx: &mut ShardContext, logs: &mut Logs<impl ManagedLog>) {
         let running_max = usize::from((BROKER_RUNNING_MAX / cx.shard_count).clamp(1, RUNNING_MAX));
-        for _ in 0..self.sync_turns.waiting.len() {
-            let Some(id) = self.sync_turns.waiting.pop_front() else { return };
-            // It may be gone meanwhile, or synced for another reason.
-            let partition = logs.get(&id).filter(|partition| partition.wants_sync());
+        for _ in 0..self.flush_limiter.waiting.len() {
+            let Some(id) = self.flush_limiter.waiting.pop_front() else { return };
+            // The partition may have been deleted meanwhile, or flushed for another reason.
+            let partition = logs.get(&id).filter(|partition| partition.needs_flush());
             let Some(log_dir) = partition.map(|partition| partition.log_dir()) else { continue };
-            if self.sync_turns.running_in(log_dir) >= running_max {
-                self.sync_turns.waiting.push_back(id);
-            } else if self.start_sync(cx, logs, id) {
-                self.sync_turns.running.insert(id, log_dir);
+            if self.flush_limiter.running_in(log_dir) >= running_max {
+                self.flush_limiter.waiting.push_back(id);
+            } else if self.start_flush(cx, logs, id) {
+                self.flush_limiter.running.insert(id, log_dir);
             }
         }
     }
 
-    /// Returns whether there was anything to sync.
-    fn start_sync(
+    /// Starts a flush job. Returns `false` if none was started.
+    fn start_flush(
         &mut self,
         cx: &mut ShardContext,
         logs: &mut Logs<impl ManagedLog>,
         id: PartitionId,
     ) -> bool {
-        if self.sync_turns.orphaned.contains(&id) {
+        if self.flush_limiter.orphaned.contains(&id) {
             return false;
         }
         let Some(partition) = logs.get_mut(&id) else { return false };
-        match partition.start_sync() {
+        match partition.start_flush() {
             Ok(Some(ticket)) => {
                 cx.rpc.push(ShardEffect::Run(Job::Flush { partition: id, ticket }));
                 true

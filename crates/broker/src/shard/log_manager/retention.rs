@@ -11,25 +11,25 @@ use crate::shard::context::{ShardContext, millis};
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
 
-/// Files to remove when their time has come.
+/// Files to remove at a given time.
 pub(crate) struct Removal {
-    pub at: Monotonic,
+    pub due_at: Monotonic,
     pub unlink: Unlink,
 }
 
-/// Removals by time.
+/// Pending removals, latest first.
 #[derive(Default)]
-pub(crate) struct Removals(Vec<Removal>);
+pub(super) struct Removals(Vec<Removal>);
 
 impl Removals {
     pub fn push(&mut self, removal: Removal) {
-        let place = self.0.partition_point(|other| other.at > removal.at);
-        self.0.insert(place, removal);
+        let index = self.0.partition_point(|other| other.due_at > removal.due_at);
+        self.0.insert(index, removal);
     }
 
-    /// When the first is due.
+    /// Returns the time of the earliest removal.
     pub fn first_due(&self) -> Option<Monotonic> {
-        self.0.last().map(|removal| removal.at)
+        self.0.last().map(|removal| removal.due_at)
     }
 
     pub fn pop(&mut self) -> Option<Removal> {
@@ -40,9 +40,9 @@ impl Removals {
 impl LogManager {
     /// Returns `true` if retention must be applied now, and schedules the next check.
     ///
-    /// After a jump of the wall clock, segments may only appear to be old. The new time must then last for a whole
-    /// interval before anything is deleted because of it.
-    pub(crate) fn is_retention_due(&mut self, cx: &mut ShardContext, now: Now) -> bool {
+    /// After a jump of the wall clock, segments may only appear to be old. The new time must then last for a
+    /// whole interval before anything is deleted because of it.
+    pub(crate) fn is_retention_due(&mut self, cx: &ShardContext, now: Now) -> bool {
         if self.next_retention > now.mono {
             return false;
         }
@@ -58,15 +58,16 @@ impl LogManager {
     pub(crate) fn retain(&mut self, logs: &mut Logs<impl ManagedLog>, now: Now) {
         let ids: Vec<PartitionId> = logs.keys().copied().collect();
         for id in ids {
-            let is_stalled = logs.get(&id).is_some_and(|it| self.log_dirs.get(it.log_dir()).is_stalled);
+            let is_stalled =
+                logs.get(&id).is_some_and(|partition| self.log_dirs.get(partition.log_dir()).is_stalled);
             if self.cleaner.is_cleaning(id) || is_stalled {
                 continue;
             }
             let Some(partition) = logs.get_mut(&id) else { continue };
             let high_watermark = partition.high_watermark();
-            let delay = partition.settings().log.file_delete_delay;
+            let delay = partition.topic_config().log.file_delete_delay;
 
-            let Some(log) = partition.open_log() else { continue };
+            let Some(log) = partition.log_if_open() else { continue };
             log.expire_producers(now.wall);
             let restored = log.restore_transaction_indexes();
             match restored.and_then(|()| log.delete_old_segments(high_watermark, now.wall)) {
@@ -80,14 +81,14 @@ impl LogManager {
         }
     }
 
-    pub(crate) fn remove_later(&mut self, unlink: Unlink, at: Monotonic) {
+    pub(crate) fn remove_later(&mut self, unlink: Unlink, due_at: Monotonic) {
         if !unlink.is_empty() {
-            self.removals.push(Removal { at, unlink });
+            self.removals.push(Removal { due_at, unlink });
         }
     }
 
     pub(crate) fn run_removals(&mut self, cx: &mut ShardContext, now: Monotonic) {
-        while self.removals.first_due().is_some_and(|at| at <= now) {
+        while self.removals.first_due().is_some_and(|due_at| due_at <= now) {
             if let Some(removal) = self.removals.pop() {
                 let disk = Arc::clone(&cx.disk);
                 cx.rpc.push(ShardEffect::Run(Job::Remove { disk, unlink: removal.unlink }));

@@ -15,39 +15,46 @@ use crate::shard::rpc::ShardEffect;
 
 /// The logs that were deleted since the last checkpoint report.
 ///
-/// Checkpoint entries go by name, so those of a deleted log must not be applied to a later log of the same name. A
-/// report visits every partition, so a deletion waits for the periodic one unless the name is reused first. After
-/// a crash in between, the start drops the entries of every partition that has a `-delete` directory.
+/// Checkpoint entries go by name, so those of a deleted log must not be applied to a later log of the same
+/// name. A report visits every partition, so a deletion waits for the periodic one unless the name is reused
+/// first. After a crash in between, the start drops the entries of every partition that has a `-delete`
+/// directory.
 #[derive(Default)]
 pub(super) struct DeletedLogs {
     pub names: BTreeSet<(Arc<str>, i32)>,
-    /// Whether a `-delete` directory may be gone before the next periodic report, or no such report will come.
+    /// Whether a `-delete` directory may be gone before the next periodic report, or no such report will
+    /// come.
     pub is_urgent: bool,
 }
 
 impl ReplicaManager {
-    /// Tells the control plane where every log stands.
+    /// Sends the checkpoint entries of every log to the control plane.
     pub(super) fn report_checkpoints(&mut self, cx: &mut ShardContext) {
         self.deleted_logs = DeletedLogs::default();
         let entries = if cx.is_stopping {
-            // The logs are closed. What was said of them last stays true, but for those that are deleted.
-            let names = self.partitions.values().map(|it| (Arc::clone(&it.topic), it.id.partition));
+            // The logs are closed. The last report is still valid, except for deleted logs.
+            let names = self
+                .partitions
+                .values()
+                .map(|partition| (Arc::clone(&partition.topic), partition.id.partition));
             let names: BTreeSet<_> = names.collect();
             self.last_report.retain(|entry| names.contains(&(Arc::clone(&entry.topic), entry.partition)));
             self.last_report.clone()
         } else {
-            let logs = self.partitions.values().filter_map(|it| checkpoint(self.logs.dirs(), it));
+            let logs =
+                self.partitions.values().filter_map(|partition| checkpoint(self.logs.dirs(), partition));
             logs.chain(self.copy_checkpoints()).collect()
         };
         let shard = cx.id;
         cx.rpc.push(ShardEffect::ToNode(NodeMessage::Checkpoints { shard, entries }));
     }
 
-    /// Where the copies stand that do not serve yet. Nothing of them has been read: their high watermark is their end.
+    /// Returns the entries of future replicas. No client has read them, so their high watermark is their end
+    /// offset.
     fn copy_checkpoints(&self) -> impl Iterator<Item = PartitionCheckpoint> + '_ {
-        self.copies().filter_map(|(id, at, copy)| {
+        self.copies().filter_map(|(id, dir_index, copy)| {
             Some(PartitionCheckpoint {
-                log_dir: self.logs.dirs().get(at).index,
+                log_dir: self.logs.dirs().get(dir_index).index,
                 topic: Arc::clone(&self.partitions.get(&id)?.topic),
                 partition: id.partition,
                 recovery_point: copy.recovery_point,
@@ -58,7 +65,7 @@ impl ReplicaManager {
         })
     }
 
-    /// The last checkpoints: every log is synced up to its end when they are written.
+    /// Sends the final checkpoint entries. Every log is flushed up to its end before they are written.
     pub(super) fn report_checkpoints_at_end(&mut self, cx: &mut ShardContext) {
         let mut entries: Vec<PartitionCheckpoint> = Vec::new();
         for partition in self.partitions.values() {
@@ -82,9 +89,9 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
         LogState::Open(log) => (log.recovery_point_checkpoint(), log.log_start_checkpoint()),
         LogState::Closed { open, is_new: false, .. } => (open.recovery_point, open.log_start_offset),
         LogState::Closed { .. } => return None,
-        // What is known of a damaged log is true when it is mended, too.
+        // The checkpoints of a corrupt log stay valid for its repair.
         LogState::Offline => {
-            partition.damaged_log().map(|open| (open.recovery_point, open.log_start_offset))?
+            partition.corrupt_log().map(|open| (open.recovery_point, open.log_start_offset))?
         }
     };
     Some(PartitionCheckpoint {
@@ -101,7 +108,7 @@ fn checkpoint(log_dirs: &dirs::LogDirs, partition: &Partition) -> Option<Partiti
     })
 }
 
-/// How often logs report where they stand: the shortest of the intervals that Kafka has for its checkpoint files.
+/// Returns the interval of checkpoint reports: the shortest of Kafka's intervals for its checkpoint files.
 pub(super) fn checkpoint_interval(config: &BrokerConfig) -> Duration {
     let logs = &config.log_manager;
     let intervals = [

@@ -18,36 +18,39 @@ impl ReplicaManager {
         let image = Arc::clone(&cx.image);
         let changed = |kind| changes.configs.iter().filter(move |resource| resource.kind == kind);
         let has_new_defaults = changes.has_broker_configs() && self.reload_broker_config(cx, now);
-        // The ELR feature decides which topics need syncs.
+        // The ELR feature decides which topics need flushes.
         if has_new_defaults || changes.features {
             for topic in image.topics.iter() {
                 self.configure_topic(cx, topic, now);
             }
         } else {
-            for topic in changed(ConfigResourceType::Topic).filter_map(|it| image.topics.by_name(&it.name)) {
+            for topic in
+                changed(ConfigResourceType::Topic).filter_map(|resource| image.topics.by_name(&resource.name))
+            {
                 self.configure_topic(cx, topic, now);
             }
         }
     }
 
-    /// Resolves the broker's configs again. Returns `true` if the settings that topics inherit have changed.
+    /// Resolves the broker's configs again. Returns `true` if the defaults that topics inherit have changed.
     fn reload_broker_config(&mut self, cx: &mut ShardContext, now: Now) -> bool {
         let config = match cx.source.broker(&cx.image) {
             Ok(config) => Arc::new(config),
             Err(error) => {
-                tracing::error!(%error, "the changed configs contradict each other: the old ones stay");
+                tracing::error!(%error, "inconsistent broker configs; keeping the previous values");
                 return false;
             }
         };
         self.logs.dirs_mut().cordon(&config.node.cordoned_log_dirs);
         self.logs.cleaner().reconfigure(now.mono, &config.log_manager);
         let old = std::mem::replace(&mut cx.config, config);
-        self.reset_raised_throttles(cx, &old);
+        Self::reset_raised_throttles(cx, &old);
         EffectiveTopicConfig::defaults(&old) != EffectiveTopicConfig::defaults(&cx.config)
     }
 
-    /// A low rate can leave a debt of an hour, which must not outlast the rate.
-    fn reset_raised_throttles(&self, cx: &ShardContext, old: &BrokerConfig) {
+    /// Resets the quotas whose rate was raised: a low rate can leave a debt of an hour, which must not
+    /// outlast it.
+    fn reset_raised_throttles(cx: &ShardContext, old: &BrokerConfig) {
         let rates = |config: &BrokerConfig| {
             [
                 config.replication.throttled_bytes_in_max,
@@ -71,30 +74,30 @@ impl ReplicaManager {
     }
 
     fn configure_topic(&mut self, cx: &mut ShardContext, topic: &TopicImage, now: Now) {
-        let mut settings = None;
+        let mut topic_config = None;
         for index in topic.partitions.keys() {
             let id = PartitionId { topic_id: topic.id, partition: *index };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            let settings = settings.get_or_insert_with(|| {
+            let topic_config = topic_config.get_or_insert_with(|| {
                 Arc::new(EffectiveTopicConfig::of_topic(&topic.name, &cx.image, &cx.config))
             });
-            if *partition.settings == **settings {
+            if *partition.topic_config == **topic_config {
                 continue;
             }
             let was_tiered = partition.is_tiered();
-            partition.settings = Arc::clone(settings);
-            if let Some(log) = partition.open_log() {
-                log.set_config(Arc::clone(&settings.log));
+            partition.topic_config = Arc::clone(topic_config);
+            if let Some(log) = partition.log_if_open() {
+                log.set_config(Arc::clone(&topic_config.log));
             }
             if let Some(replicas) = &mut partition.replicas {
-                replicas.configured(settings, &cx.config, now.mono);
+                replicas.configured(topic_config, &cx.config, now.mono);
             }
-            partition.sync_if_exposed();
+            partition.flush_if_exposed();
             if partition.is_tiered() != was_tiered {
                 self.tiering_changed(cx, id, now);
             }
-            // The new flush settings may require a sync, and a lower minimum ISR may release waiting requests.
-            self.touch(id);
+            // The new config may require a flush, and a lower minimum ISR may complete delayed requests.
+            self.mark_changed(id);
         }
     }
 }

@@ -1,13 +1,14 @@
-//! Fetches from one leader all partitions that a shard follows there: which to name in the next request, and whom to leave
-//! alone for a while.
+//! Replica fetcher: the state of the partitions that a shard fetches from one leader. It builds each Fetch
+//! request, and backs off after errors.
 //!
 //! ```text
-//!   follow ──► ready ──► named in a Fetch ──► answered ──► taken: ready, from where its log ends then
-//!                ▲                               ├─ error ──► left alone for a while ──► ready
+//!   follow ──► ready ──► sent in a Fetch  ──► response ──► processed: ready at the new log end offset
+//!                ▲                               ├─ error ──► backoff ──► ready
 //!                └── bounds known ◄── ListOffsets ◄── out of range
 //! ```
-//! One request is under way at a time. It names what has changed since the last one (a session, KIP-227). This machine knows
-//! no logs: its host says where they end, and takes what was fetched.
+//! One request is in flight at a time. It lists only the changes since the last one (a fetch session,
+//! KIP-227). The fetcher has no access to logs: the caller provides their end offsets, and appends the
+//! fetched records.
 //! Source: Kafka `AbstractFetcherThread`, `FetchSessionHandler`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,97 +23,99 @@ use ottla_protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use ottla_protocol::time::Monotonic;
 use ottla_protocol::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionId, TopicId};
 
-/// The first wait after the leader could not be reached, or has refused; each further one is twice as long, up to `replica.fetch.backoff.ms`.
+/// First backoff after a failed or rejected request. It doubles with each failure, up to
+/// `replica.fetch.backoff.ms`.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// Where a partition is to be fetched from.
+/// The fetch position of a partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Position {
-    /// The log's end.
+    /// The log end offset.
     pub offset: Offset,
-    /// Epoch of its last record.
+    /// The leader epoch of the last record.
     pub last_epoch: LeaderEpoch,
-    /// Where it begins, even after a crash.
+    /// The log start offset that would survive a crash.
     pub log_start: Offset,
 }
 
-/// Whether a partition can be asked for now.
+/// The readiness of a partition for the next request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Readiness {
-    /// From here on.
+    /// The partition can be fetched from this position.
     At(Position),
-    /// Its log cannot be used: later perhaps.
+    /// The log is unusable for now.
     Unusable,
-    /// It is copied at a limited rate, which allows nothing more before.
+    /// The replica is throttled, and the quota is exhausted until this time.
     Throttled(Monotonic),
-    /// Its log must be synced before the leader may count it; the host calls [`Fetcher::synced`] then.
-    Syncing,
+    /// The log must be flushed before the leader may count it. The caller then calls [`Fetcher::on_flushed`].
+    Flushing,
 }
 
-/// What becomes of a partition after an answer.
+/// The next action for a partition after a response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Next {
-    /// It is fetched on, from where its log ends.
+    /// Continue fetching from the log end offset.
     Fetch,
-    /// It is left alone for a while.
+    /// Back off for `replica.fetch.backoff.ms`.
     Wait,
-    /// The leader has refused: perhaps it learns a moment later than we did that it leads. It is asked again soon, then less often.
+    /// The leader rejected the fetch, perhaps because it has not learned of its election yet. Retry with
+    /// exponential backoff.
     Retry,
-    /// The leader does not have what comes next: it must say where its log begins and ends.
-    AskBounds,
-    /// Its log is gone.
+    /// The fetch offset is out of range: request the leader's log start and end offsets.
+    RequestBounds,
+    /// Remove the partition, because its log is gone.
     Forget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Ready,
-    /// Nothing is asked before.
+    /// Backing off until this time.
     Waiting(Monotonic),
-    /// The host asks for the leader's bounds.
+    /// The caller is requesting the leader's log start and end offsets.
     AwaitsBounds,
-    /// Left out of requests until the host has synced the log.
-    AwaitsSync,
+    /// Omitted from requests until the log is flushed.
+    AwaitsFlush,
 }
 
 #[derive(Debug)]
 struct Followed {
     leader_epoch: LeaderEpoch,
     state: State,
-    /// What the leader was last told, if the session has the partition.
-    told: Option<Position>,
-    /// How often it has refused since it last did not.
-    refusals: u32,
+    /// The position that was last sent to the leader, if the session has the partition.
+    sent_position: Option<Position>,
+    /// Number of consecutive rejected fetches.
+    rejections: u32,
 }
 
 /// The fetcher of one shard from one leader.
 #[derive(Debug)]
 pub(crate) struct Fetcher {
     partitions: BTreeMap<PartitionId, Followed>,
-    /// Partitions of which the leader may have to be told something.
+    /// Partitions whose position may have to be sent to the leader.
     changed: BTreeSet<PartitionId>,
-    /// Partitions that the session has and that are not wanted any more.
+    /// Partitions that must be removed from the session.
     forgotten: BTreeSet<PartitionId>,
     session_id: i32,
     /// Epoch of the next request; 0 begins a session.
     session_epoch: i32,
-    /// The request that is under way.
-    under_way: Option<u64>,
+    /// The number of the request in flight.
+    in_flight: Option<u64>,
     requests: u64,
-    /// Nothing is sent before.
+    /// The earliest time of the next request.
     not_before: Monotonic,
     failures: u32,
-    /// When the first partition that is left alone is ready again.
+    /// The earliest end of a partition's backoff.
     next_wake: Monotonic,
-    /// When there may be something to send.
+    /// The next time at which there may be a request to send.
     next_poll: Monotonic,
-    /// Partitions whose syncs the next request waits for, and until when at most. A request without them could wait at
-    /// the leader for `replica.fetch.wait.max.ms`, and their acknowledgements with it.
-    syncing: BTreeSet<PartitionId>,
-    sync_deadline: Option<Monotonic>,
+    /// Partitions whose flushes the next request waits for, until `flush_deadline` at most. A request without
+    /// them could wait at the leader for `replica.fetch.wait.max.ms`, and their acknowledgements with it.
+    flushing: BTreeSet<PartitionId>,
+    flush_deadline: Option<Monotonic>,
 }
 
-/// Who fetches.
+/// The identity of the fetching broker.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Identity {
     pub broker: BrokerId,
@@ -127,81 +130,84 @@ impl Fetcher {
             forgotten: BTreeSet::new(),
             session_id: 0,
             session_epoch: 0,
-            under_way: None,
+            in_flight: None,
             requests: 0,
             not_before: Monotonic(0),
             failures: 0,
             next_wake: Monotonic::NEVER,
             next_poll: Monotonic::NEVER,
-            syncing: BTreeSet::new(),
-            sync_deadline: None,
+            flushing: BTreeSet::new(),
+            flush_deadline: None,
         }
     }
 
-    /// Begins to fetch a partition, or goes on in another epoch. What is under way for it counts no longer.
+    /// Begins to fetch a partition, or continues in a new leader epoch. Its part of a response in flight is
+    /// ignored.
     pub fn follow(&mut self, id: PartitionId, leader_epoch: LeaderEpoch) {
         self.forget(id);
-        self.partitions.insert(id, Followed { leader_epoch, state: State::Ready, told: None, refusals: 0 });
+        self.partitions
+            .insert(id, Followed { leader_epoch, state: State::Ready, sent_position: None, rejections: 0 });
         self.changed.insert(id);
-        // A new epoch means that the leader is there.
+        // A new epoch shows that the leader is alive, so end the backoff.
         self.not_before = Monotonic(0);
         self.next_poll = Monotonic(0);
     }
 
-    /// Lets go of a partition.
+    /// Stops fetching a partition.
     pub fn forget(&mut self, id: PartitionId) {
         self.changed.remove(&id);
-        if self.syncing.remove(&id) {
+        if self.flushing.remove(&id) {
             self.next_poll = Monotonic(0);
         }
-        if self.partitions.remove(&id).is_some_and(|followed| followed.told.is_some()) {
+        if self.partitions.remove(&id).is_some_and(|followed| followed.sent_position.is_some()) {
             self.forgotten.insert(id);
         }
     }
 
-    /// The log of a partition is synced: the next request reports its position.
-    pub fn synced(&mut self, id: PartitionId) {
+    /// Handles the end of a partition's flush: the next request reports its position.
+    pub fn on_flushed(&mut self, id: PartitionId) {
         let Some(followed) = self.partitions.get_mut(&id) else { return };
-        if followed.state == State::AwaitsSync {
+        if followed.state == State::AwaitsFlush {
             followed.state = State::Ready;
         }
         self.changed.insert(id);
-        self.syncing.remove(&id);
-        if self.syncing.is_empty() {
+        self.flushing.remove(&id);
+        if self.flushing.is_empty() {
             self.next_poll = Monotonic(0);
         }
     }
 
-    /// Whether there is nothing to fetch.
+    /// Returns `true` if the fetcher has no partitions.
     pub fn is_empty(&self) -> bool {
         self.partitions.is_empty()
     }
 
-    /// Whether a request is under way: what changes now waits until it is answered.
+    /// Returns `true` if a request is in flight. Changes are sent after its response.
     pub fn is_busy(&self) -> bool {
-        self.under_way.is_some()
+        self.in_flight.is_some()
     }
 
-    /// When [`Self::poll_request`] may have something. Right once it has been called.
+    /// Returns the next time at which [`Self::poll_request`] may return a request. Each call of that method
+    /// updates it.
     pub fn deadline(&self) -> Monotonic {
-        if self.under_way.is_some() { Monotonic::NEVER } else { self.next_poll }
+        if self.in_flight.is_some() { Monotonic::NEVER } else { self.next_poll }
     }
 
-    /// Nobody knows where the leader listens: it is left alone for a while.
-    pub fn put_off(&mut self, config: &ReplicationConfig, now: Monotonic) {
+    /// Backs off because the leader's address is unknown.
+    pub fn back_off(&mut self, config: &ReplicationConfig, now: Monotonic) {
         self.next_poll = now + backoff(config);
     }
 
-    /// The next request and its id, if it is time for one. `position` says where a partition's log ends; one that cannot be
-    /// followed now is left alone for a while.
+    /// Returns the next request and its number, if one is due. `position` returns a partition's fetch
+    /// position; a partition without one backs off.
     pub fn poll_request(
         &mut self,
-        who: Identity,
+        identity: Identity,
         config: &ReplicationConfig,
         now: Monotonic,
         mut position: impl FnMut(PartitionId) -> Readiness,
     ) -> Option<(u64, FetchRequest)> {
-        if self.under_way.is_some() || self.next_poll > now {
+        if self.in_flight.is_some() || self.next_poll > now {
             return None;
         }
         if self.not_before > now {
@@ -214,22 +220,22 @@ impl Fetcher {
         if self.session_epoch == 0 {
             self.changed.extend(self.partitions.keys());
             self.forgotten.clear();
-            self.partitions.values_mut().for_each(|followed| followed.told = None);
+            self.partitions.values_mut().for_each(|followed| followed.sent_position = None);
         }
         let is_ready = |id| self.partitions.get(id).is_some_and(|followed| followed.state == State::Ready);
         let changed: Vec<_> =
             self.changed.iter().map(|id| (*id, is_ready(id).then(|| position(*id)))).collect();
-        if self.waits_for_syncs(&changed, config, now) {
+        if self.waits_for_flushes(&changed, config, now) {
             return None;
         }
         self.changed.clear();
         let mut topics = BTreeMap::<TopicId, Vec<FetchPartition>>::new();
-        for (id, at) in changed {
+        for (id, readiness) in changed {
             let Some(followed) = self.partitions.get_mut(&id) else { continue };
-            let Some(Readiness::At(at)) = at else {
-                if at == Some(Readiness::Syncing) {
-                    followed.state = State::AwaitsSync;
-                } else if let Some(reason) = at {
+            let Some(Readiness::At(fetch_position)) = readiness else {
+                if readiness == Some(Readiness::Flushing) {
+                    followed.state = State::AwaitsFlush;
+                } else if let Some(reason) = readiness {
                     let until = match reason {
                         Readiness::Throttled(until) => until,
                         _ => now + backoff(config),
@@ -237,20 +243,20 @@ impl Fetcher {
                     followed.state = State::Waiting(until);
                     self.next_wake = self.next_wake.min(until);
                 }
-                // While it waits the leader must not send it records.
-                if followed.told.take().is_some() {
+                // The leader must not send records of a partition that is waiting.
+                if followed.sent_position.take().is_some() {
                     self.forgotten.insert(id);
                 }
                 continue;
             };
             self.forgotten.remove(&id);
-            if followed.told != Some(at) {
-                followed.told = Some(at);
-                let asked = partition(id, followed.leader_epoch, at, config);
-                topics.entry(id.topic_id).or_default().push(asked);
+            if followed.sent_position != Some(fetch_position) {
+                followed.sent_position = Some(fetch_position);
+                let fetch_partition = partition(id, followed.leader_epoch, fetch_position, config);
+                topics.entry(id.topic_id).or_default().push(fetch_partition);
             }
         }
-        if !self.partitions.values().any(|followed| followed.told.is_some()) {
+        if !self.partitions.values().any(|followed| followed.sent_position.is_some()) {
             self.next_poll = self.next_wake;
             return None;
         }
@@ -269,8 +275,8 @@ impl Fetcher {
             ..ForgottenTopic::default()
         });
         let request = FetchRequest {
-            replica_id: who.broker.0,
-            replica_state: ReplicaState { replica_id: who.broker.0, replica_epoch: who.epoch.0 },
+            replica_id: identity.broker.0,
+            replica_state: ReplicaState { replica_id: identity.broker.0, replica_epoch: identity.epoch.0 },
             max_wait_ms: config.fetch_wait_ms_max,
             min_bytes: config.fetch_bytes_min,
             max_bytes: config.fetch_response_bytes_max,
@@ -281,30 +287,34 @@ impl Fetcher {
             ..FetchRequest::default()
         };
         self.requests += 1;
-        self.under_way = Some(self.requests);
+        self.in_flight = Some(self.requests);
         Some((self.requests, request))
     }
 
-    /// Returns `true` if the next request is put off for syncs. A slow disk delays the other partitions only once.
-    fn waits_for_syncs(
+    /// Returns `true` if the next request is postponed for flushes. A slow disk delays the other partitions
+    /// only once.
+    fn waits_for_flushes(
         &mut self,
         changed: &[(PartitionId, Option<Readiness>)],
         config: &ReplicationConfig,
         now: Monotonic,
     ) -> bool {
-        self.syncing =
-            changed.iter().filter(|(_, at)| *at == Some(Readiness::Syncing)).map(|(id, _)| *id).collect();
+        self.flushing = changed
+            .iter()
+            .filter(|(_, readiness)| *readiness == Some(Readiness::Flushing))
+            .map(|(id, _)| *id)
+            .collect();
         let wait_max = Duration::from_millis(u64::try_from(config.fetch_wait_ms_max).unwrap_or(0));
-        let deadline = self.sync_deadline.take().unwrap_or(now + wait_max);
-        if self.syncing.is_empty() || deadline <= now {
-            self.syncing.clear();
+        let deadline = self.flush_deadline.take().unwrap_or(now + wait_max);
+        if self.flushing.is_empty() || deadline <= now {
+            self.flushing.clear();
             return false;
         }
-        (self.sync_deadline, self.next_poll) = (Some(deadline), deadline);
+        (self.flush_deadline, self.next_poll) = (Some(deadline), deadline);
         true
     }
 
-    /// Partitions whose wait is over are ready.
+    /// Marks the partitions whose backoff has ended as ready.
     fn wake(&mut self, now: Monotonic) {
         self.next_wake = Monotonic::NEVER;
         for (id, followed) in &mut self.partitions {
@@ -314,28 +324,28 @@ impl Fetcher {
                     self.changed.insert(*id);
                 }
                 State::Waiting(until) => self.next_wake = self.next_wake.min(until),
-                State::Ready | State::AwaitsBounds | State::AwaitsSync => {}
+                State::Ready | State::AwaitsBounds | State::AwaitsFlush => {}
             }
         }
     }
 
-    /// A request was answered; `None` if the leader could not be reached. Returns what was fetched of partitions that are still
-    /// as they were when they were asked for: where their logs ended, and what came. [`Self::taken`] must follow for each.
-    pub fn answered(
+    /// Handles a response; `None` if the request failed. Returns the fetch position and the data of each
+    /// partition that is unchanged since the request. The caller must call [`Self::on_processed`] for each.
+    pub fn on_response(
         &mut self,
         request: u64,
         response: Option<FetchResponse>,
         config: &ReplicationConfig,
         now: Monotonic,
     ) -> Vec<(PartitionId, Position, PartitionData)> {
-        if self.under_way != Some(request) {
+        if self.in_flight != Some(request) {
             return Vec::new();
         }
-        self.under_way = None;
+        self.in_flight = None;
         self.next_poll = Monotonic(0);
         let response = response.filter(|response| response.error_code == 0 || self.is_session_lost(response));
         let Some(response) = response else {
-            self.not_before = now + growing_backoff(self.failures, config);
+            self.not_before = now + exponential_backoff(self.failures, config);
             self.failures += 1;
             self.session_epoch = 0;
             self.session_id = 0;
@@ -347,7 +357,7 @@ impl Fetcher {
             self.session_id = 0;
             return Vec::new();
         }
-        // Without a session every request names everything.
+        // Without a session, every request lists all partitions.
         self.session_id = response.session_id;
         self.session_epoch = match (response.session_id, self.session_epoch) {
             (0, _) => 0,
@@ -358,16 +368,16 @@ impl Fetcher {
         for topic in response.responses {
             for data in topic.partitions {
                 let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: data.partition_index };
-                let told = self.partitions.get(&id).filter(|followed| followed.state == State::Ready);
-                if let Some(at) = told.and_then(|followed| followed.told) {
-                    fetched.push((id, at, data));
+                let ready = self.partitions.get(&id).filter(|followed| followed.state == State::Ready);
+                if let Some(fetch_position) = ready.and_then(|followed| followed.sent_position) {
+                    fetched.push((id, fetch_position, data));
                 }
             }
         }
         fetched
     }
 
-    /// Whether the leader has forgotten the session: a new one begins at once, unless it says so of a new one.
+    /// Returns `true` if the leader has lost an established session. A new one then begins without backoff.
     fn is_session_lost(&self, response: &FetchResponse) -> bool {
         let error = ErrorCode::from(response.error_code);
         let is_lost = matches!(
@@ -379,27 +389,31 @@ impl Fetcher {
         is_lost && self.session_epoch != 0
     }
 
-    /// What was fetched of a partition has been taken, and this comes next.
-    pub fn taken(&mut self, id: PartitionId, next: Next, config: &ReplicationConfig, now: Monotonic) {
+    /// Sets a partition's next action after its fetched data was processed.
+    pub fn on_processed(&mut self, id: PartitionId, next: Next, config: &ReplicationConfig, now: Monotonic) {
         let Some(followed) = self.partitions.get_mut(&id) else { return };
-        let refusals = followed.refusals;
-        followed.refusals = if next == Next::Retry { refusals.saturating_add(1) } else { 0 };
+        let rejections = followed.rejections;
+        followed.rejections = if next == Next::Retry { rejections.saturating_add(1) } else { 0 };
         followed.state = match next {
             Next::Fetch => State::Ready,
             Next::Wait | Next::Retry => {
                 let until = now
-                    + if next == Next::Retry { growing_backoff(refusals, config) } else { backoff(config) };
+                    + if next == Next::Retry {
+                        exponential_backoff(rejections, config)
+                    } else {
+                        backoff(config)
+                    };
                 self.next_wake = self.next_wake.min(until);
                 State::Waiting(until)
             }
-            Next::AskBounds => State::AwaitsBounds,
+            Next::RequestBounds => State::AwaitsBounds,
             Next::Forget => return self.forget(id),
         };
         self.changed.insert(id);
         self.next_poll = Monotonic(0);
     }
 
-    /// Whether the partition is followed in this epoch and waits for the leader's bounds.
+    /// Returns `true` if the partition is followed in this epoch and waits for the leader's bounds.
     pub fn awaits_bounds(&self, id: PartitionId, leader_epoch: LeaderEpoch) -> bool {
         self.partitions.get(&id).is_some_and(|followed| {
             followed.state == State::AwaitsBounds && followed.leader_epoch == leader_epoch
@@ -410,22 +424,22 @@ impl Fetcher {
 fn partition(
     id: PartitionId,
     leader_epoch: LeaderEpoch,
-    at: Position,
+    fetch_position: Position,
     config: &ReplicationConfig,
 ) -> FetchPartition {
     FetchPartition {
         partition: id.partition,
         current_leader_epoch: leader_epoch.0,
-        fetch_offset: at.offset.0,
-        last_fetched_epoch: at.last_epoch.0,
-        log_start_offset: at.log_start.0,
+        fetch_offset: fetch_position.offset.0,
+        last_fetched_epoch: fetch_position.last_epoch.0,
+        log_start_offset: fetch_position.log_start.0,
         partition_max_bytes: config.fetch_bytes_max,
         ..FetchPartition::default()
     }
 }
 
-/// The wait after a failure that so many have gone before.
-fn growing_backoff(failures: u32, config: &ReplicationConfig) -> Duration {
+/// Returns the exponential backoff after `failures` earlier failures.
+fn exponential_backoff(failures: u32, config: &ReplicationConfig) -> Duration {
     BACKOFF_MIN.saturating_mul(1 << failures.min(10)).min(backoff(config))
 }
 

@@ -1,4 +1,4 @@
-//! The syncs that `flush.messages` and `flush.ms` require.
+//! The flushes that `flush.messages` and `flush.ms` require, and the results of all flushes.
 //!
 //! Kafka checks `flush.ms` in a periodic scan of all logs, which is off by default. Here each partition with
 //! unsynced records has its own deadline.
@@ -12,20 +12,20 @@ use ottla_storage::log::Flushed;
 
 use super::ReplicaManager;
 use crate::shard::context::ShardContext;
-use crate::shard::log_manager::flush_limiter::SyncOwner;
+use crate::shard::log_manager::flush_limiter::FlushOwner;
 use crate::shard::rpc::fetch::ReaderKind;
 
-/// How long checkpoints of recovered logs wait for each other.
+/// Delay of the checkpoint after a recovered log is flushed, so that several logs share one.
 const CHECKPOINT_AFTER_RECOVERY: Duration = Duration::from_millis(500);
 
 /// Delay before a flush that found no file descriptor is retried.
-const SYNC_RETRY_BACKOFF: Duration = Duration::from_millis(100);
+const FLUSH_RETRY_BACKOFF: Duration = Duration::from_millis(100);
 
 impl ReplicaManager {
     /// Requests or schedules the next flush of a partition.
     pub(super) fn apply_flush_policy(&mut self, id: PartitionId, now: Now) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        partition.limit_unsynced();
+        partition.limit_unflushed();
         if let Some(deadline) = partition.required_flush(now.mono)
             && partition.flush_deadline.is_none_or(|scheduled| deadline < scheduled)
         {
@@ -36,12 +36,12 @@ impl ReplicaManager {
         }
     }
 
-    /// The earliest `flush.ms` deadline.
+    /// Returns the earliest `flush.ms` deadline.
     pub(super) fn next_flush(&self) -> Monotonic {
         self.flush_deadlines.first().map_or(Monotonic::NEVER, |(deadline, _)| *deadline)
     }
 
-    /// Requests a sync of each partition whose `flush.ms` deadline has passed.
+    /// Requests a flush of each partition whose `flush.ms` deadline has passed.
     pub(super) fn flush_expired(&mut self, now: Now) {
         while self.next_flush() <= now.mono
             && let Some((_, id)) = self.flush_deadlines.pop_first()
@@ -49,59 +49,63 @@ impl ReplicaManager {
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             partition.flush_deadline = None;
             let end = partition.readable_end(ReaderKind::Follower);
-            self.request_sync(id, end);
+            self.request_flush(id, end);
         }
     }
 
-    /// Requests a sync of a partition up to `end`. It starts at the end of the round.
-    pub(super) fn request_sync(&mut self, id: PartitionId, end: Offset) {
+    /// Requests a flush of a partition up to `end`. It starts at the end of the round.
+    pub(super) fn request_flush(&mut self, id: PartitionId, end: Offset) {
         if let Some(partition) = self.partitions.get_mut(&id) {
-            partition.sync_up_to(end);
-            self.touch(id);
+            partition.request_flush(end);
+            self.mark_changed(id);
         }
     }
 
-    /// A sync has ended.
-    pub(crate) fn flushed(
+    /// Handles the result of a flush job.
+    pub(crate) fn on_flushed(
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
         result: Result<Flushed, StorageError>,
         now: Now,
     ) {
-        if self.logs.flush_limiter().end(id) == SyncOwner::DeletedLog {
+        if self.logs.flush_limiter().end(id) == FlushOwner::DeletedLog {
             // The partition's new log, if there is one, may be waiting to flush.
-            self.touch(id);
+            self.mark_changed(id);
             return;
         }
         match result {
             Ok(flushed) => {
                 if let Some(partition) = self.partitions.get_mut(&id) {
-                    if partition.end_sync(&flushed) {
+                    if partition.end_flush(&flushed) {
                         self.next_checkpoint = self.next_checkpoint.min(now.mono + CHECKPOINT_AFTER_RECOVERY);
                     }
-                    self.touch(id);
+                    self.mark_changed(id);
                 }
             }
             Err(error) => {
                 if error.is_out_of_files() {
-                    // Descriptors come free at once, and acknowledgements wait for the retry.
-                    self.next_checkpoint = self.next_checkpoint.min(now.mono + SYNC_RETRY_BACKOFF);
+                    // File descriptors are released quickly, and acknowledgements wait for the retry.
+                    self.next_checkpoint = self.next_checkpoint.min(now.mono + FLUSH_RETRY_BACKOFF);
                 }
                 self.fail_directory(cx, id, &error);
                 if let Some(partition) = self.partitions.get_mut(&id) {
-                    partition.abandon_sync();
+                    partition.abandon_flush();
                 }
             }
         }
     }
 
-    /// Begins the syncs that somebody waits for and that could not begin: the disk was full.
-    pub(super) fn retry_syncs(&mut self) {
-        let waiting = self.partitions.values().filter(|partition| partition.wants_sync()).map(|it| it.id);
+    /// Retries the required flushes that could not start, for example on a full disk.
+    pub(super) fn retry_flushes(&mut self) {
+        let waiting = self
+            .partitions
+            .values()
+            .filter(|partition| partition.needs_flush())
+            .map(|partition| partition.id);
         let waiting: Vec<PartitionId> = waiting.collect();
         for id in waiting {
-            self.touch(id);
+            self.mark_changed(id);
         }
     }
 }

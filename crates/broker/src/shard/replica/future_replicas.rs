@@ -1,14 +1,15 @@
-//! Replicas on their way from one log directory into another.
+//! Future replicas: moves of replicas between log directories.
 //!
 //! ```text
 //!  copying ─► closing ─────────► assigning ─────────► retiring ───────► renaming ─► done
 //!  slice by   acks=all waits     the controller has   the copy serves;  <topic>-<partition>.<id>-future
-//!  slice      for the copy too   been asked           all of it synced  gets the replica's name
+//!  slice      for the copy too   the request          it is flushed     gets the replica's name
 //! ```
-//! A crash at any point leaves a replica with everything that was acknowledged, for Apache Kafka as well: until the controller has
-//! assigned the replica to the new directory the original counts, from then on the copy, and between the two the copy has all that
-//! the original has promised. The old folder goes (`-delete`) before the new one gets the replica's name: there are never two of it.
-//! After a start the newer log is the right one: that with the later epoch, or else the longer one.
+//! A crash at any point leaves a replica with every acknowledged record, for Apache Kafka as well. The
+//! original counts until the controller has assigned the replica to the new directory, and the copy from then
+//! on; in between, the copy has everything that the original has acknowledged. The old directory is renamed
+//! (`-delete`) before the new one gets the replica's name, so that name never exists twice. After a restart
+//! the newer log wins: the one with the later epoch, or else the longer one.
 //!
 //! Source: KIP-113, KIP-858; Kafka `ReplicaManager.alterReplicaLogDirs`, `ReplicaAlterLogDirsThread`,
 //! `LogManager.replaceCurrentWithFutureLog`, `LogManager.recoverAbandonedFutureLogs`.
@@ -36,9 +37,10 @@ use crate::shard::rpc::ShardEffect;
 
 /// Bytes that a step copies, if no single batch is larger: some milliseconds of work.
 const SLICE_BYTES: u32 = 1 << 20;
-/// So much of a copy may wait for its sync.
-const UNSYNCED_BYTES_MAX: u64 = 64 << 20;
-/// When to look again if the disk is full, somebody reads the old files, or the controller has not answered.
+/// Maximum number of unflushed bytes in a copy.
+const UNFLUSHED_BYTES_MAX: u64 = 64 << 20;
+/// Retry delays: a short one while the log's files are in use, and a long one after a full disk, an error or
+/// a request to the controller.
 const PAUSE: Duration = Duration::from_millis(100);
 const LONG_PAUSE: Duration = Duration::from_secs(5);
 
@@ -46,47 +48,48 @@ const LONG_PAUSE: Duration = Duration::from_secs(5);
 #[derive(Debug, Default)]
 pub(super) struct ReplicaMoves {
     moves: BTreeMap<PartitionId, ReplicaMove>,
-    /// Copies that were given up while another thread had them, with their folders, by the number of their move.
+    /// The directories of copies that were cancelled while a job was running, by the number of their move.
     abandoned: BTreeMap<u64, PathBuf>,
-    /// How many moves there have been.
+    /// Number of moves so far.
     count: u64,
 }
 
-/// One replica on its way.
+/// One move in progress.
 #[derive(Debug)]
 struct ReplicaMove {
     number: u64,
-    /// The directory that it goes to, by index in [`dirs::LogDirs`].
+    /// The target log directory, by index in [`dirs::LogDirs`].
     log_dir: usize,
-    /// The copy's folder.
-    folder: PathBuf,
-    /// `None` while another thread has it, and when the partition has taken it over.
+    /// The partition directory of the copy.
+    partition_dir: PathBuf,
+    /// `None` while a job has the copy, and after it has become the partition's log.
     copy: Option<CopyLog>,
     is_running: bool,
     phase: Phase,
-    /// When to look again, whatever happens meanwhile.
+    /// The latest time of the next step.
     wake_at: Monotonic,
-    /// Whether nothing is done before.
+    /// `true` if no step may run before `wake_at`.
     is_paused: bool,
     /// The original's generation that the copy follows.
     generation: Option<u32>,
-    /// Where the copy ended before a step during which the original was cut: what the step has read may be of either history.
-    doubtful_from: Option<Offset>,
-    /// Bytes copied since the last sync.
-    unsynced: u64,
+    /// The copy's end offset before a step during which the original was truncated. That step may have read
+    /// records from before or after the truncation.
+    unverified_from: Option<Offset>,
+    /// Bytes copied since the last flush.
+    unflushed_bytes: u64,
     state: CopyState,
 }
 
-/// What is known of a copy, whoever has it.
+/// The size and offsets of a copy. They are available even while a job has the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct CopyState {
     /// Size in bytes.
     pub size: u64,
-    /// Where it begins.
+    /// The log start offset.
     pub log_start_offset: Offset,
-    /// Where it ends.
+    /// The log end offset.
     pub end_offset: Offset,
-    /// For its checkpoint: from where it is read after a crash.
+    /// The recovery point, for the checkpoint file.
     pub recovery_point: Offset,
 }
 
@@ -104,94 +107,100 @@ impl CopyState {
 #[derive(Debug)]
 enum Phase {
     Copying,
-    /// The controller is asked when the copy is on the disk up to here.
+    /// The assignment is requested from the controller once the copy is flushed up to this offset.
     Closing(Offset),
-    /// The controller has been asked to assign the replica to the copy's directory, and is asked again at this time.
+    /// The assignment to the copy's directory has been requested. The request is repeated at this time.
     Assigning(Monotonic),
-    /// The original goes when the copy, which serves, is on the disk up to here.
+    /// The copy serves requests. The original is deleted once the copy is flushed up to this offset.
     Retiring(Box<Log>, Offset),
-    /// The original's folder has its last name; when its directory is synced the copy gets the replica's.
+    /// The original's directory is renamed for deletion. Once that is synced, the copy gets the replica's
+    /// name.
     Renaming,
 }
 
-/// What comes next for a copy.
+/// The next action for a copy.
 enum Next {
-    /// A step on another thread.
+    /// Run a step as a job.
     Run(Step),
-    /// The controller shall assign the replica to the copy's directory.
-    AskController,
-    /// The copy lacks next to nothing, and may serve.
+    /// Request the assignment of the replica to the copy's directory.
+    RequestAssignment,
+    /// The copy has almost caught up, and can replace the original.
     TakeOver,
-    /// Nothing, until something happens or this time comes.
+    /// Wait until the partition changes, or until this time.
     Wait(Monotonic),
 }
 
 impl ReplicaMoves {
-    /// When there may be something to do.
+    /// Returns the earliest time at which a move must continue.
     pub(super) fn next_deadline(&self) -> Monotonic {
-        let waiting = self.moves.values().filter(|it| !it.is_running);
-        waiting.map(|it| it.wake_at).min().unwrap_or(Monotonic::NEVER)
+        let waiting = self.moves.values().filter(|dir_move| !dir_move.is_running);
+        waiting.map(|dir_move| dir_move.wake_at).min().unwrap_or(Monotonic::NEVER)
     }
 
-    /// Whether the replica is on its way: it is not compacted meanwhile.
+    /// Returns `true` if the replica is moving. It is not compacted meanwhile.
     pub(super) fn is_moving(&self, id: PartitionId) -> bool {
         self.moves.contains_key(&id)
     }
 
-    /// Whether another thread has something to do with a move.
+    /// Returns `true` if a job of any move is in flight.
     pub(super) fn is_running(&self) -> bool {
-        !self.abandoned.is_empty() || self.moves.values().any(|it| it.is_running)
+        !self.abandoned.is_empty() || self.moves.values().any(|dir_move| dir_move.is_running)
     }
 
-    /// Whether the controller has been asked to assign the replica to where it goes: that it lies elsewhere is no news.
+    /// Returns `true` if the move is past copying, so that the metadata may already name the target
+    /// directory.
     pub(super) fn is_assigned(&self, id: PartitionId) -> bool {
-        self.moves.get(&id).is_some_and(|it| !matches!(it.phase, Phase::Copying))
+        self.moves.get(&id).is_some_and(|dir_move| !matches!(dir_move.phase, Phase::Copying))
     }
 }
 
 impl ReplicaManager {
-    /// The copies that do not serve yet: the partition, the directory, and how far the copy is.
+    /// Returns the partition, log directory and state of each copy that does not serve requests yet.
     pub(crate) fn copies(&self) -> impl Iterator<Item = (PartitionId, usize, CopyState)> + '_ {
-        let is_copying = |it: &ReplicaMove| !matches!(it.phase, Phase::Retiring(..) | Phase::Renaming);
-        let copies = self.moves.moves.iter().filter(move |(_, it)| is_copying(it));
-        copies.map(|(id, it)| (*id, it.log_dir, it.state))
+        let is_copying =
+            |dir_move: &ReplicaMove| !matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming);
+        let copies = self.moves.moves.iter().filter(move |(_, dir_move)| is_copying(dir_move));
+        copies.map(|(id, dir_move)| (*id, dir_move.log_dir, dir_move.state))
     }
 
-    /// Begins to move a replica into the directory at `log_dir`. Nothing happens if it is there, or on its way there; a move to
-    /// another directory is given up.
+    /// Begins to move a replica to the directory at `log_dir`. Does nothing if it is there or moving there; a
+    /// move to another directory is cancelled.
     pub(crate) fn move_replica(&mut self, cx: &mut ShardContext, id: PartitionId, log_dir: usize, now: Now) {
         match self.moves.moves.get(&id) {
-            Some(it) if it.log_dir == log_dir => return,
-            // The copy serves: the next wish is heard when it has its name.
-            Some(it) if matches!(it.phase, Phase::Retiring(..) | Phase::Renaming) => return,
-            Some(_) => self.give_up_move(cx, id, now),
+            Some(dir_move) if dir_move.log_dir == log_dir => return,
+            // The copy already serves requests. Another move can begin only after its rename.
+            Some(dir_move) if matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming) => return,
+            Some(_) => self.cancel_move(cx, id, now),
             None => {}
         }
         let unique_id = cx.random.uuid();
-        let Some(partition) = self.partitions.get(&id).filter(|it| it.log_dir != log_dir) else { return };
+        let Some(partition) = self.partitions.get(&id).filter(|partition| partition.log_dir != log_dir)
+        else {
+            return;
+        };
         let name = TopicPartition::new(&partition.topic, id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, unique_id);
-        let folder = self.logs.dirs().get(log_dir).path.join(name.as_str());
-        let config = Arc::clone(&partition.settings.log);
-        let open = self.copy_context(cx, id, None, now);
-        self.begin_move(id, log_dir, folder.clone(), CopyLog::Closed { folder, open, config });
-        self.go_on_moving(cx, id, now);
+        let partition_dir = self.logs.dirs().get(log_dir).path.join(name.as_str());
+        let config = Arc::clone(&partition.topic_config.log);
+        let open = Self::copy_context(cx, id, None, now);
+        self.begin_move(id, log_dir, partition_dir.clone(), CopyLog::Closed { partition_dir, open, config });
+        self.continue_move(cx, id, now);
     }
 
     fn copy_context(
-        &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
         found: Option<&FoundReplica>,
         now: Now,
     ) -> OpenContext {
         OpenContext {
-            topic_id: dirs::known(id.topic_id),
+            topic_id: dirs::known_topic_id(id.topic_id),
             recovery_point: found.map_or(Offset::ZERO, |found| found.recovery_point),
             log_start_offset: found.map_or(Offset::ZERO, |found| found.log_start_offset),
-            // However far apart the original's batches are: the copy's segments touch.
+            // The copy's segments are contiguous, whatever offset gaps the original has.
             was_compacted: found.is_some_and(|found| found.cleaned_up_to.is_some()),
-            // A clean stop does not vouch for it: the copy may have waited, closed as after a crash.
+            // A clean shutdown proves nothing here: the copy may have stayed closed and unrecovered after a
+            // crash.
             had_clean_shutdown: false,
             on_corruption: OnCorruption::Fail,
             now,
@@ -199,8 +208,8 @@ impl ReplicaManager {
         }
     }
 
-    fn begin_move(&mut self, id: PartitionId, log_dir: usize, folder: PathBuf, copy: CopyLog) {
-        tracing::info!(partition = self.name_of(id), to = %folder.display(), "replica moves");
+    fn begin_move(&mut self, id: PartitionId, log_dir: usize, partition_dir: PathBuf, copy: CopyLog) {
+        tracing::info!(partition = self.name_of(id), to = %partition_dir.display(), "replica move started");
         let state = match &copy {
             CopyLog::Open(log) => CopyState::of(log),
             CopyLog::Closed { .. } => CopyState::default(),
@@ -210,23 +219,23 @@ impl ReplicaManager {
         let replica_move = ReplicaMove {
             number,
             log_dir,
-            folder,
+            partition_dir,
             copy: Some(copy),
             is_running: false,
             phase: Phase::Copying,
             wake_at: Monotonic::NEVER,
             is_paused: false,
             generation: None,
-            doubtful_from: None,
-            unsynced: 0,
+            unverified_from: None,
+            unflushed_bytes: 0,
             state,
         };
-        self.logs.dirs_mut().count(log_dir, 1);
+        self.logs.dirs_mut().adjust_replica_count(log_dir, 1);
         self.moves.moves.insert(id, replica_move);
     }
 
-    /// Goes on with moves that the last life of the broker has begun. Where both logs are there, the newer one is the replica: if it is
-    /// the copy, it had begun to serve.
+    /// Resumes the moves that a restart has interrupted. If both logs exist, the newer one is the replica: a
+    /// newer copy had begun to serve requests.
     pub(super) fn resume_moves(&mut self, cx: &mut ShardContext, now: Now) {
         let ids: Vec<PartitionId> = self.partitions.keys().copied().collect();
         for id in ids {
@@ -234,20 +243,19 @@ impl ReplicaManager {
             let Some(found) = self.logs.dirs_mut().take_copy(&partition.topic, id.partition) else {
                 continue;
             };
-            let (at, folder) = (found.replica.log_dir, found.folder);
-            let config = Arc::clone(&partition.settings.log);
-            let open = self.copy_context(cx, id, Some(&found.replica), now);
-            let disk = Arc::clone(&cx.disk);
-            let mut copy = match replica_copy::open(&disk, &folder, config, &open) {
+            let (dir_index, partition_dir) = (found.replica.log_dir, found.partition_dir);
+            let config = Arc::clone(&partition.topic_config.log);
+            let open = Self::copy_context(cx, id, Some(&found.replica), now);
+            let mut copy = match replica_copy::open(&cx.disk, &partition_dir, config, &open) {
                 Ok(copy) => copy,
                 Err(error) => {
-                    self.fail_log_dir(cx, at, &error);
+                    self.fail_log_dir(cx, dir_index, &error);
                     continue;
                 }
             };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            // A replica that is offline may come back; so may its copy.
-            let Ok(original) = partition.log(&disk, now) else { continue };
+            // An offline replica may come back, so keep its copy.
+            let Ok(original) = partition.get_or_open_log(&cx.disk, now) else { continue };
             let is_newer = copy.is_newer_than(original);
             // Either log may have served the last DeleteRecords.
             if is_newer {
@@ -255,101 +263,107 @@ impl ReplicaManager {
             } else {
                 partition.restore_log_start(copy.log_start_offset(), now.mono);
             }
-            self.begin_move(id, at, folder, CopyLog::Open(Box::new(copy)));
+            self.begin_move(id, dir_index, partition_dir, CopyLog::Open(Box::new(copy)));
             if is_newer {
                 self.serve_from_copy(cx, id, now);
             }
-            self.go_on_moving(cx, id, now);
+            self.continue_move(cx, id, now);
         }
     }
 
-    /// Does what is next for a replica on its way, if it is time.
-    pub(super) fn go_on_moving(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        let Some(it) = self.moves.moves.get_mut(&id) else { return };
-        if it.is_running || cx.is_stopping || (it.is_paused && it.wake_at > now.mono) {
+    /// Runs the next step of a partition's move, if there is one and it is due.
+    pub(super) fn continue_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
+        if dir_move.is_running || cx.is_stopping || (dir_move.is_paused && dir_move.wake_at > now.mono) {
             return;
         }
-        it.is_paused = false;
-        it.wake_at = Monotonic::NEVER;
-        match &it.phase {
-            Phase::Copying | Phase::Closing(_) | Phase::Assigning(_) => self.go_on_copying(cx, id, now),
+        dir_move.is_paused = false;
+        dir_move.wake_at = Monotonic::NEVER;
+        match &dir_move.phase {
+            Phase::Copying | Phase::Closing(_) | Phase::Assigning(_) => self.continue_copying(cx, id, now),
             Phase::Retiring(_, until) => {
                 let until = *until;
                 self.retire_original(cx, id, until, now);
             }
-            Phase::Renaming => self.name_copy(cx, id, now),
+            Phase::Renaming => self.rename_copy(cx, id, now),
         }
     }
 
-    /// Goes on with moves whose time has come.
+    /// Continues the moves that are due.
     pub(super) fn tick_moves(&mut self, cx: &mut ShardContext, now: Now) {
-        let due = self.moves.moves.iter().filter(|(_, it)| !it.is_running && it.wake_at <= now.mono);
+        let due = self
+            .moves
+            .moves
+            .iter()
+            .filter(|(_, dir_move)| !dir_move.is_running && dir_move.wake_at <= now.mono);
         let due: Vec<PartitionId> = due.map(|(id, _)| *id).collect();
         for id in due {
-            self.go_on_moving(cx, id, now);
+            self.continue_move(cx, id, now);
         }
     }
 
-    fn go_on_copying(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+    fn continue_copying(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         // The copy must neither use up the target's reserve, nor take over where no record can be produced.
-        let target = self.moves.moves.get(&id).map(|it| it.log_dir);
-        if target.is_some_and(|target| !self.logs.has_room(cx, target, 0, now.mono)) {
+        let target = self.moves.moves.get(&id).map(|dir_move| dir_move.log_dir);
+        if target.is_some_and(|target| !self.logs.has_free_space(cx, target, 0, now.mono)) {
             return self.suspend_move(cx, id, now);
         }
         let next = match self.next_step(cx, id, now) {
             Ok(next) => next,
             Err(error) => {
-                tracing::warn!(partition = self.name_of(id), %error, "replica cannot be copied now");
+                tracing::warn!(partition = self.name_of(id), %error, "failed to copy replica; retrying");
                 return self.suspend_move(cx, id, now);
             }
         };
         match next {
             Next::Run(step) => self.run_copy(cx, id, step, now),
-            Next::AskController => {
-                self.ask_for_assignment(cx, id, now);
-                self.go_on_copying(cx, id, now);
+            Next::RequestAssignment => {
+                self.request_assignment(cx, id, now);
+                self.continue_copying(cx, id, now);
             }
             Next::TakeOver => self.take_over(cx, id, now),
             Next::Wait(until) => {
-                if let Some(it) = self.moves.moves.get_mut(&id) {
-                    it.wake_at = until;
+                if let Some(dir_move) = self.moves.moves.get_mut(&id) {
+                    dir_move.wake_at = until;
                 }
             }
         }
     }
 
-    fn ask_for_assignment(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        let Some(it) = self.moves.moves.get_mut(&id) else { return };
-        it.phase = Phase::Assigning(now.mono + LONG_PAUSE);
-        let replicas = vec![(id, self.logs.dirs().get(it.log_dir).directory_id)];
+    fn request_assignment(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
+        dir_move.phase = Phase::Assigning(now.mono + LONG_PAUSE);
+        let replicas = vec![(id, self.logs.dirs().get(dir_move.log_dir).directory_id)];
         cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
     }
 
-    /// Whether the cluster's state has the replica where its copy is. A state from before directories had ids has nothing to say.
+    /// Returns `true` if the metadata assigns the replica to the copy's directory, or predates directory ids.
     fn is_assigned_to_copy(&self, cx: &ShardContext, id: PartitionId) -> bool {
-        let Some(it) = self.moves.moves.get(&id) else { return false };
+        let Some(dir_move) = self.moves.moves.get(&id) else { return false };
         let registration = cx.image.topics.partition(id);
-        let assigned = registration.and_then(|it| it.directory(cx.identity.node_id));
-        assigned.is_none_or(|directory| directory == self.logs.dirs().get(it.log_dir).directory_id)
+        let assigned = registration.and_then(|registration| registration.directory(cx.identity.node_id));
+        assigned.is_none_or(|directory| directory == self.logs.dirs().get(dir_move.log_dir).directory_id)
     }
 
-    /// Compares a copy with its original.
+    /// Compares a copy with its original, and returns the next action.
     fn next_step(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> Result<Next, ReadError> {
         let is_assigned = self.is_assigned_to_copy(cx, id);
-        let disk = Arc::clone(&cx.disk);
-        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
+        let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return Ok(Next::Wait(Monotonic::NEVER));
         };
-        let promised = partition.acknowledgeable();
-        let Ok(original) = partition.log(&disk, now) else { return Ok(Next::Wait(now.mono + LONG_PAUSE)) };
-        let Some(CopyLog::Open(copy)) = &it.copy else { return Ok(Next::Run(Step::default())) };
-        if it.generation != Some(original.generation()) {
-            let common = copy.common_end(original).min(it.doubtful_from.unwrap_or(copy.log_end_offset()));
+        let acknowledged = partition.acknowledgeable();
+        let Ok(original) = partition.get_or_open_log(&cx.disk, now) else {
+            return Ok(Next::Wait(now.mono + LONG_PAUSE));
+        };
+        let Some(CopyLog::Open(copy)) = &dir_move.copy else { return Ok(Next::Run(Step::default())) };
+        if dir_move.generation != Some(original.generation()) {
+            let common =
+                copy.common_end(original).min(dir_move.unverified_from.unwrap_or(copy.log_end_offset()));
             if common < copy.log_end_offset() {
                 return Ok(Next::Run(Step { truncate_to: Some(common), ..Step::default() }));
             }
-            (it.generation, it.doubtful_from) = (Some(original.generation()), None);
+            (dir_move.generation, dir_move.unverified_from) = (Some(original.generation()), None);
         }
         let end = original.log_end_offset();
         let request = ReadRequest {
@@ -366,54 +380,61 @@ impl ReplicaManager {
         let rest = region.as_ref().map_or(0, |region| region.size);
         let reaches_end = region.as_ref().is_none_or(|region| region.end_offset >= end);
         let is_near = warm.is_none() && reaches_end && rest < SLICE_BYTES;
-        if is_near && matches!(it.phase, Phase::Copying) {
-            // From here on the copy must keep what is promised.
-            it.phase = Phase::Closing(end);
-            partition.copied_up_to = Some(promised);
+        if is_near && matches!(dir_move.phase, Phase::Copying) {
+            // From now on, the copy must have every acknowledged record.
+            dir_move.phase = Phase::Closing(end);
+            partition.copied_up_to = Some(acknowledged);
         }
-        let is_closing = !matches!(it.phase, Phase::Copying);
-        let is_synced = copy.recovery_point() >= copy.log_end_offset();
-        let has_all = is_synced && region.is_none() && warm.is_none();
-        match it.phase {
-            Phase::Closing(until) if has_all || copy.recovery_point() >= until => {
-                return Ok(Next::AskController);
+        let is_closing = !matches!(dir_move.phase, Phase::Copying);
+        let is_flushed = copy.recovery_point() >= copy.log_end_offset();
+        let is_complete = is_flushed && region.is_none() && warm.is_none();
+        match dir_move.phase {
+            Phase::Closing(until) if is_complete || copy.recovery_point() >= until => {
+                return Ok(Next::RequestAssignment);
             }
             Phase::Assigning(_) if is_assigned && is_near && rest <= REST_BYTES => return Ok(Next::TakeOver),
-            Phase::Assigning(ask_at) if ask_at <= now.mono && !is_assigned => return Ok(Next::AskController),
+            Phase::Assigning(retry_at) if retry_at <= now.mono && !is_assigned => {
+                return Ok(Next::RequestAssignment);
+            }
             _ => {}
         }
-        if region.is_some() || warm.is_some() || (is_closing && !is_synced) {
-            let syncs = is_closing || it.unsynced > UNSYNCED_BYTES_MAX;
-            return Ok(Next::Run(Step { region, warm, truncate_to: None, syncs }));
+        if region.is_some() || warm.is_some() || (is_closing && !is_flushed) {
+            let flushes = is_closing || dir_move.unflushed_bytes > UNFLUSHED_BYTES_MAX;
+            return Ok(Next::Run(Step { region, warm, truncate_to: None, flushes }));
         }
-        Ok(Next::Wait(if let Phase::Assigning(ask_at) = it.phase { ask_at } else { Monotonic::NEVER }))
+        Ok(Next::Wait(if let Phase::Assigning(retry_at) = dir_move.phase {
+            retry_at
+        } else {
+            Monotonic::NEVER
+        }))
     }
 
     fn run_copy(&mut self, cx: &mut ShardContext, id: PartitionId, step: Step, now: Now) {
         let free_at = cx.budgets.move_io.exceeded_until(now.mono);
-        let is_far = self.moves.moves.get(&id).is_some_and(|it| matches!(it.phase, Phase::Copying));
-        // Acknowledgements wait for the last of it, and not for the throttle.
+        let is_far =
+            self.moves.moves.get(&id).is_some_and(|dir_move| matches!(dir_move.phase, Phase::Copying));
+        // Do not throttle the last steps: acknowledgements wait for them.
         if let Some(free_at) = free_at.filter(|_| step.region.is_some() && is_far) {
             return self.pause_move(id, free_at);
         }
         let size = step.region.as_ref().map_or(0, |region| region.size as usize);
-        let target = self.moves.moves.get(&id).map(|it| it.log_dir);
-        if target.is_some_and(|target| !self.logs.has_room(cx, target, size, now.mono)) {
+        let target = self.moves.moves.get(&id).map(|dir_move| dir_move.log_dir);
+        if target.is_some_and(|target| !self.logs.has_free_space(cx, target, size, now.mono)) {
             return self.suspend_move(cx, id, now);
         }
         let start =
-            self.partitions.get_mut(&id).and_then(Partition::open_log).map(|log| log.log_start_offset());
-        let Some(it) = self.moves.moves.get_mut(&id) else { return };
-        let Some(log) = it.copy.take() else { return };
-        it.is_running = true;
-        it.unsynced = if step.syncs { 0 } else { it.unsynced };
-        let (number, disk) = (it.number, Arc::clone(&cx.disk));
+            self.partitions.get_mut(&id).and_then(Partition::log_if_open).map(|log| log.log_start_offset());
+        let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
+        let Some(log) = dir_move.copy.take() else { return };
+        dir_move.is_running = true;
+        dir_move.unflushed_bytes = if step.flushes { 0 } else { dir_move.unflushed_bytes };
+        let (number, disk) = (dir_move.number, Arc::clone(&cx.disk));
         let task = CopyTask { disk, log, start: start.unwrap_or(Offset::ZERO), step, now };
         cx.rpc.push(ShardEffect::Run(Job::Copy { partition: id, number, task: Box::new(task) }));
     }
 
-    /// A step is done.
-    pub(crate) fn copied(
+    /// Handles the result of a copy job.
+    pub(crate) fn on_copied(
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
@@ -421,32 +442,34 @@ impl ReplicaManager {
         result: Result<Copied, CopyError>,
         now: Now,
     ) {
-        if let Some(folder) = self.moves.abandoned.remove(&number) {
+        if let Some(partition_dir) = self.moves.abandoned.remove(&number) {
             drop(result);
-            self.logs.remove_later(Unlink::dir(folder), now.mono);
+            self.logs.remove_later(Unlink::dir(partition_dir), now.mono);
             return;
         }
-        let Some(it) = self.moves.moves.get_mut(&id) else { return };
-        it.is_running = false;
+        let Some(dir_move) = self.moves.moves.get_mut(&id) else { return };
+        dir_move.is_running = false;
         match result {
             Ok(Copied { log, bytes }) => {
-                let original = self.partitions.get_mut(&id).and_then(Partition::open_log);
-                if bytes > 0 && original.is_none_or(|original| it.generation != Some(original.generation())) {
-                    it.doubtful_from.get_or_insert(it.state.end_offset);
+                let original = self.partitions.get_mut(&id).and_then(Partition::log_if_open);
+                if bytes > 0
+                    && original.is_none_or(|original| dir_move.generation != Some(original.generation()))
+                {
+                    dir_move.unverified_from.get_or_insert(dir_move.state.end_offset);
                 }
-                it.state = CopyState::of(&log);
-                it.unsynced += bytes;
+                dir_move.state = CopyState::of(&log);
+                dir_move.unflushed_bytes += bytes;
                 let synced = log.recovery_point();
-                it.copy = Some(CopyLog::Open(log));
+                dir_move.copy = Some(CopyLog::Open(log));
                 if let Some(partition) = self.partitions.get_mut(&id)
                     && partition.copied_up_to.is_some_and(|before| before < synced)
                 {
                     partition.copied_up_to = Some(synced);
-                    self.touch(id);
+                    self.mark_changed(id);
                 }
                 let rate = cx.config.log_manager.move_bytes_per_second_max;
                 cx.budgets.move_io.record(bytes, rate, now.mono);
-                self.go_on_moving(cx, id, now);
+                self.continue_move(cx, id, now);
             }
             Err(error) => self.copy_failed(cx, id, &error, now),
         }
@@ -455,23 +478,25 @@ impl ReplicaManager {
         }
     }
 
-    /// A copy that failed is closed. If it may go on, it is opened again as after a crash.
+    /// Handles a failed step. The copy is closed; if the move continues, it is reopened as after a crash.
     fn copy_failed(&mut self, cx: &mut ShardContext, id: PartitionId, error: &CopyError, now: Now) {
-        tracing::warn!(partition = self.name_of(id), %error, "replica cannot be copied now");
-        let state = self.moves.moves.get(&id).map(|it| it.state).unwrap_or_default();
+        tracing::warn!(partition = self.name_of(id), %error, "failed to copy replica; retrying");
+        let state = self.moves.moves.get(&id).map(|dir_move| dir_move.state).unwrap_or_default();
         let open = OpenContext {
             recovery_point: state.recovery_point,
             log_start_offset: state.log_start_offset,
-            ..self.copy_context(cx, id, None, now)
+            ..Self::copy_context(cx, id, None, now)
         };
-        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get(&id)) else {
+        let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get(&id))
+        else {
             return;
         };
-        let (at, folder, config) = (it.log_dir, it.folder.clone(), Arc::clone(&partition.settings.log));
-        it.copy = Some(CopyLog::Closed { folder, open, config });
+        let (dir_index, partition_dir, config) =
+            (dir_move.log_dir, dir_move.partition_dir.clone(), Arc::clone(&partition.topic_config.log));
+        dir_move.copy = Some(CopyLog::Closed { partition_dir, open, config });
         match error {
             CopyError::Storage(error) if !error.is_transient() => {
-                self.fail_log_dir(cx, at, error);
+                self.fail_log_dir(cx, dir_index, error);
             }
             _ => self.suspend_move(cx, id, now),
         }
@@ -481,15 +506,15 @@ impl ReplicaManager {
     fn suspend_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         self.pause_move(id, now.mono + LONG_PAUSE);
         let is_assigned = self.is_assigned_to_copy(cx, id);
-        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
+        let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return;
         };
-        let was_assigning = matches!(it.phase, Phase::Assigning(_));
-        it.phase = Phase::Copying;
+        let was_assigning = matches!(dir_move.phase, Phase::Assigning(_));
+        dir_move.phase = Phase::Copying;
         let source = self.logs.dirs().get(partition.log_dir).directory_id;
         if partition.copied_up_to.take().is_some() {
-            self.touch(id);
+            self.mark_changed(id);
         }
         if was_assigning || is_assigned {
             // The source gets ahead of the copy, so the metadata must name it again.
@@ -498,93 +523,101 @@ impl ReplicaManager {
     }
 
     /// Suspends the copies in a stalled directory, including those whose step hangs.
-    pub(super) fn suspend_moves_to(&mut self, cx: &mut ShardContext, at: usize, now: Now) {
-        let is_awaited = |it: &ReplicaMove| matches!(it.phase, Phase::Closing(_) | Phase::Assigning(_));
-        let awaited = self.moves.moves.iter().filter(|(_, it)| it.log_dir == at && is_awaited(it));
+    pub(super) fn suspend_moves_to(&mut self, cx: &mut ShardContext, dir_index: usize, now: Now) {
+        let is_awaited =
+            |dir_move: &ReplicaMove| matches!(dir_move.phase, Phase::Closing(_) | Phase::Assigning(_));
+        let awaited = self
+            .moves
+            .moves
+            .iter()
+            .filter(|(_, dir_move)| dir_move.log_dir == dir_index && is_awaited(dir_move));
         for id in awaited.map(|(id, _)| *id).collect::<Vec<_>>() {
             self.suspend_move(cx, id, now);
         }
     }
 
     fn pause_move(&mut self, id: PartitionId, until: Monotonic) {
-        if let Some(it) = self.moves.moves.get_mut(&id) {
-            it.wake_at = until;
-            it.is_paused = true;
+        if let Some(dir_move) = self.moves.moves.get_mut(&id) {
+            dir_move.wake_at = until;
+            dir_move.is_paused = true;
         }
     }
 
-    /// Copies the little that is left, and lets the copy serve.
+    /// Copies the few remaining records, and makes the copy the partition's log.
     fn take_over(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
         let is_cleaning = self.logs.cleaner().is_cleaning(id);
-        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
+        let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return;
         };
-        let is_syncing = partition.is_syncing();
-        let Some(original) = partition.open_log() else { return };
-        if is_syncing || is_cleaning || original.has_running_lookup() {
-            it.wake_at = now.mono + PAUSE;
+        let is_flushing = partition.is_flushing();
+        let Some(original) = partition.log_if_open() else { return };
+        if is_flushing || is_cleaning || original.has_running_lookup() {
+            dir_move.wake_at = now.mono + PAUSE;
             return;
         }
-        let Some(CopyLog::Open(copy)) = &mut it.copy else { return };
+        let Some(CopyLog::Open(copy)) = &mut dir_move.copy else { return };
         if let Err(error) = replica_copy::finish(copy, original, now) {
             return self.copy_failed(cx, id, &error, now);
         }
         self.serve_from_copy(cx, id, now);
-        self.go_on_moving(cx, id, now);
+        self.continue_move(cx, id, now);
     }
 
-    /// The partition goes on in the copy. The original stays until all that it may have had on the disk is there in the copy.
+    /// Makes the copy the partition's log. The original is kept until the copy is flushed up to its current
+    /// end.
     fn serve_from_copy(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
+        let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return;
         };
-        let Some(CopyLog::Open(copy)) = it.copy.take() else { return };
+        let Some(CopyLog::Open(copy)) = dir_move.copy.take() else { return };
         let until = copy.log_end_offset();
         let from = partition.log_dir;
-        let Some(original) = partition.replace_log(copy, it.log_dir, now.mono) else { return };
-        partition.sync_up_to(until);
-        it.phase = Phase::Retiring(original, until);
-        self.logs.dirs_mut().count(from, -1);
-        self.touch(id);
+        let Some(original) = partition.replace_log(copy, dir_move.log_dir, now.mono) else { return };
+        partition.request_flush(until);
+        dir_move.phase = Phase::Retiring(original, until);
+        self.logs.dirs_mut().adjust_replica_count(from, -1);
+        self.mark_changed(id);
         self.report_checkpoints(cx);
     }
 
     fn retire_original(&mut self, cx: &mut ShardContext, id: PartitionId, until: Offset, now: Now) {
         let (unique_id, name) = (cx.random.uuid(), self.name_of(id));
         let Some(partition) = self.partitions.get_mut(&id) else { return };
-        let delay = partition.settings.log.file_delete_delay;
-        // Where the copy was cut since, it has nothing to wait for behind its end.
-        let is_synced = partition.open_log().is_some_and(|log| {
+        let delay = partition.topic_config.log.file_delete_delay;
+        // If the copy was truncated since, there is nothing to wait for after its end.
+        let is_flushed = partition.log_if_open().is_some_and(|log| {
             log.recovery_point() >= until.min(log.log_end_offset()) && !log.has_unsynced_deletion()
         });
-        let Some(it) = self.moves.moves.get_mut(&id).filter(|_| is_synced) else { return };
-        let Phase::Retiring(original, _) = &it.phase else { return };
+        let Some(dir_move) = self.moves.moves.get_mut(&id).filter(|_| is_flushed) else { return };
+        let Phase::Retiring(original, _) = &dir_move.phase else { return };
         let path: Option<PathBuf> = original.dir().parent().map(Into::into);
         let unlink = match original.delete(unique_id) {
             Ok(unlink) => unlink,
-            // Two folders of one name would be in the way of the next start: the copy serves under its own until this one is gone.
+            // Two directories of one name would fail the next start, so the copy keeps its name until this
+            // one is deleted.
             Err(error) if error.is_transient() => {
-                tracing::warn!(partition = name, %error, "old folder cannot be deleted now");
+                tracing::warn!(partition = name, %error, "failed to delete the source directory of a move; retrying");
                 return self.pause_move(id, now.mono + LONG_PAUSE);
             }
-            // The directory of the original has failed: the replica has just left it, and must not wait for it to come back.
+            // The original's log directory has failed. The replica has just left it, and must not wait for
+            // it.
             Err(error) => {
-                tracing::error!(partition = name, %error, "old folder cannot be deleted");
+                tracing::error!(partition = name, %error, "failed to delete the source directory of a move");
                 Unlink::default()
             }
         };
-        it.phase = Phase::Renaming;
-        it.is_running = true;
-        let number = it.number;
+        dir_move.phase = Phase::Renaming;
+        dir_move.is_running = true;
+        let number = dir_move.number;
         self.logs.remove_later(unlink, now.mono + delay);
         let (disk, path) = (Arc::clone(&cx.disk), path.unwrap_or_default());
         cx.rpc.push(ShardEffect::Run(Job::SyncDir { partition: id, number, disk, path }));
     }
 
-    /// The directory is synced in which the original has its last name.
-    pub(crate) fn original_gone(
+    /// Handles the end of the directory sync that makes the original's deletion durable.
+    pub(crate) fn on_original_deleted(
         &mut self,
         cx: &mut ShardContext,
         id: PartitionId,
@@ -593,55 +626,55 @@ impl ReplicaManager {
         now: Now,
     ) {
         if let Err(error) = result {
-            tracing::error!(partition = self.name_of(id), %error, "old folder may come back");
+            tracing::error!(partition = self.name_of(id), %error, "failed to sync the deletion of a move's source directory");
         }
-        if let Some(it) = self.moves.moves.get_mut(&id).filter(|it| it.number == number) {
-            it.is_running = false;
-            self.go_on_moving(cx, id, now);
+        if let Some(dir_move) = self.moves.moves.get_mut(&id).filter(|dir_move| dir_move.number == number) {
+            dir_move.is_running = false;
+            self.continue_move(cx, id, now);
         }
         self.moves.abandoned.remove(&number);
     }
 
-    /// Gives the copy, which serves, the replica's name.
-    fn name_copy(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        let (Some(it), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
+    /// Renames the copy, which already serves requests, to the replica's name.
+    fn rename_copy(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        let (Some(dir_move), Some(partition)) = (self.moves.moves.get_mut(&id), self.partitions.get_mut(&id))
         else {
             return;
         };
-        let (at, is_syncing) = (it.log_dir, partition.is_syncing());
-        let folder = self.logs.dirs().folder(at, &partition.topic, id.partition);
-        let Some(log) = partition.open_log() else { return };
-        // Both go by the files' names.
-        if is_syncing || log.has_running_lookup() {
-            it.wake_at = now.mono + PAUSE;
+        let (dir_index, is_flushing) = (dir_move.log_dir, partition.is_flushing());
+        let partition_dir = self.logs.dirs().partition_dir(dir_index, &partition.topic, id.partition);
+        let Some(log) = partition.log_if_open() else { return };
+        // Flushes and lookups open files by name.
+        if is_flushing || log.has_running_lookup() {
+            dir_move.wake_at = now.mono + PAUSE;
             return;
         }
-        match log.rename_dir(&folder) {
+        match log.rename_dir(&partition_dir) {
             Ok(()) => {
                 self.moves.moves.remove(&id);
-                tracing::info!(partition = self.name_of(id), to = %folder.display(), "replica has moved");
+                tracing::info!(partition = self.name_of(id), to = %partition_dir.display(), "replica move completed");
                 self.report_checkpoints(cx);
             }
             Err(error) => {
                 self.pause_move(id, now.mono + LONG_PAUSE);
-                self.fail_log_dir(cx, at, &error);
+                self.fail_log_dir(cx, dir_index, &error);
             }
         }
     }
 
-    /// Ends the move of a replica, and removes the log that does not serve.
-    pub(super) fn give_up_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
-        let Some(it) = self.end_move(id) else { return };
-        let folder = match it.phase {
+    /// Cancels a replica's move, and removes the log that does not serve requests.
+    pub(super) fn cancel_move(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) {
+        let Some(dir_move) = self.end_move(id) else { return };
+        let partition_dir = match dir_move.phase {
             Phase::Retiring(original, _) => return self.delete_original(cx, &original, now),
             Phase::Renaming => return,
-            _ if it.is_running => {
-                self.moves.abandoned.insert(it.number, it.folder);
+            _ if dir_move.is_running => {
+                self.moves.abandoned.insert(dir_move.number, dir_move.partition_dir);
                 return;
             }
-            _ => it.folder,
+            _ => dir_move.partition_dir,
         };
-        self.logs.remove_later(Unlink::dir(folder), now.mono);
+        self.logs.remove_later(Unlink::dir(partition_dir), now.mono);
     }
 
     /// Deletes the source log of a move. It still has the replica's name, which a new topic may need at once,
@@ -649,40 +682,42 @@ impl ReplicaManager {
     fn delete_original(&mut self, cx: &mut ShardContext, original: &Log, now: Now) {
         match original.delete(cx.random.uuid()) {
             Ok(unlink) => self.logs.remove_later(unlink, now.mono),
-            Err(error) => tracing::error!(%error, "source directory of a move cannot be deleted"),
+            Err(error) => tracing::error!(%error, "failed to delete the source directory of a move"),
         }
     }
 
-    /// Forgets a move.
+    /// Removes the state of a move.
     fn end_move(&mut self, id: PartitionId) -> Option<ReplicaMove> {
-        let it = self.moves.moves.remove(&id)?;
-        if !matches!(it.phase, Phase::Retiring(..) | Phase::Renaming) {
-            self.logs.dirs_mut().count(it.log_dir, -1);
+        let dir_move = self.moves.moves.remove(&id)?;
+        if !matches!(dir_move.phase, Phase::Retiring(..) | Phase::Renaming) {
+            self.logs.dirs_mut().adjust_replica_count(dir_move.log_dir, -1);
         }
         if let Some(partition) = self.partitions.get_mut(&id) {
             partition.copied_up_to = None;
-            self.touch(id);
+            self.mark_changed(id);
         }
-        Some(it)
+        Some(dir_move)
     }
 
-    /// A log directory has failed: moves from it and to it end. What is copied stays, for the next life of the broker.
-    pub(super) fn end_moves_of(&mut self, cx: &mut ShardContext, at: usize) {
-        let is_of = |id: &PartitionId, it: &ReplicaMove| {
-            it.log_dir == at || self.partitions.get(id).is_some_and(|partition| partition.log_dir == at)
+    /// Ends the moves from and to a failed log directory. The copies are kept for the next start.
+    pub(super) fn end_moves_of(&mut self, cx: &mut ShardContext, dir_index: usize) {
+        let is_of = |id: &PartitionId, dir_move: &ReplicaMove| {
+            dir_move.log_dir == dir_index
+                || self.partitions.get(id).is_some_and(|partition| partition.log_dir == dir_index)
         };
         let ids: Vec<PartitionId> =
-            self.moves.moves.iter().filter(|(id, it)| is_of(id, it)).map(|(id, _)| *id).collect();
+            self.moves.moves.iter().filter(|(id, dir_move)| is_of(id, dir_move)).map(|(id, _)| *id).collect();
         for id in ids {
             let unique_id = cx.random.uuid();
             if let Some(ReplicaMove { phase: Phase::Retiring(original, _), .. }) = self.end_move(id) {
-                self.set_aside(id, *original, unique_id);
+                self.mark_stray(id, *original, unique_id);
             }
         }
     }
 
-    /// The copy that served is offline. Its original lacks what came since, and must not serve in its place unasked.
-    fn set_aside(&self, id: PartitionId, mut original: Log, unique_id: Uuid) {
+    /// Renames the original to a stray directory after the copy that replaced it went offline. It lacks the
+    /// later records, so it must not become the replica again automatically.
+    fn mark_stray(&self, id: PartitionId, mut original: Log, unique_id: Uuid) {
         let Some(partition) = self.partitions.get(&id) else { return };
         let name = TopicPartition::new(&partition.topic, id.partition);
         let name = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, unique_id);
@@ -691,25 +726,25 @@ impl ReplicaManager {
             Ok(()) => tracing::error!(
                 partition = partition.name(),
                 stray = %stray.display(),
-                "the directory that the replica moved to has failed; what it had before is set aside"
+                "target log directory of a move failed; the source directory is marked as stray"
             ),
             Err(error) => {
-                tracing::error!(partition = partition.name(), %error, "old folder cannot be set aside")
+                tracing::error!(partition = partition.name(), %error, "failed to mark the source directory of a move as stray")
             }
         }
     }
 
-    /// Closes every log that takes part in a move and serves nobody, as far as no other thread has it. Answers their tickets by
-    /// directory.
+    /// Closes the logs of moves that neither serve requests nor are used by a job. Returns their flush
+    /// tickets, each with the index of its log directory.
     pub(super) fn take_moving_logs(&mut self) -> Vec<(usize, Result<FlushTicket, StorageError>)> {
         let mut tickets = Vec::new();
-        for it in self.moves.moves.values_mut() {
-            if let Some(CopyLog::Open(copy)) = it.copy.take() {
-                tickets.push((it.log_dir, copy.close()));
+        for dir_move in self.moves.moves.values_mut() {
+            if let Some(CopyLog::Open(copy)) = dir_move.copy.take() {
+                tickets.push((dir_move.log_dir, copy.close()));
             }
-            if let Phase::Retiring(original, _) = std::mem::replace(&mut it.phase, Phase::Renaming) {
+            if let Phase::Retiring(original, _) = std::mem::replace(&mut dir_move.phase, Phase::Renaming) {
                 let from = self.logs.dirs().iter().position(|dir| original.dir().starts_with(&dir.path));
-                tickets.push((from.unwrap_or(it.log_dir), original.close()));
+                tickets.push((from.unwrap_or(dir_move.log_dir), original.close()));
             }
         }
         tickets

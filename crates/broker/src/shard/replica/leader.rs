@@ -1,6 +1,6 @@
-//! Partitions that are led here with followers elsewhere: who is in sync is agreed with the controller.
+//! Leader replicas: detection of lagging followers, and ISR changes through the controller.
 //!
-//! One AlterPartition is under way at a time, with the changes of all partitions that want one.
+//! One AlterPartition is in flight at a time, with the pending changes of all partitions.
 //! Source: Kafka `DefaultAlterPartitionManager`, `ReplicaManager.maybeShrinkIsr`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,20 +23,20 @@ use crate::shard::context::ShardContext;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::outbound::OutboundRequestKind;
 
-/// How long the controller may take. It may have taken the changes all the same: they are asked for again.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
-/// The wait before a change is asked for again.
+/// Timeout of an AlterPartition. The controller may still have applied the changes; they are sent again.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// Backoff before a rejected change is sent again.
 const RETRY_BACKOFF: Duration = Duration::from_millis(50);
 
-/// The changes of in-sync replicas that a shard's leaders want.
+/// The pending ISR changes of a shard's leaders.
 #[derive(Debug)]
 pub(super) struct IsrChanges {
-    wanted: BTreeSet<PartitionId>,
+    pending: BTreeSet<PartitionId>,
     pub resignations: Resignations,
-    /// The request under way, by its sequence number, with its partitions and the time when it is given up.
-    asked: Option<(u64, Vec<PartitionId>, Monotonic)>,
+    /// The request in flight: its sequence number, partitions and deadline.
+    in_flight: Option<(u64, Vec<PartitionId>, Monotonic)>,
     not_before: Monotonic,
-    /// When to look for followers that lag. Never, if there is none.
+    /// Time of the next check for lagging followers. Never, if no leader has followers.
     next_lag_check: Monotonic,
     /// Connections on which followers fetch.
     followers: BTreeSet<ConnectionId>,
@@ -45,45 +45,45 @@ pub(super) struct IsrChanges {
 impl IsrChanges {
     pub fn new() -> Self {
         Self {
-            wanted: BTreeSet::new(),
+            pending: BTreeSet::new(),
             resignations: Resignations::default(),
-            asked: None,
+            in_flight: None,
             not_before: Monotonic(0),
             next_lag_check: Monotonic::NEVER,
             followers: BTreeSet::new(),
         }
     }
 
-    /// When there is something to do.
+    /// Returns the time of the next request, timeout or lag check.
     pub fn deadline(&self) -> Monotonic {
-        let next = match &self.asked {
+        let next = match &self.in_flight {
             Some((.., deadline)) => *deadline,
-            None if self.wanted.is_empty() => self.resignations.deadline().max(self.not_before),
+            None if self.pending.is_empty() => self.resignations.deadline().max(self.not_before),
             None => self.not_before,
         };
         next.min(self.next_lag_check)
     }
 
-    /// Looks for followers that lag at `at`, at the latest.
-    pub fn check_lag_at(&mut self, at: Monotonic) {
-        self.next_lag_check = self.next_lag_check.min(at);
+    /// Schedules a check for lagging followers at `time`, at the latest.
+    pub fn check_lag_at(&mut self, time: Monotonic) {
+        self.next_lag_check = self.next_lag_check.min(time);
     }
 
-    /// A partition wants a change.
+    /// Records that a partition has an ISR change to send.
     pub fn want(&mut self, id: PartitionId) {
-        self.wanted.insert(id);
+        self.pending.insert(id);
     }
 }
 
 impl ReplicaManager {
-    /// How often followers are looked at: Kafka's half of `replica.lag.time.max.ms`.
-    pub(super) fn lag_check_interval(&self, cx: &ShardContext) -> Duration {
+    /// Returns the interval of lag checks: half of `replica.lag.time.max.ms`, as in Kafka.
+    pub(super) fn lag_check_interval(cx: &ShardContext) -> Duration {
         let lag_max = u64::try_from(cx.config.replication.lag_ms_max).unwrap_or(0);
         Duration::from_millis((lag_max / 2).max(1))
     }
 
-    /// Looks for followers that are in sync no longer.
-    pub(super) fn check_lag(&mut self, cx: &mut ShardContext, now: Now) {
+    /// Proposes to shrink the ISR of each partition with a lagging follower.
+    pub(super) fn check_lag(&mut self, cx: &ShardContext, now: Now) {
         if self.isr_changes.next_lag_check > now.mono {
             return;
         }
@@ -97,12 +97,12 @@ impl ReplicaManager {
             }
         }
         self.isr_changes.next_lag_check =
-            if led.is_empty() { Monotonic::NEVER } else { now.mono + self.lag_check_interval(cx) };
-        led.into_iter().for_each(|id| self.touch(id));
+            if led.is_empty() { Monotonic::NEVER } else { now.mono + Self::lag_check_interval(cx) };
+        led.into_iter().for_each(|id| self.mark_changed(id));
     }
 
-    /// A follower fetches on this connection: when it closes, the follower has perhaps gone.
-    pub(crate) fn note_follower(&mut self, connection: ConnectionId) {
+    /// Records that a follower fetches on this connection. If it closes, the follower may have failed.
+    pub(crate) fn track_follower_connection(&mut self, connection: ConnectionId) {
         self.isr_changes.followers.insert(connection);
     }
 
@@ -111,18 +111,18 @@ impl ReplicaManager {
         self.isr_changes.followers.contains(&connection)
     }
 
-    /// A connection has closed.
-    pub(crate) fn follower_closed(&mut self, cx: &mut ShardContext, connection: ConnectionId, now: Now) {
+    /// Handles a closed connection of this shard. If a follower used it, all shards are notified.
+    pub(crate) fn on_connection_closed(&mut self, cx: &mut ShardContext, connection: ConnectionId, now: Now) {
         if self.isr_changes.followers.remove(&connection) {
             for shard in cx.other_shards() {
                 cx.rpc.send_to_shard(shard, InterShardMessage::FollowerClosed(connection));
             }
-            self.follower_gone(connection, now);
+            self.on_follower_disconnected(connection, now);
         }
     }
 
-    /// A follower's connection has closed, on whatever shard.
-    pub(crate) fn follower_gone(&mut self, connection: ConnectionId, now: Now) {
+    /// Handles the closing of a follower's connection on any shard.
+    pub(crate) fn on_follower_disconnected(&mut self, connection: ConnectionId, now: Now) {
         let replicas = self.partitions.values_mut().filter_map(|partition| partition.replicas.as_mut());
         let gone = replicas.map(|replicas| replicas.disconnected(connection, now.mono));
         if gone.fold(false, |any, is_gone| any | is_gone) {
@@ -130,28 +130,28 @@ impl ReplicaManager {
         }
     }
 
-    /// Asks the controller for the changes that are wanted.
-    pub(super) fn ask_isr_changes(&mut self, cx: &mut ShardContext, now: Now) {
-        if let Some((sequence, _, deadline)) = self.isr_changes.asked
+    /// Sends the pending ISR changes to the controller, unless a request is in flight.
+    pub(super) fn send_isr_changes(&mut self, cx: &mut ShardContext, now: Now) {
+        if let Some((sequence, _, deadline)) = self.isr_changes.in_flight
             && deadline <= now.mono
         {
             cx.rpc.cancel(sequence);
-            self.isr_answered(None, now);
+            self.on_alter_partition_response(None, now);
         }
         let changes = &self.isr_changes;
-        let is_due = !changes.wanted.is_empty() || changes.resignations.deadline() <= now.mono;
-        if !is_due || changes.asked.is_some() || changes.not_before > now.mono {
+        let is_due = !changes.pending.is_empty() || changes.resignations.deadline() <= now.mono;
+        if !is_due || changes.in_flight.is_some() || changes.not_before > now.mono {
             return;
         }
         let node_id = cx.identity.node_id;
         let own_epoch = cx.image.cluster.broker(node_id).map_or(BrokerEpoch::UNKNOWN, |broker| broker.epoch);
         // The response to a resignation is not needed: the metadata log brings the new leader.
         let mut changes: BTreeMap<_, _> = self.take_resignations(cx, now.mono).into_iter().collect();
-        let (mut topics, mut asked) = (Vec::<TopicData>::new(), Vec::new());
-        for id in std::mem::take(&mut self.isr_changes.wanted) {
+        let (mut topics, mut sent) = (Vec::<TopicData>::new(), Vec::new());
+        for id in std::mem::take(&mut self.isr_changes.pending) {
             let replicas = self.partitions.get_mut(&id).and_then(|partition| partition.replicas.as_mut());
             let Some(change) = replicas.and_then(|replicas| replicas.poll_change()) else { continue };
-            asked.push(id);
+            sent.push(id);
             changes.insert(id, change);
         }
         for (id, change) in changes {
@@ -166,61 +166,61 @@ impl ReplicaManager {
         }
         let request = AlterPartitionRequest { broker_id: node_id.0, broker_epoch: own_epoch.0, topics };
         let sequence = cx.rpc.send_to_controller(&request, OutboundRequestKind::AlterPartition);
-        self.isr_changes.asked = Some((sequence, asked, now.mono + ANSWER_TIMEOUT));
+        self.isr_changes.in_flight = Some((sequence, sent, now.mono + REQUEST_TIMEOUT));
     }
 
-    /// The controller has answered; `None` if it did not.
-    pub(crate) fn isr_answered(&mut self, response: Option<AlterPartitionResponse>, now: Now) {
-        let Some((_, asked, _)) = self.isr_changes.asked.take() else { return };
+    /// Handles the AlterPartition response; `None` if the request failed.
+    pub(crate) fn on_alter_partition_response(&mut self, response: Option<AlterPartitionResponse>, now: Now) {
+        let Some((_, sent, _)) = self.isr_changes.in_flight.take() else { return };
 
         let error = match &response {
             None => ErrorCode::REQUEST_TIMED_OUT,
             Some(response) => ErrorCode::from(response.error_code),
         };
         if error != ErrorCode::NONE {
-            tracing::warn!(%error, "the controller does not change in-sync replicas: it is asked again");
+            tracing::warn!(%error, "AlterPartition failed; retrying");
         }
-        let answers: Vec<_> = response.into_iter().flat_map(|response| response.topics).collect();
-        let mut is_refused = false;
-        for id in asked {
-            let of_topic = answers.iter().filter(|topic| TopicId(topic.topic_id) == id.topic_id);
+        let results: Vec<_> = response.into_iter().flat_map(|response| response.topics).collect();
+        let mut is_rejected = false;
+        for id in sent {
+            let of_topic = results.iter().filter(|topic| TopicId(topic.topic_id) == id.topic_id);
             let mut partitions = of_topic.flat_map(|topic| &topic.partitions);
-            let answer = partitions.find(|partition| partition.partition_index == id.partition);
+            let result = partitions.find(|partition| partition.partition_index == id.partition);
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             let leader_epoch = partition.leader_epoch;
             let leading = partition.replicas.as_mut().and_then(|replicas| replicas.leading_mut());
             let Some(leader) = leading else { continue };
-            match taken(answer, error, leader_epoch) {
-                Ok(answer) => {
-                    let isr = answer.isr.iter().map(|id| BrokerId(*id)).collect();
-                    leader.on_alter_partition_success(answer.partition_epoch, isr, now.mono);
+            match accepted_change(result, error, leader_epoch) {
+                Ok(result) => {
+                    let isr = result.isr.iter().map(|id| BrokerId(*id)).collect();
+                    leader.on_alter_partition_success(result.partition_epoch, isr, now.mono);
                 }
                 Err(error) => {
-                    tracing::info!(partition = %id, %error, "the in-sync replicas stay as they are");
-                    is_refused = true;
+                    tracing::info!(partition = %id, %error, "AlterPartition rejected; ISR unchanged");
+                    is_rejected = true;
                     leader.on_alter_partition_error(error, now.mono);
                 }
             }
             partition.advance_high_watermark(now.mono);
-            self.touch(id);
+            self.mark_changed(id);
         }
-        if is_refused {
+        if is_rejected {
             self.isr_changes.not_before = now.mono + RETRY_BACKOFF;
         }
     }
 }
 
-/// The controller's word on a partition, if it has taken the change in this leader's reign.
-fn taken(
-    answer: Option<&alter_partition_response::PartitionData>,
+/// Returns the controller's result for a partition, if it has accepted the change in `leader_epoch`.
+fn accepted_change(
+    result: Option<&alter_partition_response::PartitionData>,
     error: ErrorCode,
     leader_epoch: LeaderEpoch,
 ) -> Result<&alter_partition_response::PartitionData, ErrorCode> {
-    let Some(answer) = answer else {
+    let Some(result) = result else {
         return Err(if error == ErrorCode::NONE { ErrorCode::UNKNOWN_SERVER_ERROR } else { error });
     };
-    match ErrorCode::from(answer.error_code) {
-        ErrorCode::NONE if LeaderEpoch(answer.leader_epoch) == leader_epoch => Ok(answer),
+    match ErrorCode::from(result.error_code) {
+        ErrorCode::NONE if LeaderEpoch(result.leader_epoch) == leader_epoch => Ok(result),
         ErrorCode::NONE => Err(ErrorCode::NEW_LEADER_ELECTED),
         error => Err(error),
     }
@@ -237,7 +237,7 @@ fn partition_data(index: i32, change: &IsrChange, own: (BrokerId, BrokerEpoch)) 
         leader_epoch: change.leader_epoch.0,
         new_isr: change.isr.iter().map(|(id, _)| id.0).collect(),
         new_isr_with_epochs: members.collect(),
-        // Whoever leads has recovered its log.
+        // A leader that changes its ISR has recovered its log.
         leader_recovery_state: 0,
         partition_epoch: change.partition_epoch,
     }

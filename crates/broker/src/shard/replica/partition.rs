@@ -1,4 +1,4 @@
-//! One partition on this broker: its log, its place in the replication, and who waits for it.
+//! `Partition`: one replica on this broker, with its log, its replication state and its delayed requests.
 
 use std::collections::VecDeque;
 use std::path::PathBuf;
@@ -18,7 +18,7 @@ use ottla_storage::recovery::{OnCorruption, OpenError, RecoveryReport, unsynced_
 use super::verification::Verifications;
 use crate::config::source::EffectiveTopicConfig;
 use crate::shard::log_manager::ManagedLog;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::rpc::fetch::ReaderKind;
 use replicas::LeaderLog;
 
@@ -28,20 +28,20 @@ mod replicas;
 pub(crate) use log_check::LogCheck;
 pub(crate) use replicas::Replicas;
 
-/// A partition's log, as far as it has been opened.
+/// The state of a partition's log.
 pub(crate) enum LogState {
     /// Not opened yet.
     Closed {
-        /// Its folder.
-        folder: PathBuf,
-        /// What is known of it.
+        /// The partition directory.
+        partition_dir: PathBuf,
+        /// The checkpoints and options with which to open the log.
         open: OpenContext,
-        /// There is no folder yet.
+        /// `true` if the directory does not exist yet.
         is_new: bool,
     },
-    /// In use.
+    /// Open.
     Open(Box<Log>),
-    /// Its directory failed, or it cannot be read: offline until the broker starts again.
+    /// The log directory failed, or the log is unreadable: offline until the broker restarts.
     Offline,
 }
 
@@ -51,64 +51,69 @@ pub(crate) struct Partition {
     pub topic: Arc<str>,
     /// Index of its log directory.
     pub log_dir: usize,
-    pub settings: Arc<EffectiveTopicConfig>,
+    pub topic_config: Arc<EffectiveTopicConfig>,
     pub leader_epoch: LeaderEpoch,
     pub is_leader: bool,
-    /// Offset below which every record is on every in-sync replica. Invariant: `log_start <= high_watermark <= log_end`
-    /// once the log is open; never goes back within one leader epoch.
+    /// Offset below which every record is on every in-sync replica. Invariant: `log_start <= high_watermark
+    /// <= log_end` once the log is open; never goes back within one leader epoch.
     pub high_watermark: Offset,
-    /// Up to where the cleaner checkpoint says that the log is compacted, for its opening.
+    /// The offset in the cleaner checkpoint, which is restored when the log is opened.
     pub cleaned_up_to: Option<Offset>,
     /// The other replicas; `None` if this is the only one.
     pub replicas: Option<Box<Replicas>>,
     log: LogState,
-    /// Whether a sync is under way.
-    sync_running: bool,
-    /// Somebody waits for a sync up to here.
-    sync_wanted: Offset,
-    /// Segments were read again after a crash, and would be after the next one: until a sync has ended, and its checkpoint is written.
-    is_rereading: bool,
-    /// When `flush.ms` requires the next sync; `None` if no record waits for one.
+    /// `true` while a flush job is running.
+    is_flush_in_flight: bool,
+    /// The offset up to which a flush is required.
+    flush_target: Offset,
+    /// Set if recovery has scanned several segments. The next crash would repeat that, until a flush has
+    /// ended and its checkpoint is written.
+    has_unflushed_recovery: bool,
+    /// The time at which `flush.ms` requires the next flush; `None` if no record waits for one.
     pub flush_deadline: Option<Monotonic>,
     /// Writes that `flush.messages` holds back, each with the offset that the recovery point must reach.
-    pub flush_waiters: VecDeque<(Offset, ParkedId)>,
-    /// The high watermark when waiting fetches were last looked at.
+    pub flush_waiters: VecDeque<(Offset, DelayedOperationId)>,
+    /// The high watermark at the last check of the delayed fetches.
     pub fetch_seen: Offset,
     /// Acks=all writes that wait: the offset that must be acknowledgeable, ascending.
-    pub produce_waiters: VecDeque<(Offset, ParkedId)>,
-    /// DeleteRecords requests that wait until the log start offset is durable on all replicas, with that offset.
-    pub delete_waiters: Vec<(Offset, ParkedId)>,
-    /// Whether the fetcher has more to report to the leader once the log is synced.
+    pub produce_waiters: VecDeque<(Offset, DelayedOperationId)>,
+    /// DeleteRecords requests that wait until the log start offset is durable on all replicas, with that
+    /// offset.
+    pub delete_waiters: Vec<(Offset, DelayedOperationId)>,
+    /// `true` if the fetcher has more to report to the leader once the log is flushed.
     pub is_fetcher_waiting: bool,
     /// Present while the controller still trusts the log that this replica had before the broker started.
     pub log_check: Option<LogCheck>,
     /// Fetches that wait for records.
-    pub fetch_waiters: Vec<ParkedId>,
-    /// When the log was last wanted.
+    pub fetch_waiters: Vec<DelayedOperationId>,
+    /// Time of the last access to the log.
     pub last_used: Monotonic,
-    /// Why the log could not be opened or read, if it is the disk that failed: the shard has yet to take the directory offline.
+    /// A disk failure while opening or reading the log. The `ReplicaManager` has yet to take the directory
+    /// offline.
     pub disk_failure: Option<StorageError>,
-    /// Another broker leads, and this one is not in sync: what its log has is nobody's only copy.
-    is_spare: bool,
-    /// The log that is offline because it is damaged, and nothing else is wrong.
-    damaged: Option<Box<(PathBuf, OpenContext)>>,
-    /// It has led since the start, or a leader has found nothing in its log that parts from its own.
-    pub is_vouched_for: bool,
-    /// It began with an empty log, though it had one in a directory that is gone.
+    /// `true` if another broker leads and this replica is not electable, so that it holds no record's only
+    /// copy.
+    may_truncate_corrupt_log: bool,
+    /// The directory and open options of a log that is offline only because it is corrupt.
+    corrupt: Option<Box<(PathBuf, OpenContext)>>,
+    /// `true` if the replica has led since startup, or a leader has found no divergence in its log.
+    pub is_log_validated: bool,
+    /// `true` if the replica started with an empty log because its former log directory is gone.
     pub has_lost_log: bool,
-    /// Which producers may begin a transaction here.
+    /// The verification state of producers that are about to begin a transaction.
     pub verifications: Verifications,
-    /// The replica moves to another log directory, and its copy has everything up to here: nothing behind it is acknowledged.
+    /// During a move to another log directory, the offset up to which the copy is flushed. Later records are
+    /// not acknowledged.
     pub copied_up_to: Option<Offset>,
     /// After a resignation, the replica does not fetch before this time unless its disk has free space again.
     pub fetch_paused_until: Monotonic,
 }
 
-/// Whoever waits for a partition.
+/// The delayed requests of a partition.
 pub(crate) struct PartitionWaiters {
-    /// For their records to be durable, or for followers to delete theirs.
-    pub produces: VecDeque<(Offset, ParkedId)>,
-    pub fetches: Vec<ParkedId>,
+    /// Produce requests that wait for durability, and DeleteRecords requests that wait for followers.
+    pub produces: VecDeque<(Offset, DelayedOperationId)>,
+    pub fetches: Vec<DelayedOperationId>,
 }
 
 impl Partition {
@@ -116,7 +121,7 @@ impl Partition {
         id: PartitionId,
         topic: Arc<str>,
         log_dir: usize,
-        settings: Arc<EffectiveTopicConfig>,
+        topic_config: Arc<EffectiveTopicConfig>,
         log: LogState,
         high_watermark: Offset,
     ) -> Self {
@@ -124,16 +129,16 @@ impl Partition {
             id,
             topic,
             log_dir,
-            settings,
+            topic_config,
             leader_epoch: LeaderEpoch::UNKNOWN,
             is_leader: false,
             high_watermark,
             cleaned_up_to: None,
             replicas: None,
             log,
-            sync_running: false,
-            sync_wanted: Offset::ZERO,
-            is_rereading: false,
+            is_flush_in_flight: false,
+            flush_target: Offset::ZERO,
+            has_unflushed_recovery: false,
             flush_deadline: None,
             flush_waiters: VecDeque::new(),
             fetch_seen: Offset::ZERO,
@@ -144,9 +149,9 @@ impl Partition {
             fetch_waiters: Vec::new(),
             last_used: Monotonic(0),
             disk_failure: None,
-            is_spare: false,
-            damaged: None,
-            is_vouched_for: false,
+            may_truncate_corrupt_log: false,
+            corrupt: None,
+            is_log_validated: false,
             has_lost_log: false,
             verifications: Verifications::default(),
             copied_up_to: None,
@@ -154,41 +159,43 @@ impl Partition {
         }
     }
 
-    /// Name and index, as Kafka writes a partition in logs.
+    /// Returns `topic-index`, as Kafka writes a partition in log messages.
     pub fn name(&self) -> String {
         format!("{}-{}", self.topic, self.id.partition)
     }
 
-    /// The log, opened if need be.
+    /// Returns the log, and opens it first if necessary.
     ///
-    /// Errors: `KAFKA_STORAGE_ERROR` if it is offline, or cannot be opened and so goes offline; too many open files or a full disk
-    /// take nothing offline.
-    pub fn log(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Result<&mut Log, ErrorCode> {
+    /// Errors: `KAFKA_STORAGE_ERROR` if it is offline, or cannot be opened and so goes offline; too many open
+    /// files or a full disk take nothing offline.
+    pub fn get_or_open_log(&mut self, disk: &Arc<dyn Disk>, now: Now) -> Result<&mut Log, ErrorCode> {
         if self.is_tiered() {
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
         }
         self.last_used = now.mono;
-        if let LogState::Closed { folder, open, is_new } = &self.log {
+        if let LogState::Closed { partition_dir, open, is_new } = &self.log {
             if self.is_quarantined() {
                 return Err(ErrorCode::KAFKA_STORAGE_ERROR);
             }
-            let on_damage = if self.is_spare { OnCorruption::Truncate } else { open.on_corruption };
-            let open = OpenContext { now, on_corruption: on_damage, ..open.clone() };
-            let open_log = || Log::open(Arc::clone(disk), folder, Arc::clone(&self.settings.log), &open);
-            let opened = match open_log() {
+            let on_corruption =
+                if self.may_truncate_corrupt_log { OnCorruption::Truncate } else { open.on_corruption };
+            let open = OpenContext { now, on_corruption, ..open.clone() };
+            let try_open =
+                || Log::open(Arc::clone(disk), partition_dir, Arc::clone(&self.topic_config.log), &open);
+            let opened = match try_open() {
                 // The directory of a deleted topic is left if its rename failed on a full disk.
                 Err(OpenError::InconsistentTopicId { found, .. }) if *is_new => {
                     let name = TopicPartition::new(&self.topic, self.id.partition);
                     let stray = ReplicaDirName::suffixed(name, ReplicaDirKind::Stray, found.0);
-                    tracing::warn!(partition = self.name(), %stray, "directory of another topic is renamed");
-                    let renamed = disk.rename(folder, &folder.with_file_name(stray.as_str()));
-                    renamed.map_err(OpenError::Storage).and_then(|()| open_log())
+                    tracing::warn!(partition = self.name(), %stray, "renaming a directory that belongs to another topic id");
+                    let renamed = disk.rename(partition_dir, &partition_dir.with_file_name(stray.as_str()));
+                    renamed.map_err(OpenError::Storage).and_then(|()| try_open())
                 }
                 opened => opened,
             };
             self.log = match opened {
                 Ok((mut log, report)) => {
-                    // That batches were read again is no news after a crash; what was cut or rebuilt is.
+                    // Scanned segments are normal after a crash; log only truncations and rebuilt files.
                     if (RecoveryReport { segments_scanned: 0, ..report.clone() }) != RecoveryReport::default()
                     {
                         tracing::info!(partition = self.name(), ?report, "log recovered");
@@ -209,22 +216,22 @@ impl Partition {
                     let (start, end) = (log.log_start_offset(), log.log_end_offset());
                     self.high_watermark = self.high_watermark.clamp(start, end);
                     if report.segments_scanned > 1 {
-                        self.is_rereading = true;
-                        self.sync_wanted = self.sync_wanted.max(end);
+                        self.has_unflushed_recovery = true;
+                        self.flush_target = self.flush_target.max(end);
                     }
                     LogState::Open(Box::new(log))
                 }
                 Err(OpenError::Storage(error)) if error.is_transient() => {
-                    tracing::warn!(partition = self.name(), %error, "log cannot be opened now");
+                    tracing::warn!(partition = self.name(), %error, "failed to open log; will retry");
                     return Err(ErrorCode::KAFKA_STORAGE_ERROR);
                 }
                 Err(error) => {
-                    tracing::error!(partition = self.name(), %error, "log cannot be opened: the partition is offline");
+                    tracing::error!(partition = self.name(), %error, "failed to open log; the partition is offline");
                     match error {
                         OpenError::Storage(error) if !error.is_corruption() => {
                             self.disk_failure = Some(error)
                         }
-                        OpenError::Corrupt(_) => self.damaged = Some(Box::new((folder.clone(), open))),
+                        OpenError::Corrupt(_) => self.corrupt = Some(Box::new((partition_dir.clone(), open))),
                         OpenError::Storage(_) | OpenError::InconsistentTopicId { .. } => {}
                     }
                     LogState::Offline
@@ -243,8 +250,8 @@ impl Partition {
         self.log_check.is_some_and(LogCheck::is_quarantined)
     }
 
-    /// The log if it is open.
-    pub fn open_log(&mut self) -> Option<&mut Log> {
+    /// Returns the log if it is open.
+    pub fn log_if_open(&mut self) -> Option<&mut Log> {
         if self.is_tiered() {
             return None;
         }
@@ -254,30 +261,32 @@ impl Partition {
         }
     }
 
-    /// Whether the topic uses tiered storage. The replica is offline then, and its log must stay unchanged.
+    /// Returns `true` if the topic uses tiered storage. The replica is offline then, and its log must stay
+    /// unchanged.
     pub fn is_tiered(&self) -> bool {
-        self.settings.topic.remote_storage_enable
+        self.topic_config.topic.remote_storage_enable
     }
 
-    /// The log's state, for reports that must not open it.
+    /// Returns the log's state, for reports that must not open it.
     pub fn log_state(&self) -> &LogState {
         &self.log
     }
 
-    /// Takes the log out for good: the partition is deleted or the shard stops.
+    /// Removes the log permanently, because the partition is deleted or the shard stops.
     pub fn take_log(&mut self) -> LogState {
         std::mem::replace(&mut self.log, LogState::Offline)
     }
 
-    /// Goes on in a copy of the log, in another log directory. Answers the log that served until now, if it was open. Panics if a
-    /// sync of that is under way: it would be taken for one of the copy.
+    /// Replaces the log with its copy in another log directory. Returns the previous log, if it was open.
+    ///
+    /// Panics if a flush is in flight: its result would be applied to the copy.
     pub fn replace_log(&mut self, copy: Box<Log>, log_dir: usize, now: Monotonic) -> Option<Box<Log>> {
-        assert!(!self.sync_running, "a sync of the log is under way");
+        assert!(!self.is_flush_in_flight, "a flush of the log is in flight");
         self.log_dir = log_dir;
         self.copied_up_to = None;
         let end = copy.log_end_offset();
         let original = std::mem::replace(&mut self.log, LogState::Open(copy));
-        // After a crash the copy may reach further.
+        // After a crash the copy may be longer than the original.
         if !matches!(&original, LogState::Open(log) if log.log_end_offset() == end) {
             self.restore_leadership(now);
         }
@@ -287,9 +296,10 @@ impl Partition {
         }
     }
 
-    /// Raises the start of an open log to `offset`, because another copy of it was truncated there before a crash.
+    /// Raises the start of an open log to `offset`, because another copy of it was truncated there before a
+    /// crash.
     pub fn restore_log_start(&mut self, offset: Offset, now: Monotonic) {
-        let Some(log) = self.open_log() else { return };
+        let Some(log) = self.log_if_open() else { return };
         if log.log_start_offset() < offset && offset <= log.log_end_offset() {
             log.delete_records_before(offset);
             self.high_watermark = self.high_watermark.max(offset);
@@ -297,66 +307,69 @@ impl Partition {
         }
     }
 
-    /// The disk failed: nothing of this log is served until the broker starts again.
+    /// Takes the replica offline after a disk failure, until the broker restarts.
     pub fn take_offline(&mut self) {
         if let Some(replicas) = &mut self.replicas {
-            // Followers that are refused seem to lag, and must not leave the in-sync replicas for that.
-            replicas.abdicate();
+            // Followers whose fetches are rejected appear to lag, and must not leave the ISR for that.
+            replicas.resign();
         }
         self.log = LogState::Offline;
-        self.damaged = None;
+        self.corrupt = None;
     }
 
-    /// What is known of a log that is offline because it is damaged.
-    pub fn damaged_log(&self) -> Option<&OpenContext> {
-        self.damaged.as_ref().map(|damaged| &damaged.1)
+    /// Returns the checkpoints of a log that is offline because it is corrupt.
+    pub fn corrupt_log(&self) -> Option<&OpenContext> {
+        self.corrupt.as_ref().map(|corrupt| &corrupt.1)
     }
 
-    /// Says whether others have all that is committed. A damaged log is cut before the damage then, and the rest fetched again.
-    /// Whether it is to be opened for that.
-    pub fn set_spare(&mut self, is_spare: bool) -> bool {
-        self.is_spare = is_spare;
-        let damaged = if is_spare { self.damaged.take() } else { None };
-        let Some((folder, open)) = damaged.map(|damaged| *damaged) else { return false };
-        self.log = LogState::Closed { folder, open, is_new: false };
+    /// Sets whether other replicas hold every committed record. If they do, a corrupt log can be truncated at
+    /// the first corrupt batch and fetched again from the leader.
+    ///
+    /// Returns `true` if the log was offline because of corruption and must now be reopened.
+    pub fn set_may_truncate_corrupt_log(&mut self, may_truncate_corrupt_log: bool) -> bool {
+        self.may_truncate_corrupt_log = may_truncate_corrupt_log;
+        let corrupt = if may_truncate_corrupt_log { self.corrupt.take() } else { None };
+        let Some((partition_dir, open)) = corrupt.map(|corrupt| *corrupt) else { return false };
+        self.log = LogState::Closed { partition_dir, open, is_new: false };
         true
     }
 
-    /// Leads the partition in `epoch`. With one replica everything written is on all of them.
+    /// Makes the replica the leader in `epoch`. Without other replicas, every written record is committed.
     pub fn become_leader(&mut self, epoch: LeaderEpoch, now: Monotonic) {
         assert!(epoch >= self.leader_epoch, "leader epoch went back: {} -> {epoch}", self.leader_epoch);
-        // A reassignment that ends gives the same leader its next epoch. Else another may have led, and who has asked under an earlier reign
-        // may have written there since.
+        // Keep the transaction verification state only if this broker stayed leader and the epoch rose by at
+        // most one, as when a reassignment completes. Otherwise another broker may have led in between, and a
+        // verified producer may have ended its transaction there.
         if !self.is_leader || epoch.0 > self.leader_epoch.0 + 1 {
             self.verifications.clear();
         }
         self.is_leader = true;
-        self.is_vouched_for = true;
+        self.is_log_validated = true;
         self.leader_epoch = epoch;
         self.restore_leadership(now);
     }
 
-    /// Another leads in `epoch`, or nobody.
+    /// Makes the replica a follower in `epoch`, which may have no leader.
     pub fn become_follower(&mut self, epoch: LeaderEpoch) {
         self.is_leader = false;
         self.leader_epoch = self.leader_epoch.max(epoch);
         if let Some(replicas) = &mut self.replicas {
-            replicas.abdicate();
+            replicas.resign();
         }
     }
 
-    /// Takes what the controller has decided of the replicas.
-    pub fn take_replicas(&mut self, replicas: Option<Box<Replicas>>, now: Monotonic) {
+    /// Applies the replica assignment from the metadata.
+    pub fn set_replicas(&mut self, replicas: Option<Box<Replicas>>, now: Monotonic) {
         let before = std::mem::replace(&mut self.replicas, replicas);
         match (&mut self.replicas, before) {
             (Some(replicas), before) => replicas.succeed(before, now),
-            // Whoever waits as a follower is none any more, and will be told so.
+            // The delayed fetches of former followers become ordinary ones, and will get an error.
             (None, Some(mut before)) => self.fetch_waiters.append(&mut before.waiters),
             (None, None) => {}
         }
     }
 
-    /// Settles the high watermark of a leader whose log is open.
+    /// Initializes the leader state and the high watermark, if this replica leads and its log is open.
     pub fn restore_leadership(&mut self, now: Monotonic) {
         if !self.is_leader || self.is_tiered() {
             return;
@@ -366,16 +379,16 @@ impl Partition {
             log.assign_leader_epoch(epoch);
             self.high_watermark = match &mut self.replicas {
                 None => offsets.end,
-                Some(replicas) => replicas.reign(offsets, self.high_watermark, now),
+                Some(replicas) => replicas.become_leader(offsets, self.high_watermark, now),
             };
             log.on_high_watermark(self.high_watermark);
-            // What other replicas kept, or were to keep, the disk must keep now.
-            self.want_sync(offsets.end);
+            // Durability that depended on other replicas may now depend on this disk.
+            self.request_flush_if_required(offsets.end);
         }
     }
 
-    /// Something was appended or synced, or followers have come further: raises the high watermark to what is on all
-    /// in-sync replicas.
+    /// Raises the high watermark to the offset that all in-sync replicas have, after an append, a flush or a
+    /// follower's fetch.
     pub fn advance_high_watermark(&mut self, now: Monotonic) {
         let offsets = self.leader_log();
         if let (LogState::Open(log), Some(offsets)) = (&mut self.log, offsets) {
@@ -392,37 +405,39 @@ impl Partition {
 
     fn leader_log(&self) -> Option<LeaderLog> {
         let LogState::Open(log) = &self.log else { return None };
-        let synced_end = self.replicates_synced().then(|| log.recovery_point());
+        let synced_end = self.replicates_only_flushed().then(|| log.recovery_point());
         Some(LeaderLog { start: log.log_start_offset(), end: log.log_end_offset(), synced_end })
     }
 
-    /// How far a follower's readers see. It goes back when what they saw is cut.
+    /// Sets a follower's high watermark. A truncation can lower it.
     pub fn follow_high_watermark(&mut self, high_watermark: Offset) {
-        debug_assert!(!self.is_leader, "a leader's high watermark is its own");
+        debug_assert!(!self.is_leader, "only a follower adopts a high watermark");
         self.high_watermark = high_watermark;
         if let LogState::Open(log) = &mut self.log {
             log.on_high_watermark(high_watermark);
         }
     }
 
-    /// Whether writes with acks=all may be taken.
+    /// Returns `true` if the ISR is large enough for writes with acks=all.
     pub fn has_enough_replicas(&self) -> bool {
         self.replicas.as_ref().is_none_or(|replicas| replicas.are_enough())
     }
 
-    /// Whether it is known up to where records are committed: a new leader must hear from its followers first.
+    /// Returns `true` if the committed offset is known. A new leader must wait for its followers' fetches
+    /// first.
     pub fn knows_committed_end(&self) -> bool {
-        let reign = self.replicas.as_ref().and_then(|replicas| replicas.leading());
-        reign.is_none_or(|reign| reign.knows_committed_end())
+        let leader = self.replicas.as_ref().and_then(|replicas| replicas.leading());
+        leader.is_none_or(|leader| leader.knows_committed_end())
     }
 
-    /// Whether consumers may read here: from the leader, and from whoever follows it (KIP-392). After a power cut a follower may have again
-    /// what it had cut off, below the high watermark of its checkpoint: the leader must have seen its log first.
+    /// Returns `true` if consumers may read from this replica: the leader, or a follower (KIP-392). A power
+    /// loss can restore records that a follower had truncated, below its checkpointed high watermark, so the
+    /// leader must have validated its log first.
     pub fn serves_consumers(&self) -> bool {
-        self.is_leader || (self.replicas.is_some() && self.is_vouched_for)
+        self.is_leader || (self.replicas.is_some() && self.is_log_validated)
     }
 
-    /// Up to where a reader can be given something: a follower everything, others what is committed.
+    /// Returns the offset up to which `reader` may read: the log end for a follower, else the high watermark.
     pub fn readable_end(&self, reader: ReaderKind) -> Offset {
         match (&self.log, reader) {
             (LogState::Open(log), ReaderKind::Follower) => log.log_end_offset(),
@@ -430,12 +445,12 @@ impl Partition {
         }
     }
 
-    /// Offset below which acks=all writes may be acknowledged: on all in-sync replicas and, where the topic's
-    /// durability asks for it, on the disk.
+    /// Returns the offset below which acks=all writes may be acknowledged: they are on all in-sync replicas
+    /// and, if the topic's durability requires it, flushed.
     pub fn acknowledgeable(&self) -> Offset {
         let copied = self.copied_up_to.unwrap_or(Offset(i64::MAX));
         copied.min(match &self.log {
-            LogState::Open(log) if self.waits_for_sync() && !has_bug(Bug::AcknowledgeUnsynced) => {
+            LogState::Open(log) if self.waits_for_flush() && !has_bug(Bug::AcknowledgeUnsynced) => {
                 self.high_watermark.min(log.recovery_point())
             }
             LogState::Open(_) | LogState::Closed { .. } => self.high_watermark,
@@ -443,126 +458,134 @@ impl Partition {
         })
     }
 
-    /// Whether acks=all writes wait for a sync of this broker's disk: where the topic says so, and where there is no other
-    /// replica to keep its promise.
-    fn waits_for_sync(&self) -> bool {
+    /// Returns `true` if acks=all writes wait for a local flush: the topic requires it, or no other replica
+    /// provides the durability.
+    fn waits_for_flush(&self) -> bool {
         let is_alone = self.replicas.as_ref().is_none_or(|replicas| replicas.is_shrinking_to_one);
-        self.settings.ack_waits_for_sync
-            || (is_alone && self.settings.topic.ack_durability == AckDurability::Auto)
+        self.topic_config.ack_waits_for_sync
+            || (is_alone && self.topic_config.topic.ack_durability == AckDurability::Auto)
     }
 
-    /// Returns `true` if a record counts as replicated to this replica only once it is synced. The controller may
-    /// shrink the ISR to any one member at any time, so each needs the record on its disk (docs/decisions/0029).
-    fn replicates_synced(&self) -> bool {
-        self.replicas.is_some() && self.waits_for_sync() && (self.is_leader || !has_bug(Bug::FetchBeforeSync))
+    /// Returns `true` if a record counts as replicated to this replica only once it is flushed. The
+    /// controller may shrink the ISR to any one member at any time, so each needs the record on its disk
+    /// (docs/decisions/0029).
+    fn replicates_only_flushed(&self) -> bool {
+        self.replicas.is_some()
+            && self.waits_for_flush()
+            && (self.is_leader || !has_bug(Bug::FetchBeforeSync))
     }
 
-    /// Returns `true` if a follower must not report its log end offset to the leader before the next sync.
-    pub fn must_sync_before_fetch(&self) -> bool {
+    /// Returns `true` if a follower must not report its log end offset to the leader before the next flush.
+    pub fn must_flush_before_fetch(&self) -> bool {
         let is_unsynced =
             matches!(&self.log, LogState::Open(log) if log.recovery_point() < log.log_end_offset());
-        is_unsynced && self.replicates_synced()
+        is_unsynced && self.replicates_only_flushed()
     }
 
-    /// Requests a sync of the whole log if the records in it have come to depend on this broker's disk: the topic's
-    /// durability requires it, or the ISR is below `min.insync.replicas`. Returns `true` if a sync is due.
-    pub fn sync_if_exposed(&mut self) -> bool {
+    /// Requests a flush of the whole log if the records in it have come to depend on this broker's disk: the
+    /// topic's durability requires it, or the ISR is below `min.insync.replicas`. Returns `true` if a flush
+    /// is due.
+    pub fn flush_if_exposed(&mut self) -> bool {
         let LogState::Open(log) = &self.log else { return false };
-        let is_auto = self.settings.topic.ack_durability == AckDurability::Auto;
-        let is_exposed = self.waits_for_sync() || (is_auto && !self.has_enough_replicas());
+        let is_auto = self.topic_config.topic.ack_durability == AckDurability::Auto;
+        let is_exposed = self.waits_for_flush() || (is_auto && !self.has_enough_replicas());
         if is_exposed && !has_bug(Bug::FetchBeforeSync) {
-            self.sync_wanted = self.sync_wanted.max(log.log_end_offset());
+            self.flush_target = self.flush_target.max(log.log_end_offset());
         }
-        self.wants_sync()
+        self.needs_flush()
     }
 
-    /// Whether somebody waits for a sync that has not begun.
-    pub fn wants_sync(&self) -> bool {
+    /// Returns `true` if a flush is required and none is in flight.
+    pub fn needs_flush(&self) -> bool {
         let LogState::Open(log) = &self.log else { return false };
-        // Where a log begins is written down soon: what was deleted shall not come back.
-        !self.sync_running && (self.sync_wanted > log.recovery_point() || !log.is_log_start_known())
+        // Persist a new log start offset soon, so that deleted records do not reappear after a crash.
+        !self.is_flush_in_flight && (self.flush_target > log.recovery_point() || !log.is_log_start_known())
     }
 
-    /// Asks for a sync up to `end`, whatever the topic's durability.
-    pub fn sync_up_to(&mut self, end: Offset) {
-        self.sync_wanted = self.sync_wanted.max(end);
+    /// Requests a flush up to `end`, whatever the topic's durability.
+    pub fn request_flush(&mut self, end: Offset) {
+        self.flush_target = self.flush_target.max(end);
     }
 
-    /// Asks for a sync up to `end`, if the topic's durability wants one.
-    pub fn want_sync(&mut self, end: Offset) {
-        if self.waits_for_sync() {
-            self.sync_wanted = self.sync_wanted.max(end);
+    /// Requests a flush up to `end`, if the topic's durability requires one.
+    pub fn request_flush_if_required(&mut self, end: Offset) {
+        if self.waits_for_flush() {
+            self.flush_target = self.flush_target.max(end);
         }
     }
 
     /// Returns `true` if at least `flush.messages` records below `end` are not known to be on the disk.
     /// Source: Kafka `UnifiedLog.append`.
     pub fn is_flush_due(&self, end: Offset) -> bool {
-        let limit = self.settings.topic.flush_messages;
+        let limit = self.topic_config.topic.flush_messages;
         matches!(&self.log, LogState::Open(log) if end.0 - log.recovery_point().0 >= limit)
     }
 
-    /// Makes a Produce wait for the records below `end`: first for their sync if `flush.messages` requires one,
-    /// otherwise for their acknowledgement.
-    pub fn await_durability(&mut self, end: Offset, waiter: ParkedId) {
+    /// Makes a Produce wait for the records below `end`: first for their flush if `flush.messages` requires
+    /// one, otherwise for their acknowledgement.
+    pub fn await_durability(&mut self, end: Offset, waiter: DelayedOperationId) {
         if self.is_flush_due(end) {
             self.flush_waiters.push_back((end, waiter));
-            self.sync_up_to(end);
+            self.request_flush(end);
         } else {
             self.await_ack(end, waiter);
         }
     }
 
-    /// Requests a sync if `flush.messages` requires one, or if replication waits for one.
-    pub fn limit_unsynced(&mut self) {
+    /// Requests a flush if `flush.messages` requires one, or if replication waits for one.
+    pub fn limit_unflushed(&mut self) {
         let end = self.readable_end(ReaderKind::Follower);
-        if self.is_flush_due(end) || (self.replicates_synced() && matches!(self.log, LogState::Open(_))) {
-            self.sync_up_to(end);
+        if self.is_flush_due(end) || (self.replicates_only_flushed() && matches!(self.log, LogState::Open(_)))
+        {
+            self.request_flush(end);
         }
     }
 
-    /// Returns the time by which `flush.ms` requires a sync, if the log has records that no requested sync covers.
+    /// Returns the time by which `flush.ms` requires a flush, if the log has records that no requested flush
+    /// covers.
     pub fn required_flush(&self, now: Monotonic) -> Option<Monotonic> {
         let LogState::Open(log) = &self.log else { return None };
-        let ms = self.settings.topic.flush_ms;
-        let is_required = ms != i64::MAX && log.log_end_offset() > log.recovery_point().max(self.sync_wanted);
+        let ms = self.topic_config.topic.flush_ms;
+        let is_required =
+            ms != i64::MAX && log.log_end_offset() > log.recovery_point().max(self.flush_target);
         is_required.then(|| now + Duration::from_millis(ms.unsigned_abs()))
     }
 
     /// Takes the first write that `flush.messages` held back, if its records are on the disk.
-    pub fn pop_flushed(&mut self) -> Option<(Offset, ParkedId)> {
+    pub fn pop_flushed(&mut self) -> Option<(Offset, DelayedOperationId)> {
         let LogState::Open(log) = &self.log else { return None };
         self.flush_waiters.pop_front_if(|(end, _)| *end <= log.recovery_point())
     }
 
-    /// Begins a sync of everything that is written.
-    pub fn start_sync(&mut self) -> Result<Option<FlushTicket>, StorageError> {
+    /// Begins a flush of everything that is written.
+    pub fn start_flush(&mut self) -> Result<Option<FlushTicket>, StorageError> {
         let LogState::Open(log) = &mut self.log else { return Ok(None) };
         let ticket = log.flush_ticket()?;
-        self.sync_running = ticket.is_some();
+        self.is_flush_in_flight = ticket.is_some();
         Ok(ticket)
     }
 
-    /// A sync has ended well. Whether its checkpoint should be written soon: it spares the next start what this one had to read.
-    pub fn end_sync(&mut self, flushed: &Flushed) -> bool {
-        self.sync_running = false;
+    /// Handles a successful flush. Returns `true` if the checkpoint should be written soon, so that the next
+    /// start need not repeat this one's recovery.
+    pub fn end_flush(&mut self, flushed: &Flushed) -> bool {
+        self.is_flush_in_flight = false;
         if let LogState::Open(log) = &mut self.log {
             log.mark_flushed(flushed);
         }
-        std::mem::take(&mut self.is_rereading)
+        std::mem::take(&mut self.has_unflushed_recovery)
     }
 
-    /// A sync has failed: there is no other.
-    pub fn abandon_sync(&mut self) {
-        self.sync_running = false;
+    /// Handles a failed flush.
+    pub fn abandon_flush(&mut self) {
+        self.is_flush_in_flight = false;
     }
 
-    /// Whether a sync is under way.
-    pub fn is_syncing(&self) -> bool {
-        self.sync_running
+    /// Returns `true` if a flush is in flight.
+    pub fn is_flushing(&self) -> bool {
+        self.is_flush_in_flight
     }
 
-    /// Everybody who waits for the partition, taken out of it.
+    /// Removes and returns all delayed requests of the partition.
     pub fn take_waiters(&mut self) -> PartitionWaiters {
         let mut produces = std::mem::take(&mut self.produce_waiters);
         produces.append(&mut self.flush_waiters);
@@ -574,28 +597,28 @@ impl Partition {
         PartitionWaiters { produces, fetches }
     }
 
-    /// `waiter` is to be told when writes up to `needed` may be acknowledged.
-    pub fn await_ack(&mut self, needed: Offset, waiter: ParkedId) {
-        // A batch that was sent again may stand before others that wait.
-        let place = self.produce_waiters.partition_point(|(other, _)| *other <= needed);
-        self.produce_waiters.insert(place, (needed, waiter));
-        self.want_sync(needed);
+    /// Registers `waiter` to be completed when writes up to `needed` may be acknowledged.
+    pub fn await_ack(&mut self, needed: Offset, waiter: DelayedOperationId) {
+        // A duplicate batch may have a lower offset than others that wait.
+        let index = self.produce_waiters.partition_point(|(other, _)| *other <= needed);
+        self.produce_waiters.insert(index, (needed, waiter));
+        self.request_flush_if_required(needed);
     }
 
-    /// `waiter` is to be told when there are more records for a reader of this kind. Those who no longer wait, by
-    /// `still_waits`, are let go of from time to time.
+    /// Registers `waiter` to be notified when there are more records for this kind of reader. Waiters for
+    /// which `still_waits` returns `false` are removed from time to time.
     pub fn await_records(
         &mut self,
-        waiter: ParkedId,
+        waiter: DelayedOperationId,
         reader: ReaderKind,
-        still_waits: impl Fn(ParkedId) -> bool,
+        still_waits: impl Fn(DelayedOperationId) -> bool,
     ) {
         let end = self.readable_end(reader);
         let (waiters, seen) = match (&mut self.replicas, reader) {
             (Some(replicas), ReaderKind::Follower) => (&mut replicas.waiters, &mut replicas.waiters_seen),
             _ => (&mut self.fetch_waiters, &mut self.fetch_seen),
         };
-        // Whoever waits already may not have been told of the last records yet.
+        // Existing waiters may not have been notified of the latest records yet.
         if waiters.is_empty() {
             *seen = end;
         }
@@ -606,12 +629,12 @@ impl Partition {
         waiters.push(waiter);
     }
 
-    /// Whether the producer's transaction has begun in the log, as far as the log is open.
+    /// Returns `true` if the log is open and has an ongoing transaction of the producer.
     pub fn has_open_transaction(&self, producer_id: ProducerId, epoch: ProducerEpoch) -> bool {
         matches!(&self.log, LogState::Open(log) if log.has_open_transaction(producer_id, epoch))
     }
 
-    /// The producer's last epoch in the log, as far as the log is open and remembers the producer.
+    /// Returns the producer's last epoch, if the log is open and has state for the producer.
     pub fn producer_epoch(&self, producer_id: ProducerId) -> Option<ProducerEpoch> {
         match &self.log {
             LogState::Open(log) => log.producer_epoch(producer_id),
@@ -619,33 +642,33 @@ impl Partition {
         }
     }
 
-    /// Compares the epoch that a client believes in with ours; -1 skips the check.
-    pub fn check_epoch(&self, believed: LeaderEpoch) -> Result<(), ErrorCode> {
-        if believed == LeaderEpoch::UNKNOWN || believed == self.leader_epoch {
+    /// Compares a client's leader epoch with the current one; -1 skips the check.
+    pub fn check_epoch(&self, client_epoch: LeaderEpoch) -> Result<(), ErrorCode> {
+        if client_epoch == LeaderEpoch::UNKNOWN || client_epoch == self.leader_epoch {
             Ok(())
-        } else if believed < self.leader_epoch {
+        } else if client_epoch < self.leader_epoch {
             Err(ErrorCode::FENCED_LEADER_EPOCH)
         } else {
             Err(ErrorCode::UNKNOWN_LEADER_EPOCH)
         }
     }
 
-    /// Whether the log was left behind by a crash and has not been opened since.
+    /// Returns `true` if the log has not been opened since an unclean shutdown.
     pub fn needs_recovery(&self) -> bool {
         matches!(&self.log, LogState::Closed { open, is_new: false, .. } if !open.had_clean_shutdown)
     }
 
-    /// Bytes that must be read to recover the log; as many as can be if that cannot be told.
+    /// Returns the number of bytes that recovery must read, or `u64::MAX` if that is unknown.
     pub fn unsynced_size(&self, disk: &dyn Disk) -> u64 {
         match &self.log {
-            LogState::Closed { folder, open, .. } => {
-                unsynced_size(disk, folder, open.recovery_point).unwrap_or(u64::MAX)
+            LogState::Closed { partition_dir, open, .. } => {
+                unsynced_size(disk, partition_dir, open.recovery_point).unwrap_or(u64::MAX)
             }
             LogState::Open(_) | LogState::Offline => 0,
         }
     }
 
-    /// Whether the log is usable, as far as is known.
+    /// Returns `true` unless the log is known to be unusable.
     pub fn is_online(&self) -> bool {
         !matches!(self.log, LogState::Offline) && !self.is_tiered()
     }
@@ -664,24 +687,24 @@ impl ManagedLog for Partition {
         self.log_dir
     }
 
-    fn settings(&self) -> &EffectiveTopicConfig {
-        &self.settings
+    fn topic_config(&self) -> &EffectiveTopicConfig {
+        &self.topic_config
     }
 
     fn high_watermark(&self) -> Offset {
         self.high_watermark
     }
 
-    fn open_log(&mut self) -> Option<&mut Log> {
-        self.open_log()
+    fn log_if_open(&mut self) -> Option<&mut Log> {
+        self.log_if_open()
     }
 
-    fn wants_sync(&self) -> bool {
-        self.wants_sync()
+    fn needs_flush(&self) -> bool {
+        self.needs_flush()
     }
 
-    fn start_sync(&mut self) -> Result<Option<FlushTicket>, StorageError> {
-        self.start_sync()
+    fn start_flush(&mut self) -> Result<Option<FlushTicket>, StorageError> {
+        self.start_flush()
     }
 }
 
@@ -699,7 +722,7 @@ mod tests {
 
     use super::*;
     use crate::shard::purgatory::Purgatory;
-    use crate::shard::replica::verification::Beginner;
+    use crate::shard::replica::verification::VerificationRequest;
 
     fn partition() -> Partition {
         let configs = [
@@ -710,16 +733,16 @@ mod tests {
         ];
         let layers = ConfigLayers::of_static(Arc::new(StaticConfig::from_iter(configs)));
         let config = BrokerConfig::resolve(&layers).unwrap();
-        let settings = Arc::new(EffectiveTopicConfig::of_topic("t", &MetadataImage::default(), &config));
+        let topic_config = Arc::new(EffectiveTopicConfig::of_topic("t", &MetadataImage::default(), &config));
         let id = PartitionId { topic_id: TopicId::ZERO, partition: 0 };
-        Partition::new(id, "t".into(), 0, settings, LogState::Offline, Offset::ZERO)
+        Partition::new(id, "t".into(), 0, topic_config, LogState::Offline, Offset::ZERO)
     }
 
     #[test]
-    fn a_damaged_log_is_cut_where_it_is_damaged_once_others_have_everything() {
-        let (disk, folder, now) = (SimulatedDisk::new(0), PathBuf::from("/t-0"), Now::default());
-        let config = Arc::clone(&partition().settings.log);
-        let mut log = Log::create(disk.shared(), &folder, config, None, Offset::ZERO, now, 0).unwrap();
+    fn corrupt_log_is_truncated_once_other_replicas_have_all_records() {
+        let (disk, partition_dir, now) = (SimulatedDisk::new(0), PathBuf::from("/t-0"), Now::default());
+        let config = Arc::clone(&partition().topic_config.log);
+        let mut log = Log::create(disk.shared(), &partition_dir, config, None, Offset::ZERO, now, 0).unwrap();
         let context = AppendContext {
             origin: AppendOrigin::Client,
             leader_epoch: LeaderEpoch(0),
@@ -733,7 +756,7 @@ mod tests {
             log.append_as_leader(&mut [LeaderBatch::new(&bytes).unwrap()], &context).unwrap();
         }
         drop(log);
-        disk.corrupt(&folder.join("00000000000000000000.log"), |bytes| {
+        disk.corrupt(&partition_dir.join("00000000000000000000.log"), |bytes| {
             let middle = bytes.len() / 2;
             bytes[middle] ^= 1;
         });
@@ -747,38 +770,46 @@ mod tests {
             now,
             seed: 0,
         };
-        let log = LogState::Closed { folder, open, is_new: false };
+        let log = LogState::Closed { partition_dir, open, is_new: false };
         let mut partition = Partition { log, ..partition() };
-        assert_eq!(partition.log(&disk.shared(), now).err(), Some(ErrorCode::KAFKA_STORAGE_ERROR));
-        assert!(!partition.is_online() && !partition.set_spare(false), "it may be the only copy");
-        assert!(partition.set_spare(true));
-        assert_eq!(partition.log(&disk.shared(), now).unwrap().log_end_offset(), Offset(1));
-        assert!(!partition.set_spare(true), "there is nothing to mend");
+        assert_eq!(
+            partition.get_or_open_log(&disk.shared(), now).err(),
+            Some(ErrorCode::KAFKA_STORAGE_ERROR)
+        );
+        assert!(
+            !partition.is_online() && !partition.set_may_truncate_corrupt_log(false),
+            "it may be the only copy"
+        );
+        assert!(partition.set_may_truncate_corrupt_log(true));
+        assert_eq!(partition.get_or_open_log(&disk.shared(), now).unwrap().log_end_offset(), Offset(1));
+        assert!(!partition.set_may_truncate_corrupt_log(true), "there is nothing to repair");
     }
 
-    /// Between two reigns a producer may have written, and ended its transaction, on another broker.
+    /// Between two leaderships a producer may have written, and ended its transaction, on another broker.
     #[test]
-    fn a_new_reign_knows_nobody_who_asked_to_begin_under_an_earlier_one() {
+    fn verification_state_is_cleared_on_leader_change() {
         let mut partition = partition();
         let producer_id = ProducerId(7);
-        let beginner = Beginner { producer_id, producer_epoch: ProducerEpoch(0), sequence: 5, adds: false };
+        let request =
+            VerificationRequest { producer_id, producer_epoch: ProducerEpoch(0), sequence: 5, adds: false };
         partition.become_leader(LeaderEpoch(1), Monotonic(0));
-        let guard = partition.verifications.begin(&beginner, Timestamp(0));
+        let guard = partition.verifications.begin(&request, Timestamp(0));
         partition.become_follower(LeaderEpoch(2));
         partition.become_leader(LeaderEpoch(3), Monotonic(0));
         assert_eq!(partition.verifications.sequence_min(producer_id), None);
-        assert_ne!(partition.verifications.begin(&beginner, Timestamp(0)), guard);
+        assert_ne!(partition.verifications.begin(&request, Timestamp(0)), guard);
         assert!(!partition.verifications.holds(producer_id, guard));
     }
 
     /// Source: Kafka `UnifiedLog`, which keeps its `VerificationStateEntry` when the leader epoch rises.
     #[test]
-    fn who_has_asked_to_begin_may_go_on_when_the_leader_stays() {
+    fn verification_state_is_kept_when_leader_stays() {
         let mut partition = partition();
         let producer_id = ProducerId(7);
-        let beginner = Beginner { producer_id, producer_epoch: ProducerEpoch(0), sequence: 5, adds: false };
+        let request =
+            VerificationRequest { producer_id, producer_epoch: ProducerEpoch(0), sequence: 5, adds: false };
         partition.become_leader(LeaderEpoch(1), Monotonic(0));
-        let guard = partition.verifications.begin(&beginner, Timestamp(0));
+        let guard = partition.verifications.begin(&request, Timestamp(0));
         partition.become_leader(LeaderEpoch(2), Monotonic(0));
         assert!(partition.verifications.holds(producer_id, guard));
         partition.become_leader(LeaderEpoch(4), Monotonic(0));
@@ -786,19 +817,19 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_wait_in_the_order_of_their_offsets() {
+    fn produce_waiters_are_ordered_by_offset() {
         let mut partition = partition();
         let mut purgatory = Purgatory::default();
         let mut park = || purgatory.park((), Monotonic::NEVER, None);
         let (later, again) = (park(), park());
         partition.await_ack(Offset(5), later);
-        // An earlier batch, sent once more.
+        // A duplicate of an earlier batch.
         partition.await_ack(Offset(3), again);
         assert_eq!(partition.produce_waiters, [(Offset(3), again), (Offset(5), later)]);
     }
 
     #[test]
-    fn fetches_whose_time_was_up_are_not_remembered_for_ever() {
+    fn expired_fetch_waiters_are_removed() {
         let mut partition = partition();
         let mut purgatory = Purgatory::default();
         let lasting = purgatory.park((), Monotonic::NEVER, None);

@@ -1,7 +1,7 @@
 //! The broker-wide limit on producer state (docs/decisions/0032).
 //!
-//! A client can use a new producer id for every batch, and each id costs more memory than its batch. Above the limit,
-//! the logs with the most producers expire their least recently active ones early.
+//! A client can use a new producer id for every batch, and each id costs more memory than its batch. Above
+//! the limit, the logs with the most producers expire their least recently active ones early.
 
 use super::ReplicaManager;
 use crate::budget::{BrokerBudgets, Reservation};
@@ -26,7 +26,7 @@ impl ProducerEntries {
 
 impl ReplicaManager {
     /// Records that a client's batch with a producer id is about to be appended.
-    pub(crate) fn count_idempotent_batch(&mut self, cx: &mut ShardContext) {
+    pub(crate) fn count_idempotent_batch(&mut self, cx: &ShardContext) {
         self.producer_entries.batches_since_count += 1;
         if self.producer_entries.batches_since_count >= BATCHES_PER_COUNT {
             self.limit_producer_entries(cx);
@@ -34,8 +34,9 @@ impl ReplicaManager {
     }
 
     /// Counts the producers of this shard's logs, and evicts some if the broker has too many. O(partitions).
-    pub(super) fn limit_producer_entries(&mut self, cx: &mut ShardContext) {
-        let mut logs: Vec<_> = self.partitions.values_mut().filter_map(|it| it.open_log()).collect();
+    pub(super) fn limit_producer_entries(&mut self, cx: &ShardContext) {
+        let mut logs: Vec<_> =
+            self.partitions.values_mut().filter_map(|partition| partition.log_if_open()).collect();
         let count: usize = logs.iter().map(|log| log.producer_count()).sum();
         self.producer_entries.batches_since_count = 0;
         self.producer_entries.reservation.resize(count);

@@ -1,7 +1,7 @@
-//! Logs after an unclean stop: those of which much must be read are recovered before the shard serves, the others when they are
-//! needed, and soon in any case.
+//! Log recovery after an unclean shutdown. Logs with much unflushed data are recovered before the shard
+//! serves requests; the others on first use, or soon in the background.
 //!
-//! So the time until the broker serves grows with what was not known to be on the disk, and not with the number of partitions.
+//! So the startup time grows with the amount of unflushed data, and not with the number of partitions.
 
 use std::sync::Arc;
 
@@ -15,28 +15,27 @@ use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
 use crate::shard::rpc::ShardEffect;
 
-/// Logs with no more bytes to read are recovered in passing: that takes no longer than opening them does.
-const IN_PASSING_MAX: u64 = 512 << 10;
+/// Maximum unflushed bytes of a log that is recovered lazily: that takes no longer than opening it.
+const LAZY_RECOVERY_BYTES_MAX: u64 = 512 << 10;
 
 impl ReplicaManager {
-    /// Recovers the logs that would keep whoever needs them waiting.
-    pub(super) fn recover_large_logs(&mut self, cx: &mut ShardContext, now: Now) {
+    /// Recovers the logs whose recovery would noticeably delay a request.
+    pub(super) fn recover_large_logs(&mut self, cx: &ShardContext, now: Now) {
         let unclean = self.partitions.values().filter(|partition| partition.needs_recovery());
         let unclean: Vec<PartitionId> = unclean.map(|partition| partition.id).collect();
         self.is_recovering = !unclean.is_empty();
-        let disk = Arc::clone(&cx.disk);
         for id in unclean {
             if let Some(partition) = self.partitions.get_mut(&id)
-                && partition.unsynced_size(&*disk) > IN_PASSING_MAX
+                && partition.unsynced_size(&*cx.disk) > LAZY_RECOVERY_BYTES_MAX
             {
-                // A log that cannot be opened says so and is offline; the others are served.
-                let _ = partition.log(&disk, now);
+                // A failure is logged and takes the partition offline; the other partitions are served.
+                let _ = partition.get_or_open_log(&cx.disk, now);
             }
         }
     }
 
-    /// Once every log was opened, the control plane is told of the leaders that have recovered.
-    pub(super) fn note_recovered(&mut self, cx: &mut ShardContext) {
+    /// Reports the recovered leaders to the control plane, once every log has been opened.
+    pub(super) fn maybe_report_recovered(&mut self, cx: &mut ShardContext) {
         if self.is_recovering && self.unopened.is_empty() {
             self.is_recovering = false;
             let image = Arc::clone(&cx.image);
@@ -44,13 +43,15 @@ impl ReplicaManager {
         }
     }
 
-    /// Begins to check the logs for which this broker is still eligible to lead. No log may have been opened yet.
-    pub(super) fn begin_log_checks(&mut self, cx: &mut ShardContext) {
-        // The loss of a whole log directory is reported in a way of its own.
-        for partition in self.partitions.values_mut().filter(|it| !it.has_lost_log) {
+    /// Begins to check the logs for which this broker is still eligible to lead. No log may have been opened
+    /// yet.
+    pub(super) fn begin_log_checks(&mut self, cx: &ShardContext) {
+        // The loss of a whole log directory is reported separately.
+        for partition in self.partitions.values_mut().filter(|partition| !partition.has_lost_log) {
             let LogState::Closed { is_new, .. } = *partition.log_state() else { continue };
             let registration = cx.image.topics.partition(partition.id);
-            let check = registration.and_then(|it| LogCheck::at_start(it, cx.identity.node_id));
+            let check =
+                registration.and_then(|registration| LogCheck::at_start(registration, cx.identity.node_id));
             let Some(check) = check.filter(|_| !has_bug(Bug::TrustMissingLog)) else { continue };
             let recovery_point =
                 self.logs.dirs().former_recovery_point(&partition.topic, partition.id.partition);
@@ -59,22 +60,21 @@ impl ReplicaManager {
         }
     }
 
-    /// Opens some of the logs that nobody has touched yet, so that every partition has its folder soon.
+    /// Opens up to `count` logs that are still unused, so that every partition soon has its directory.
     pub(super) fn open_some(&mut self, cx: &mut ShardContext, count: usize, now: Now) {
-        let disk = Arc::clone(&cx.disk);
         let mut unusable = Vec::new();
         for _ in 0..count {
             let Some(id) = self.unopened.pop_front() else { break };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
-            // Failures are logged there, and the partition is offline.
-            let Ok(log) = partition.log(&disk, now) else {
+            // `get_or_open_log` logs a failure, and takes the partition offline.
+            let Ok(log) = partition.get_or_open_log(&cx.disk, now) else {
                 unusable.push(id);
                 continue;
             };
             let lookup = log.read_timestamps_ahead();
-            // A leader may need a sync before it commits what it has recovered.
-            if partition.replicas.is_some() && partition.wants_sync() {
-                self.touch(id);
+            // A leader may need a flush before it commits the recovered records.
+            if partition.replicas.is_some() && partition.needs_flush() {
+                self.mark_changed(id);
             }
             if let Some(lookup) = lookup {
                 cx.rpc.push(ShardEffect::Run(Job::ReadTimestamps(lookup)));

@@ -1,4 +1,4 @@
-//! What a shard tells the control plane of its replicas: where they lie, and which leaders have recovered.
+//! Reports to the control plane: the log directories of replicas, and the leaders that have recovered.
 //!
 //! Source: Kafka `ReplicaManager.maybeUpdateTopicAssignment`, `Partition.makeLeader`.
 
@@ -16,7 +16,7 @@ use crate::shard::context::ShardContext;
 use crate::shard::rpc::ShardEffect;
 
 impl ReplicaManager {
-    /// Tells where the cluster's state is wrong, or not yet right, about the replicas of these topics.
+    /// Reports the replicas of these topics whose directory or recovery state differs from the metadata.
     pub(super) fn report_replicas<'a>(
         &mut self,
         cx: &mut ShardContext,
@@ -28,7 +28,8 @@ impl ReplicaManager {
         self.report_partitions(cx, ids);
     }
 
-    /// Reports the changed partitions, and repeats the unconfirmed reports of their topics, which may have been lost.
+    /// Reports the changed partitions, and repeats the unconfirmed reports of their topics, which may have
+    /// been lost.
     pub(super) fn report_changed(&mut self, cx: &mut ShardContext, changes: &MetadataChanges) {
         let mut ids = BTreeSet::new();
         for (topic_id, changed) in &changes.topics {
@@ -50,7 +51,7 @@ impl ReplicaManager {
             self.unconfirmed.remove(&id);
             let Some(registration) = cx.image.topics.partition(id) else { continue };
             let (directory, has_recovered) =
-                (self.misplaced(cx, id, registration), self.has_recovered(cx, id, registration));
+                (self.changed_directory(cx, id, registration), self.has_recovered(cx, id, registration));
             replicas.extend(directory.map(|directory| (id, directory)));
             partitions.extend(has_recovered.then_some(id));
             if directory.is_some() || has_recovered {
@@ -65,35 +66,41 @@ impl ReplicaManager {
         }
     }
 
-    /// Tells of replicas in a directory that fails, if the cluster's state has them elsewhere, or will soon: those on their way to another
-    /// directory lie here still.
-    pub(super) fn report_lost_replicas(&mut self, cx: &mut ShardContext, at: usize) {
-        let here = self.partitions.values().filter(|it| it.log_dir == at && it.is_online());
-        let directory = self.logs.dirs().get(at).directory_id;
-        let misplaced = here.filter_map(|partition| {
+    /// Reports the replicas in a failing directory that the metadata assigns to another one, or soon will: a
+    /// moving replica is still in its source directory.
+    pub(super) fn report_lost_replicas(&mut self, cx: &mut ShardContext, dir_index: usize) {
+        let affected = self
+            .partitions
+            .values()
+            .filter(|partition| partition.log_dir == dir_index && partition.is_online());
+        let directory = self.logs.dirs().get(dir_index).directory_id;
+        let to_report = affected.filter_map(|partition| {
             let known = cx.image.topics.partition(partition.id)?.directory(cx.identity.node_id)?;
             (known != directory || self.moves.is_moving(partition.id)).then_some((partition.id, directory))
         });
-        let replicas: Vec<_> = misplaced.collect();
+        let replicas: Vec<_> = to_report.collect();
         if !replicas.is_empty() {
             cx.rpc.push(ShardEffect::ToNode(NodeMessage::ReplicasPlaced { replicas }));
         }
     }
 
-    /// Tells of damaged logs whose replicas are eligible to lead and not in sync: once the controller knows that they are lost, what is
-    /// damaged can be cut off and fetched again.
-    pub(super) fn report_damaged_replicas(&mut self, cx: &mut ShardContext) {
+    /// Reports corrupt logs of replicas that are in the ELR and not in the ISR. Once the controller knows
+    /// that they are lost, they can be truncated and fetched again.
+    pub(super) fn report_corrupt_replicas(&mut self, cx: &mut ShardContext) {
         // The first report of a quarantined log may not have arrived.
         let quarantined = self.partitions.values().filter(|partition| partition.is_quarantined());
         let quarantined: Vec<_> = quarantined.map(|partition| partition.id).collect();
         self.report_quarantined_replicas(cx, &quarantined);
-        let me = cx.identity.node_id;
-        let damaged = self.partitions.values().filter(|partition| partition.damaged_log().is_some());
-        let eligible = damaged.filter(|partition| {
+        let local = cx.identity.node_id;
+        let corrupt = self.partitions.values().filter(|partition| partition.corrupt_log().is_some());
+        let eligible = corrupt.filter(|partition| {
             let registration = cx.image.topics.partition(partition.id);
-            registration.is_some_and(|it| {
-                let is_known = it.directory(me) == Some(DirectoryId::LOST);
-                it.has_leader() && !it.isr.contains(&me) && it.elr.contains(&me) && !is_known
+            registration.is_some_and(|registration| {
+                let is_known = registration.directory(local) == Some(DirectoryId::LOST);
+                registration.has_leader()
+                    && !registration.isr.contains(&local)
+                    && registration.elr.contains(&local)
+                    && !is_known
             })
         });
         let replicas: Vec<_> = eligible.map(|partition| (partition.id, DirectoryId::LOST)).collect();
@@ -105,11 +112,13 @@ impl ReplicaManager {
     /// Reports those of the partitions whose logs are quarantined, unless the controller knows of them.
     pub(super) fn report_quarantined_replicas(&mut self, cx: &mut ShardContext, ids: &[PartitionId]) {
         let mut replicas = Vec::new();
-        for partition in ids.iter().filter_map(|id| self.partitions.get(id)).filter(|it| it.is_quarantined())
+        for partition in
+            ids.iter().filter_map(|id| self.partitions.get(id)).filter(|partition| partition.is_quarantined())
         {
             let Some(registration) = cx.image.topics.partition(partition.id) else { continue };
             replicas.extend(
-                self.misplaced(cx, partition.id, registration).map(|directory| (partition.id, directory)),
+                self.changed_directory(cx, partition.id, registration)
+                    .map(|directory| (partition.id, directory)),
             );
             if registration.other_electable_replica(cx.identity.node_id).is_some() {
                 tracing::info!(
@@ -129,9 +138,9 @@ impl ReplicaManager {
         }
     }
 
-    /// The directory that a replica lies in, if the cluster's state has another. Of one that has lost what it had the controller must know
-    /// that first: others may have it.
-    fn misplaced(
+    /// Returns the directory to report for a replica, if the metadata has another. A replica that has lost
+    /// records is first reported as lost, because other replicas may have them.
+    fn changed_directory(
         &self,
         cx: &ShardContext,
         id: PartitionId,
@@ -140,8 +149,9 @@ impl ReplicaManager {
         let partition = self.partitions.get(&id)?;
         let known = registration.directory(cx.identity.node_id)?;
         if !partition.is_online() {
-            // A leader cannot resign, but the controller replaces one whose directory is lost. The last in-sync
-            // replica stays the leader: it must remain electable for the time after tiered storage is disabled.
+            // A leader cannot resign, but the controller replaces one whose directory is lost. The last
+            // in-sync replica stays the leader: it must remain electable for the time after tiered storage is
+            // disabled.
             let must_hand_over = partition.is_tiered() && partition.is_leader && registration.isr.len() > 1;
             return (must_hand_over && known != DirectoryId::LOST).then_some(DirectoryId::LOST);
         }
@@ -156,16 +166,16 @@ impl ReplicaManager {
         (known != actual && !self.moves.is_assigned(id)).then_some(actual)
     }
 
-    /// Whether this broker leads a partition after an unclean election, and has recovered its log.
+    /// Returns `true` if this broker leads a partition after an unclean election, and has recovered its log.
     fn has_recovered(
         &self,
         cx: &ShardContext,
         id: PartitionId,
         registration: &PartitionRegistration,
     ) -> bool {
-        let is_asked = registration.leader == cx.identity.node_id
+        let is_recovering = registration.leader == cx.identity.node_id
             && registration.leader_recovery_state == LeaderRecoveryState::Recovering;
-        let partition = self.partitions.get(&id).filter(|_| is_asked);
+        let partition = self.partitions.get(&id).filter(|_| is_recovering);
         partition.is_some_and(|partition| partition.is_online() && !partition.needs_recovery())
     }
 }

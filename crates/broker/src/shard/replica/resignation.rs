@@ -25,7 +25,7 @@ pub(super) struct Resignations {
 }
 
 impl Resignations {
-    /// When to send them; never, if there are none.
+    /// Returns the time at which to send the resignations; never, if there are none.
     pub fn deadline(&self) -> Monotonic {
         if self.pending.is_empty() { Monotonic::NEVER } else { self.not_before }
     }
@@ -33,8 +33,8 @@ impl Resignations {
 
 impl ReplicaManager {
     /// Gives up the leadership of a partition that cannot be written, if another replica is in sync.
-    pub(crate) fn resign(&mut self, cx: &mut ShardContext, id: PartitionId) {
-        if self.isr_without_leader(cx, id).is_some() {
+    pub(crate) fn resign(&mut self, cx: &ShardContext, id: PartitionId) {
+        if Self::isr_without_leader(cx, id).is_some() {
             self.isr_changes.resignations.pending.insert(id);
         }
     }
@@ -42,7 +42,7 @@ impl ReplicaManager {
     /// Takes the resignations that are due, as ISR changes.
     pub(super) fn take_resignations(
         &mut self,
-        cx: &mut ShardContext,
+        cx: &ShardContext,
         now: Monotonic,
     ) -> Vec<(PartitionId, IsrChange)> {
         let resignations = &mut self.isr_changes.resignations;
@@ -52,7 +52,7 @@ impl ReplicaManager {
         resignations.not_before = now + INTERVAL;
         let mut changes = Vec::new();
         for id in std::mem::take(&mut resignations.pending) {
-            let Some(change) = self.isr_without_leader(cx, id) else { continue };
+            let Some(change) = Self::isr_without_leader(cx, id) else { continue };
             let Some(partition) = self.partitions.get_mut(&id) else { continue };
             tracing::warn!(
                 partition = partition.name(),
@@ -65,8 +65,14 @@ impl ReplicaManager {
     }
 
     /// Handles [`ShardInput::LogDirStalled`](super::ShardInput::LogDirStalled).
-    pub(crate) fn set_stalled(&mut self, cx: &mut ShardContext, at: usize, is_stalled: bool, now: Now) {
-        let dir = self.logs.dirs().get(at);
+    pub(crate) fn set_stalled(
+        &mut self,
+        cx: &mut ShardContext,
+        dir_index: usize,
+        is_stalled: bool,
+        now: Now,
+    ) {
+        let dir = self.logs.dirs().get(dir_index);
         if dir.is_stalled != is_stalled && cx.id.0 == 0 {
             let path = dir.path.display();
             if is_stalled {
@@ -75,23 +81,23 @@ impl ReplicaManager {
                 tracing::info!(%path, "log directory responds again");
             }
         }
-        self.logs.dirs_mut().set_stalled(at, is_stalled);
+        self.logs.dirs_mut().set_stalled(dir_index, is_stalled);
         if !is_stalled {
             return;
         }
-        let affected = self.partitions.values().filter(|partition| partition.log_dir == at);
+        let affected = self.partitions.values().filter(|partition| partition.log_dir == dir_index);
         for id in affected.map(|partition| partition.id).collect::<Vec<_>>() {
             self.resign(cx, id);
             self.logs.cleaner().cancel(id);
         }
-        self.suspend_moves_to(cx, at, now);
+        self.suspend_moves_to(cx, dir_index, now);
     }
 
     /// Returns `true` if a follower must not fetch, because it could rejoin the ISR and then block it.
     ///
     /// On a full disk the pause is limited: a follower learns of deleted records, which free space, only by
     /// fetching.
-    pub(super) fn is_fetch_paused(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> bool {
+    pub(super) fn is_fetch_paused(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
         (self.logs.dirs().get(partition.log_dir).is_stalled || partition.fetch_paused_until > now.mono)
             && !self.follower_may_append(cx, id, now)
@@ -99,17 +105,19 @@ impl ReplicaManager {
 
     /// Returns `true` if a follower may append. Only one in the ISR may use a disk's reserve: producers wait
     /// for it.
-    pub(super) fn follower_may_append(&mut self, cx: &mut ShardContext, id: PartitionId, now: Now) -> bool {
+    pub(super) fn follower_may_append(&mut self, cx: &ShardContext, id: PartitionId, now: Now) -> bool {
         let Some(partition) = self.partitions.get(&id) else { return false };
-        self.logs.has_room(cx, partition.log_dir, 0, now.mono) || cx.is_in_sync(id, cx.identity.node_id)
+        self.logs.has_free_space(cx, partition.log_dir, 0, now.mono) || cx.is_in_sync(id, cx.identity.node_id)
     }
 
     /// The change that removes this broker from the ISR; `None` unless it leads and has a successor.
-    fn isr_without_leader(&self, cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
+    fn isr_without_leader(cx: &ShardContext, id: PartitionId) -> Option<IsrChange> {
         let local = cx.identity.node_id;
-        let registration = cx.image.topics.partition(id).filter(|it| it.leader == local)?;
+        let registration =
+            cx.image.topics.partition(id).filter(|registration| registration.leader == local)?;
         let others = registration.isr.iter().filter(|member| **member != local);
-        // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is needed.
+        // A member that restarts leaves the ISR, which changes the partition epoch: no broker epoch is
+        // needed.
         let isr: Vec<_> = others.map(|member| (*member, BrokerEpoch::UNKNOWN)).collect();
         let (leader_epoch, partition_epoch) = (registration.leader_epoch, registration.partition_epoch);
         (!isr.is_empty()).then_some(IsrChange { leader_epoch, partition_epoch, isr })

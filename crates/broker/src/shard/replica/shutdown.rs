@@ -20,12 +20,13 @@ impl ReplicaManager {
             let log = match partition.take_log() {
                 LogState::Open(log) => log,
                 LogState::Closed { open, is_new, .. } => {
-                    // What a crash has left and nobody has read since must be read at the next start.
+                    // A log that has not been recovered since a crash must be recovered at the next start.
                     self.is_close_clean &= is_new || open.had_clean_shutdown;
                     continue;
                 }
                 LogState::Offline => {
-                    // What could not be opened must be looked at again. A failed directory is not vouched for anyway.
+                    // A log that failed to open must be checked again. A failed directory is never marked
+                    // clean anyway.
                     self.is_close_clean &= self.logs.dirs().get(partition.log_dir).is_offline;
                     continue;
                 }
@@ -33,44 +34,45 @@ impl ReplicaManager {
             match log.close() {
                 Ok(ticket) => by_dir.entry(partition.log_dir).or_default().push(ticket),
                 Err(error) => {
-                    tracing::error!(partition = partition.name(), %error, "log cannot be closed cleanly");
+                    tracing::error!(partition = partition.name(), %error, "failed to close log cleanly");
                     self.is_close_clean = false;
                 }
             }
         }
-        for (at, tickets) in by_dir {
-            self.logs.flush_closed(cx, at, tickets);
+        for (dir_index, tickets) in by_dir {
+            self.logs.flush_closed(cx, dir_index, tickets);
         }
         self.close_moving_logs(cx);
     }
 
-    /// Closes the logs of moves that no other thread has: the next life of the broker goes on with them.
+    /// Closes the logs of moves that no job is using. The next start resumes those moves.
     pub(super) fn close_moving_logs(&mut self, cx: &mut ShardContext) {
-        for (at, result) in self.take_moving_logs() {
+        for (dir_index, result) in self.take_moving_logs() {
             match result {
-                Ok(ticket) => self.logs.flush_closed(cx, at, vec![ticket]),
+                Ok(ticket) => self.logs.flush_closed(cx, dir_index, vec![ticket]),
                 Err(error) => {
-                    tracing::error!(%error, "the copy of a replica cannot be closed cleanly");
+                    tracing::error!(%error, "failed to close future replica cleanly");
                     self.is_close_clean = false;
                 }
             }
         }
     }
 
-    pub(crate) fn closed(&mut self, result: Result<(), StorageError>) {
+    pub(crate) fn on_logs_closed(&mut self, result: Result<(), StorageError>) {
         if let Err(error) = result {
-            tracing::error!(%error, "logs cannot be synced: the next start recovers them");
+            tracing::error!(%error, "failed to flush logs; the next start will recover them");
             self.is_close_clean = false;
         }
         self.logs.on_closed_flushed();
     }
 
-    /// After [`Self::stop`], returns `None` while jobs are in flight, and then whether all logs were closed cleanly.
+    /// After [`Self::stop`], returns `None` while jobs are in flight, and then whether all logs were closed
+    /// cleanly.
     pub(crate) fn shutdown_result(&self) -> Option<bool> {
         // A flush in flight may fail, and no later flush of the same file would report that.
         let is_busy = self.logs.is_busy()
             || self.moves.is_running()
-            || self.partitions.values().any(Partition::is_syncing);
+            || self.partitions.values().any(Partition::is_flushing);
         (!is_busy).then_some(self.is_close_clean)
     }
 }

@@ -1,35 +1,35 @@
-//! Where a shard's replicas stand, for those who watch a broker from outside: it changes nothing.
+//! A read-only view of a shard's replicas, for observers outside the broker.
 
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
 use super::ReplicaManager;
 use super::partition::LogState;
 
-/// One replica whose log is open.
+/// The role and offsets of one replica whose log is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct ReplicaStanding {
-    /// Its partition.
+pub struct ReplicaStatus {
+    /// The partition.
     pub partition: PartitionId,
-    /// The epoch that it is in.
+    /// The current leader epoch.
     pub leader_epoch: LeaderEpoch,
-    /// Whether it leads in it.
+    /// `true` if the replica is the leader.
     pub is_leader: bool,
-    /// Where its log begins.
+    /// The log start offset.
     pub log_start_offset: Offset,
-    /// Offset below which it knows everything to be committed.
+    /// Offset below which the replica knows every record to be committed.
     pub high_watermark: Offset,
-    /// Offset below which its log is synced.
+    /// Offset below which the log is flushed.
     pub recovery_point: Offset,
-    /// Where its log ends.
+    /// The log end offset.
     pub log_end_offset: Offset,
 }
 
 impl ReplicaManager {
-    /// Every replica whose log is open, in no order.
-    pub fn standings(&self) -> impl Iterator<Item = ReplicaStanding> + '_ {
+    /// Returns the status of every replica whose log is open, in no particular order.
+    pub fn statuses(&self) -> impl Iterator<Item = ReplicaStatus> + '_ {
         self.partitions.values().filter_map(|partition| {
             let LogState::Open(log) = partition.log_state() else { return None };
-            Some(ReplicaStanding {
+            Some(ReplicaStatus {
                 partition: partition.id,
                 leader_epoch: partition.leader_epoch,
                 is_leader: partition.is_leader,

@@ -1,8 +1,8 @@
 //! Replicas of topics for which a Kafka controller has enabled tiered storage (KIP-405).
 //!
-//! Ottla cannot read the remote tier. As a leader or follower it would raise the log start offset to its first
-//! local segment, and Kafka would then delete the remote history. Such a replica is therefore offline, with its
-//! files and checkpoints unchanged, until tiered storage is disabled (docs/decisions/0033).
+//! Ottla cannot read the remote tier. As a leader or follower it would raise the log start offset to its
+//! first local segment, and Kafka would then delete the remote history. Such a replica is therefore offline,
+//! with its files and checkpoints unchanged, until tiered storage is disabled (docs/decisions/0033).
 
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
@@ -21,12 +21,12 @@ impl ReplicaManager {
             report_tiered(partition);
             if let Some(replicas) = &mut partition.replicas {
                 // The followers' fetches are rejected; they must not leave the ISR for that.
-                replicas.abdicate();
+                replicas.resign();
             }
             let waiters = partition.take_waiters();
             let error = ErrorCode::KAFKA_STORAGE_ERROR;
             self.events.push_back(ReplicaEvent::WaitersReleased { id, waiters, error });
-            self.give_up_move(cx, id, now);
+            self.cancel_move(cx, id, now);
             self.events.push_back(ReplicaEvent::LogClosed(id));
             self.events.push_back(ReplicaEvent::LeadershipEnded(id));
         } else {
@@ -36,7 +36,7 @@ impl ReplicaManager {
                 self.events.push_back(ReplicaEvent::ShareStateLogReopened);
             }
             self.unopened.push_back(id);
-            let interval = self.lag_check_interval(cx);
+            let interval = Self::lag_check_interval(cx);
             self.isr_changes.check_lag_at(now.mono + interval);
         }
         self.report_partitions(cx, [id]);

@@ -1,8 +1,8 @@
-//! Which producers may begin a transaction on a partition.
+//! Transaction verification state: the producers that may begin a transaction on a partition.
 //!
-//! The first batch of a transaction is written only after the transaction's coordinator has said that the partition is
-//! part of it. The asking leaves a [`Guard`]; a marker that is written meanwhile takes it away, so that an answer about
-//! the last transaction opens none that nobody would ever end.
+//! The first batch of a transaction is written only after the transaction coordinator has confirmed that the
+//! partition is part of it. Each verification has a [`VerificationGuard`]. A marker that is written meanwhile
+//! invalidates the guard, so that a late response for the previous transaction cannot open a hanging one.
 //! Source: KIP-890; Kafka `VerificationStateEntry`, `UnifiedLog.maybeStartTransactionVerification`.
 
 use std::collections::BTreeMap;
@@ -11,46 +11,53 @@ use ottla_protocol::record::BatchHeader;
 use ottla_protocol::time::Timestamp;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
-/// One asking. No two of a partition are the same.
+/// The token of one verification, unique within its partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Guard(u64);
+pub(crate) struct VerificationGuard(u64);
 
-/// Who wants to begin a transaction.
+/// A producer's request to begin a transaction on the partition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Beginner {
+pub(crate) struct VerificationRequest {
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
     /// First sequence of its batch; [`i32::MIN`] if it has none.
     pub sequence: i32,
-    /// Whether the asking adds the partition to the transaction (transaction version 2).
+    /// `true` if the verification adds the partition to the transaction (transaction version 2).
     pub adds: bool,
 }
 
 #[derive(Debug)]
 struct Entry {
-    guard: Guard,
+    guard: VerificationGuard,
     producer_epoch: ProducerEpoch,
-    /// A batch behind one that is still to come must not be the first.
+    /// The lowest sequence seen. A later batch must not be appended before an earlier one that is still
+    /// pending.
     sequence_min: i32,
     adds: bool,
     since: Timestamp,
 }
 
-/// The producers that have asked, and not yet begun.
+/// The producers whose verification has started, and whose transaction has not begun in the log.
 #[derive(Debug, Default)]
 pub(crate) struct Verifications {
     entries: BTreeMap<ProducerId, Entry>,
-    made: u64,
+    guard_count: u64,
 }
 
 impl Verifications {
-    /// A producer is going to ask, or asks again.
-    pub fn begin(&mut self, beginner: &Beginner, now: Timestamp) -> Guard {
-        let Beginner { producer_id, producer_epoch, sequence, adds } = *beginner;
-        let made = &mut self.made;
+    /// Starts a producer's verification, or joins the current one. Returns its guard.
+    pub fn begin(&mut self, request: &VerificationRequest, now: Timestamp) -> VerificationGuard {
+        let VerificationRequest { producer_id, producer_epoch, sequence, adds } = *request;
+        let guard_count = &mut self.guard_count;
         let entry = self.entries.entry(producer_id).or_insert_with(|| {
-            *made += 1;
-            Entry { guard: Guard(*made), producer_epoch, sequence_min: sequence, adds, since: now }
+            *guard_count += 1;
+            Entry {
+                guard: VerificationGuard(*guard_count),
+                producer_epoch,
+                sequence_min: sequence,
+                adds,
+                since: now,
+            }
         });
         if producer_epoch == entry.producer_epoch {
             entry.sequence_min = entry.sequence_min.min(sequence);
@@ -61,35 +68,36 @@ impl Verifications {
         entry.guard
     }
 
-    /// Forgets who has asked. What they were told about holds no longer.
+    /// Drops all entries, which invalidates their guards.
     pub fn clear(&mut self) {
         self.entries.clear();
     }
 
-    /// Whether what `guard` was made for may be written.
-    pub fn holds(&self, producer_id: ProducerId, guard: Guard) -> bool {
+    /// Returns `true` if `guard` is still valid, so that the batch may be written.
+    pub fn holds(&self, producer_id: ProducerId, guard: VerificationGuard) -> bool {
         self.entries.get(&producer_id).is_some_and(|entry| entry.guard == guard)
     }
 
-    /// The lowest first sequence that the producer has asked with.
+    /// Returns the lowest base sequence among the producer's verifications.
     pub fn sequence_min(&self, producer_id: ProducerId) -> Option<i32> {
         self.entries.get(&producer_id).map(|entry| entry.sequence_min)
     }
 
-    /// The asking has come to nothing, and would again.
-    pub fn refuse(&mut self, producer_id: ProducerId, guard: Guard) {
+    /// Drops a verification that has failed with a non-retriable error.
+    pub fn reject(&mut self, producer_id: ProducerId, guard: VerificationGuard) {
         if self.holds(producer_id, guard) {
             self.entries.remove(&producer_id);
         }
     }
 
-    /// A batch is in the log: its transaction has begun, or ended.
+    /// Handles an appended batch: its transaction has begun, or ended.
     pub fn appended(&mut self, header: &BatchHeader) {
         if !header.attributes.is_transactional() {
             return;
         }
         let producer_id = header.producer_id;
-        // The marker of the last transaction carries the epoch of the next one, which may have asked already.
+        // The previous transaction's marker carries the epoch of the next one, whose verification may have
+        // started.
         let is_next = self.entries.get(&producer_id).is_some_and(|entry| {
             entry.adds && header.attributes.is_control() && entry.producer_epoch == header.producer_epoch
         });
@@ -98,7 +106,7 @@ impl Verifications {
         }
     }
 
-    /// Forgets who has asked `expiration_ms` ago and never begun.
+    /// Drops the entries that are at least `expiration_ms` old.
     pub fn expire(&mut self, now: Timestamp, expiration_ms: i64) {
         self.entries.retain(|_, entry| now.0.saturating_sub(entry.since.0) < expiration_ms);
     }
@@ -113,8 +121,8 @@ mod tests {
 
     const PRODUCER: ProducerId = ProducerId(7);
 
-    fn beginner(epoch: i16, sequence: i32, adds: bool) -> Beginner {
-        Beginner { producer_id: PRODUCER, producer_epoch: ProducerEpoch(epoch), sequence, adds }
+    fn request(epoch: i16, sequence: i32, adds: bool) -> VerificationRequest {
+        VerificationRequest { producer_id: PRODUCER, producer_epoch: ProducerEpoch(epoch), sequence, adds }
     }
 
     fn marker(epoch: i16) -> BatchHeader {
@@ -137,20 +145,20 @@ mod tests {
     }
 
     #[test]
-    fn a_marker_takes_the_guard_of_the_transaction_that_it_ends() {
+    fn marker_invalidates_guard_of_its_transaction() {
         let mut verifications = Verifications::default();
-        let guard = verifications.begin(&beginner(0, 0, false), Timestamp(0));
+        let guard = verifications.begin(&request(0, 0, false), Timestamp(0));
         assert!(verifications.holds(PRODUCER, guard));
         verifications.appended(&marker(0));
         assert!(!verifications.holds(PRODUCER, guard));
-        let next = verifications.begin(&beginner(0, 0, false), Timestamp(0));
-        assert_ne!(guard, next, "a late answer does not open the next transaction");
+        let next = verifications.begin(&request(0, 0, false), Timestamp(0));
+        assert_ne!(guard, next, "a late response does not open the next transaction");
     }
 
     #[test]
-    fn the_marker_of_the_last_transaction_leaves_the_guard_of_the_next() {
+    fn marker_of_previous_transaction_keeps_guard_of_next() {
         let mut verifications = Verifications::default();
-        let guard = verifications.begin(&beginner(1, 0, true), Timestamp(0));
+        let guard = verifications.begin(&request(1, 0, true), Timestamp(0));
         verifications.appended(&marker(1));
         assert!(verifications.holds(PRODUCER, guard));
         verifications.appended(&batch(1));
@@ -158,20 +166,20 @@ mod tests {
     }
 
     #[test]
-    fn the_lowest_sequence_of_the_epoch_counts() {
+    fn lowest_sequence_of_epoch_is_kept() {
         let mut verifications = Verifications::default();
-        let first = verifications.begin(&beginner(0, 5, true), Timestamp(0));
-        assert_eq!(verifications.begin(&beginner(0, 3, true), Timestamp(0)), first);
-        verifications.begin(&beginner(0, 9, true), Timestamp(0));
+        let first = verifications.begin(&request(0, 5, true), Timestamp(0));
+        assert_eq!(verifications.begin(&request(0, 3, true), Timestamp(0)), first);
+        verifications.begin(&request(0, 9, true), Timestamp(0));
         assert_eq!(verifications.sequence_min(PRODUCER), Some(3));
-        verifications.begin(&beginner(1, 4, true), Timestamp(0));
+        verifications.begin(&request(1, 4, true), Timestamp(0));
         assert_eq!(verifications.sequence_min(PRODUCER), Some(4));
     }
 
     #[test]
-    fn who_never_begins_is_forgotten() {
+    fn unused_verification_expires() {
         let mut verifications = Verifications::default();
-        let guard = verifications.begin(&beginner(0, 0, true), Timestamp(100));
+        let guard = verifications.begin(&request(0, 0, true), Timestamp(100));
         verifications.expire(Timestamp(199), 100);
         assert!(verifications.holds(PRODUCER, guard));
         verifications.expire(Timestamp(200), 100);

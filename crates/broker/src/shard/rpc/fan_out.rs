@@ -1,4 +1,5 @@
-//! Fan-out: work is split into sub-requests for the shards that own its partitions, and completes with the last response.
+//! Fan-out: work is split into sub-requests for the shards that own its partitions, and completes with the
+//! last response.
 //!
 //! ```text
 //! begin_fan_out ─► Request ─► shard A ─► reply ─┐
@@ -12,22 +13,22 @@ use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse};
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::types::PartitionId;
 
-use super::share::{Acknowledge, CallPart, Given, Reading, Refused};
+use super::share::{Acknowledge, AcquiredPartition, CallPart, ShareError, ShareReadRequest};
 use super::{InterShardMessage, Rpc, RpcEvent};
 use crate::config::internal_topics::{CONSUMER_OFFSETS, SHARE_GROUP_STATE, TRANSACTION_STATE};
 use crate::request::response::ResponseSink;
 use crate::request::{RequestContext, RequestId, ShardId};
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
 /// One shard's part of a fan-out.
 pub(crate) enum SubRequest {
     /// An encoded request whose partitions all belong to the receiver.
     Api { context: RequestContext, body: Bytes },
-    /// A request for the coordinator on `partition` of its internal topic. With an error instead of a partition, the
-    /// response is the coordinator's error response.
+    /// A request for the coordinator on `partition` of its internal topic. With an error instead of a
+    /// partition, the response is the coordinator's error response.
     Coordinator { partition: Result<i32, ErrorCode>, request: CoordinatorRequest },
     /// Read and acquire records for a member of a share group.
-    ShareRead(Reading),
+    ShareRead(ShareReadRequest),
     /// Apply a member's acknowledgements to one share partition.
     ShareAcknowledge(Acknowledge),
 }
@@ -59,10 +60,10 @@ pub(crate) enum SubResponse {
     Transaction(TransactionResponse),
     ShareState(ShareStateResponse),
     /// The acquired records. Partitions without any are omitted.
-    ShareRead(Vec<Given>),
+    ShareRead(Vec<AcquiredPartition>),
     ShareAcknowledge {
         partition: PartitionId,
-        error: Option<Refused>,
+        error: Option<ShareError>,
     },
 }
 
@@ -83,7 +84,7 @@ impl SubResponse {
 /// The receiver of a fan-out's responses.
 pub(crate) enum FanOutPurpose {
     /// A delayed operation in the purgatory of the API layer.
-    Delayed(ParkedId),
+    Delayed(DelayedOperationId),
     /// A client's request for coordinators. The API layer keeps it under the fan-out's id.
     Coordinators,
     /// The local part of a call of the share state persister.
@@ -98,7 +99,8 @@ pub(super) struct FanOut {
 }
 
 impl Rpc {
-    /// Begins a fan-out of `count` sub-requests. Returns its id, and the ids with which the caller must send them.
+    /// Begins a fan-out of `count` sub-requests. Returns its id, and the ids with which the caller must send
+    /// them.
     pub fn begin_fan_out(
         &mut self,
         purpose: FanOutPurpose,
@@ -129,7 +131,7 @@ impl Rpc {
     }
 
     /// Drops the fan-outs of delayed operations that have ended without them, by a timeout or a disconnect.
-    pub fn retain_fan_outs(&mut self, is_delayed: impl Fn(ParkedId) -> bool) {
+    pub fn retain_fan_outs(&mut self, is_delayed: impl Fn(DelayedOperationId) -> bool) {
         self.fan_outs.retain(|_, fan_out| match fan_out.purpose {
             FanOutPurpose::Delayed(id) => is_delayed(id),
             FanOutPurpose::Coordinators | FanOutPurpose::Persister(_) => true,

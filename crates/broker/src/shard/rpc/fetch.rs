@@ -8,9 +8,9 @@ use ottla_protocol::types::{LeaderEpoch, Offset, TopicId};
 use ottla_storage::log::Region;
 
 use crate::request::ConnectionId;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
-/// Who reads.
+/// The kind of client that fetches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReaderKind {
     Consumer,
@@ -27,7 +27,7 @@ pub(crate) enum TopicKey {
 }
 
 impl TopicKey {
-    /// The name; empty if the topic is named by id.
+    /// Returns the name; empty if the topic is named by id.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
@@ -36,7 +36,7 @@ impl TopicKey {
         }
     }
 
-    /// The id; zero if the topic is named by name.
+    /// Returns the id; zero if the topic is named by name.
     #[must_use]
     pub fn id(&self) -> TopicId {
         match self {
@@ -46,16 +46,16 @@ impl TopicKey {
     }
 }
 
-/// One partition that a client wants to read.
+/// One partition of a Fetch request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FetchTarget {
     /// The topic.
     pub topic: TopicKey,
     /// Index of the partition.
     pub partition: i32,
-    /// First offset wanted.
+    /// The first offset to read.
     pub fetch_offset: Offset,
-    /// Most bytes wanted of this partition.
+    /// Maximum number of bytes to read from this partition.
     pub max_bytes: i32,
     /// The leader epoch that the client knows; -1 to skip the check.
     pub current_leader_epoch: LeaderEpoch,
@@ -65,7 +65,7 @@ pub(crate) struct FetchTarget {
     pub follower_log_start_offset: Offset,
 }
 
-/// Which records a reader sees.
+/// The isolation level of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Isolation {
     /// All below the high watermark.
@@ -74,20 +74,20 @@ pub(crate) enum Isolation {
     ReadCommitted,
 }
 
-/// What a request asks for, beside its partitions.
+/// The parameters of a Fetch request that apply to all its partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct FetchParams {
     /// Version of the request.
     pub version: i16,
     /// Node id of a follower, -1 from consumers.
     pub replica_id: i32,
-    /// The registration in which the follower fetches, -1 if it does not say.
+    /// The follower's broker epoch; -1 if the request has none.
     pub replica_epoch: i64,
-    /// Where the consumer is, if it wants to read from a replica nearby.
+    /// The consumer's rack, for fetching from a nearby replica.
     pub rack: Option<Arc<str>>,
     /// The connection that the request came on.
     pub connection: ConnectionId,
-    /// Whether it has not been looked at yet: a follower's place is noted once.
+    /// `true` on the first attempt: a follower's position is recorded only once.
     pub is_new: bool,
     pub wait_ms_max: i32,
     pub bytes_min: i32,
@@ -96,20 +96,20 @@ pub(crate) struct FetchParams {
 }
 
 impl FetchParams {
-    /// Who reads.
+    /// Returns the kind of client that fetches.
     pub fn reader(&self) -> ReaderKind {
         if self.replica_id >= 0 { ReaderKind::Follower } else { ReaderKind::Consumer }
     }
 }
 
 /// Partitions of another shard to read.
-pub(crate) struct PeerRead {
-    pub waiter: ParkedId,
+pub(crate) struct ShardRead {
+    pub waiter: DelayedOperationId,
     pub params: FetchParams,
     pub targets: Vec<FetchTarget>,
 }
 
-/// What a partition has to say.
+/// The result of reading one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Fetched {
     pub partition: PartitionData,
@@ -117,12 +117,12 @@ pub(crate) struct Fetched {
     /// Bytes within the request's limits that are left out because they are only part of a batch. They count
     /// towards `min_bytes`, as in Kafka's `DelayedFetch`: waiting would not make the batch fit.
     pub omitted_bytes: u64,
-    /// Up to where there was something to read for whoever asked.
+    /// The offset up to which this reader could read.
     pub end: Offset,
-    /// It is copied to a throttled replica: the quota pays for what is sent.
+    /// `true` if the follower is throttled: the sent bytes count against the quota.
     pub is_throttled: bool,
-    /// There are records, but the quota is used up until then.
+    /// Set if there are records, but the quota is exhausted until this time.
     pub held_until: Option<Monotonic>,
-    /// There are more records behind those that are read, but in another segment: to wait brings no more.
-    pub is_at_border: bool,
+    /// `true` if more records follow in another segment, so that waiting would not add any to this read.
+    pub is_at_segment_end: bool,
 }

@@ -1,7 +1,8 @@
-//! The table of requests that a shard sends as a client: to other brokers, to the controller, or to its own broker.
+//! The table of requests that a shard sends as a client: to other brokers, to the controller, or to its own
+//! broker.
 //!
-//! Every request ends with one [`RpcEvent::Response`]. Requests to the own broker use the same APIs as those to other
-//! brokers, so a sender does not depend on where a partition is led.
+//! Every request ends with one [`RpcEvent::Response`]. Requests to the own broker use the same APIs as those
+//! to other brokers, so a sender does not depend on where a partition is led.
 
 use std::time::Duration;
 
@@ -13,13 +14,13 @@ use ottla_protocol::message::Request;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, Offset, PartitionId, ProducerId};
 use ottla_protocol::wire::Reader;
 
-use super::share::{CallPart, PlaceKey};
+use super::share::{CallPart, SharePartitionId};
 use super::{Rpc, RpcEvent, ShardEffect};
 use crate::config::internal_topics;
 use crate::message::{NodeMessage, NodeRequest};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerRequest, PeerResponse, PeerResponseBody};
 use crate::request::RequestOrigin;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
 /// The purpose of an outbound request, which selects the handler of its response.
 #[derive(Debug)]
@@ -27,7 +28,7 @@ pub(crate) enum OutboundRequestKind {
     /// Fetch: a replica fetcher's request, with its number.
     Fetch(FetcherKey, u64),
     /// ListOffsets: the start or end of a leader's log.
-    Bounds(BoundsQuestion),
+    Bounds(BoundsRequest),
     /// AlterPartition: ISR changes of this shard's leaders.
     AlterPartition,
     /// CreateTopics: automatic creation of a topic.
@@ -41,9 +42,9 @@ pub(crate) enum OutboundRequestKind {
     /// A share state API: one broker's part of a call of the persister.
     ShareStates(CallPart),
     /// ListOffsets: the start offset of a share partition, by timestamp.
-    ShareStart(PlaceKey),
+    ShareStart(SharePartitionId),
     /// ListOffsets: log end offsets for the lag in DescribeShareGroupOffsets.
-    ShareEnds(ParkedId),
+    ShareEnds(DelayedOperationId),
 }
 
 /// An outbound request in flight.
@@ -103,7 +104,8 @@ impl Rpc {
         self.complete(response.id, result.ok());
     }
 
-    /// Handles the response frame of a request to the controller or to the own broker; `None` if there is none.
+    /// Handles the response frame of a request to the controller or to the own broker; `None` if there is
+    /// none.
     pub fn complete_with_frame(&mut self, sequence: u64, frame: Option<Vec<u8>>) {
         let Some(&Outbound { api_key, .. }) = self.outbound.get(&sequence) else { return };
         self.complete(sequence, frame.and_then(|frame| strip_header(api_key, &frame.into())));
@@ -126,7 +128,7 @@ impl Rpc {
         request: &R,
         kind: OutboundRequestKind,
     ) -> (RequestOrigin, Bytes) {
-        let context = internal_topics::own_context(R::API_KEY);
+        let context = internal_topics::internal_context(R::API_KEY);
         let body = request.to_vec(context.api_version).into();
         let sequence = self.register(R::API_KEY, kind);
         (RequestOrigin { request: self.request_id(sequence), context }, body)
@@ -146,20 +148,20 @@ fn strip_header(api_key: ApiKey, frame: &Bytes) -> Option<PeerResponseBody> {
     Some(PeerResponseBody { api_key, version, body: frame.slice(frame.len() - reader.remaining()..) })
 }
 
-/// A fetcher: its leader, and which of several.
+/// The key of a fetcher: its leader, and its index among the fetchers of that leader.
 pub(crate) type FetcherKey = (BrokerId, u16);
 
-/// A partition whose leader is asked where its log begins and ends.
+/// A follower's request for the leader's log start and end offsets.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BoundsQuestion {
+pub(crate) struct BoundsRequest {
     pub fetcher: FetcherKey,
     pub partition: PartitionId,
     pub leader_epoch: LeaderEpoch,
-    /// The leader's end, once it has said so.
+    /// The leader's log end offset, once it is known.
     pub leader_end: Option<Offset>,
 }
 
-/// Markers that a coordinator of this shard wants, and one broker was asked for.
+/// The part of a transaction's markers that is sent to one broker.
 #[derive(Debug)]
 pub(crate) struct MarkerPart {
     /// The coordinator's partition.

@@ -7,7 +7,7 @@ use bytes::Bytes;
 use ottla_protocol::types::PartitionId;
 
 use crate::request::ConnectionId;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
 /// The parameters of a request that apply to each of its batches.
 #[derive(Clone, Copy)]
@@ -22,17 +22,17 @@ pub(crate) struct AppendParams {
 }
 
 /// Batches for partitions of another shard.
-pub(crate) struct PeerAppend {
-    pub waiter: ParkedId,
+pub(crate) struct ShardAppend {
+    pub waiter: DelayedOperationId,
     pub params: AppendParams,
     pub timeout: Duration,
-    /// Of the request, if it has batches of a transaction.
+    /// The request's transactional id, if it has transactional batches.
     pub transactional_id: Option<Arc<str>>,
-    pub batches: Vec<PeerBatch>,
+    pub batches: Vec<ShardBatch>,
 }
 
-pub(crate) struct PeerBatch {
-    pub place: usize,
+pub(crate) struct ShardBatch {
+    pub index: usize,
     pub id: PartitionId,
     pub records: Bytes,
 }

@@ -9,63 +9,63 @@ use ottla_protocol::types::{Offset, PartitionId};
 use ottla_storage::log::Region;
 
 use crate::request::ShardId;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
-/// An error for a client, with the text that goes with it.
-pub(crate) type Refused = (ErrorCode, String);
+/// An error code for a client, with its message.
+pub(crate) type ShareError = (ErrorCode, String);
 
-/// The error with its own text.
-pub(crate) fn refused(error: ErrorCode) -> Refused {
+/// Returns `error` with its default message.
+pub(crate) fn share_error(error: ErrorCode) -> ShareError {
     (error, error.message().to_owned())
 }
 
-/// What a fetch got of one partition.
-pub(crate) struct Given {
+/// The result of a ShareFetch for one partition.
+pub(crate) struct AcquiredPartition {
     pub partition: PartitionId,
-    pub error: Option<Refused>,
-    /// Bytes that there are to read: all that is told if the fetch only looks.
+    pub error: Option<ShareError>,
+    /// Number of readable bytes. This is the only result of a probe.
     pub available: u64,
     pub acquired: Vec<Acquired>,
     pub region: Option<Region>,
 }
 
-/// A member of a share group: what it is given is its own, whichever connection it speaks by.
+/// A member of a share group. Acquired records belong to the member, whichever connection it uses.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Member {
     pub group: Arc<str>,
     pub id: Arc<str>,
 }
 
-/// What a fetch wants of this shard's partitions.
-pub(crate) struct Reading {
+/// The part of a ShareFetch for one shard's partitions, with its progress.
+pub(crate) struct ShareReadRequest {
     pub from: ShardId,
-    pub waiter: ParkedId,
+    pub waiter: DelayedOperationId,
     pub member: Member,
-    /// Only look how much there is.
-    pub is_look: bool,
-    /// Records that may still be had.
+    /// `true` to measure the available bytes without acquiring records.
+    pub is_probe: bool,
+    /// Number of records that may still be acquired.
     pub records_max: i64,
-    /// Whether not one more.
+    /// `true` if `records_max` must not be exceeded, even to complete a batch.
     pub is_record_limit_strict: bool,
     pub batch_size: i64,
-    /// Bytes that may still be read; with `is_look`, bytes that are still missing to reach `min_bytes`.
+    /// Bytes that may still be read; with `is_probe`, bytes that are still missing to reach `min_bytes`.
     pub bytes_max: u64,
     pub targets: Vec<PartitionId>,
     /// Index of the next target.
-    pub at: usize,
-    pub given: Vec<Given>,
+    pub next_target: usize,
+    pub results: Vec<AcquiredPartition>,
 }
 
-/// One partition as one group works through it, in one life here.
+/// The id of one loaded share partition: a partition, a group, and a generation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct PlaceKey {
+pub(crate) struct SharePartitionId {
     pub id: PartitionId,
     pub group: Arc<str>,
-    /// No later life has the same.
-    pub life: u64,
+    /// Distinguishes this load of the share partition from earlier and later ones.
+    pub generation: u64,
 }
 
-impl PlaceKey {
+impl SharePartitionId {
     pub fn state_key(&self) -> SharePartitionKey {
         SharePartitionKey {
             group: Arc::clone(&self.group),
@@ -75,13 +75,13 @@ impl PlaceKey {
     }
 }
 
-/// The part of a call that one broker is asked.
+/// The part of a persister call that is sent to one broker.
 #[derive(Debug)]
 pub(crate) struct CallPart {
-    /// The name of the call.
+    /// The id of the call.
     pub call: u64,
     /// Indexes of the requests.
-    pub asked: Vec<usize>,
+    pub indexes: Vec<usize>,
 }
 
 /// A member's acknowledgements for one partition.

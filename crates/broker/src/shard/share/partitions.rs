@@ -1,9 +1,9 @@
-//! This shard's partitions as share groups work through them: from the first fetch of a member to the end of the last
+//! The lifecycle of this shard's share partitions, from a member's first fetch to the end of the last
 //! member's session.
 //!
 //! ```text
-//!   first fetch ──► loading ──► starting: the start is written ──► active ──► no sessions, nothing to write: gone
-//!                      └── failed: told once, then loaded anew
+//!   first fetch ──► loading ──► starting: start offset is written ──► active ──► idle: removed
+//!                      └── failed: the error is returned once, then the state is reloaded
 //! ```
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,95 +19,109 @@ use ottla_protocol::messages::list_offsets_response::ListOffsetsResponse;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId};
 
-use super::settings::OffsetReset;
+use super::config::OffsetReset;
 use super::{SharePartitionManager, persister};
 use crate::request::{RequestId, ShardId};
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fan_out::SubResponse;
 use crate::shard::rpc::outbound::OutboundRequestKind;
-use crate::shard::rpc::share::{Acknowledge, Member, PlaceKey, Refused, refused};
+use crate::shard::rpc::share::{Acknowledge, Member, ShareError, SharePartitionId, share_error};
 
-pub(super) enum PlaceState {
-    /// Its state is being read.
+pub(super) enum EntryState {
+    /// The state is being read from the share coordinator.
     Loading,
-    /// It is known, and where to begin is being looked up.
-    Finding(PartitionState),
-    /// Where it begins is being written.
+    /// The state is loaded, and the start offset is being looked up by timestamp.
+    FindingStart(PartitionState),
+    /// The start offset is being written.
     Starting(Box<SharePartition>),
     Active(Box<SharePartition>),
-    /// It cannot be served. Whoever asks next is told; who asks after that has it loaded anew.
-    Failed(Refused),
+    /// The share partition is unusable. The next fetch gets this error, and the one after it loads the state
+    /// again.
+    Failed(ShareError),
 }
 
-pub(super) struct Place {
-    life: u64,
-    pub state: PlaceState,
-    /// The members that fetch here.
+pub(super) struct Entry {
+    generation: u64,
+    pub state: EntryState,
+    /// The members that fetch from this share partition.
     pub members: BTreeSet<Arc<str>>,
-    /// The last fetch of each that got nothing.
-    watchers: BTreeMap<Arc<str>, (ShardId, ParkedId)>,
-    /// The high watermark when somebody got nothing.
+    /// For each member, the last fetch that acquired nothing.
+    watchers: BTreeMap<Arc<str>, (ShardId, DelayedOperationId)>,
+    /// The high watermark when a fetch last acquired nothing.
     seen: Offset,
-    /// Writes that are under way, and who waits for them.
+    /// The state writes in flight, each with the acknowledgement that waits for it.
     writes: BTreeMap<WriteToken, Option<RequestId>>,
 }
 
-/// By partition and group.
-pub(super) type Places = BTreeMap<(PartitionId, Arc<str>), Place>;
+/// Keyed by partition and group.
+pub(super) type Entries = BTreeMap<(PartitionId, Arc<str>), Entry>;
 
-/// What of this shard's partitions share groups read.
+/// The share partitions of one shard.
 pub(crate) struct SharePartitions {
-    pub(super) places: Places,
-    lives: u64,
-    /// No lock expires before.
+    pub(super) entries: Entries,
+    generation_count: u64,
+    /// No acquisition lock expires before this time.
     pub deadline: Monotonic,
 }
 
 impl Default for SharePartitions {
     fn default() -> Self {
-        Self { places: BTreeMap::new(), lives: 0, deadline: Monotonic::NEVER }
+        Self { entries: BTreeMap::new(), generation_count: 0, deadline: Monotonic::NEVER }
     }
 }
 
 impl SharePartitions {
-    fn place(&mut self, key: &PlaceKey) -> Option<&mut Place> {
-        let place = self.places.get_mut(&(key.id, Arc::clone(&key.group)))?;
-        (place.life == key.life).then_some(place)
+    fn entry(&mut self, key: &SharePartitionId) -> Option<&mut Entry> {
+        let entry = self.entries.get_mut(&(key.id, Arc::clone(&key.group)))?;
+        (entry.generation == key.generation).then_some(entry)
     }
 
-    /// The names of a partition's places.
-    fn keys_of(&self, id: PartitionId) -> Vec<PlaceKey> {
+    /// Returns the ids of a partition's share partitions.
+    fn keys_of(&self, id: PartitionId) -> Vec<SharePartitionId> {
         let from = (id, Arc::from(""));
-        let places = self.places.range(from..).take_while(|((at, _), _)| *at == id);
-        places
-            .map(|((id, group), place)| PlaceKey { id: *id, group: Arc::clone(group), life: place.life })
+        let entries = self.entries.range(from..).take_while(|((partition, _), _)| *partition == id);
+        entries
+            .map(|((id, group), entry)| SharePartitionId {
+                id: *id,
+                group: Arc::clone(group),
+                generation: entry.generation,
+            })
             .collect()
     }
 
-    fn keys(&self) -> Vec<PlaceKey> {
-        let places = self.places.iter();
-        places
-            .map(|((id, group), place)| PlaceKey { id: *id, group: Arc::clone(group), life: place.life })
+    fn keys(&self) -> Vec<SharePartitionId> {
+        let entries = self.entries.iter();
+        entries
+            .map(|((id, group), entry)| SharePartitionId {
+                id: *id,
+                group: Arc::clone(group),
+                generation: entry.generation,
+            })
             .collect()
     }
 }
 
-impl Place {
-    /// `watcher` got nothing: it is told when there may be something.
-    pub fn watch(&mut self, member: &Arc<str>, watcher: (ShardId, ParkedId), high_watermark: Offset) {
+impl Entry {
+    /// Registers a fetch that acquired nothing, to be notified when records may be available.
+    pub fn watch(
+        &mut self,
+        member: &Arc<str>,
+        watcher: (ShardId, DelayedOperationId),
+        high_watermark: Offset,
+    ) {
         self.watchers.insert(Arc::clone(member), watcher);
         self.seen = high_watermark;
     }
 }
 
-/// A member fetches a partition of this shard, which is loaded if need be.
+/// Adds a member to a share partition of this shard, and starts loading it if necessary.
 pub(super) fn open(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    replicas: &mut ReplicaManager,
+    replicas: &ReplicaManager,
     id: PartitionId,
     member: &Member,
 ) {
@@ -115,54 +129,54 @@ pub(super) fn open(
     let Some(partition) = replicas.partition(id).filter(|partition| partition.is_leader) else { return };
     let leader_epoch = partition.leader_epoch;
     let partitions = &mut share.share_partitions;
-    if let Some(place) = partitions.places.get_mut(&(id, Arc::clone(group))) {
-        place.members.insert(Arc::clone(member));
+    if let Some(entry) = partitions.entries.get_mut(&(id, Arc::clone(group))) {
+        entry.members.insert(Arc::clone(member));
         return;
     }
-    partitions.lives += 1;
-    let life = partitions.lives;
-    let place = Place {
-        life,
-        state: PlaceState::Loading,
+    partitions.generation_count += 1;
+    let generation = partitions.generation_count;
+    let entry = Entry {
+        generation,
+        state: EntryState::Loading,
         members: BTreeSet::from([Arc::clone(member)]),
         watchers: BTreeMap::new(),
         seen: Offset::UNKNOWN,
         writes: BTreeMap::new(),
     };
-    partitions.places.insert((id, Arc::clone(group)), place);
-    persister::load(share, cx, &PlaceKey { id, group: Arc::clone(group), life }, leader_epoch);
+    partitions.entries.insert((id, Arc::clone(group)), entry);
+    persister::load(share, cx, &SharePartitionId { id, group: Arc::clone(group), generation }, leader_epoch);
 }
 
-/// The share coordinator has told what it knows. Source: Kafka `SharePartition.maybeInitialize`.
+/// Handles the state that the share coordinator has returned. Source: Kafka `SharePartition.maybeInitialize`.
 pub(super) fn loaded(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
-    key: &PlaceKey,
-    answer: ShareStateResponse,
+    key: &SharePartitionId,
+    response: ShareStateResponse,
     now: Now,
 ) {
-    let state = match answer {
+    let state = match response {
         ShareStateResponse::State(state) => state,
         ShareStateResponse::Refused(error, text) => return fail(share, cx, key, &to_client(error, text)),
-        _ => return fail(share, cx, key, &refused(ErrorCode::UNKNOWN_SERVER_ERROR)),
+        _ => return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR)),
     };
     if state.start_offset != Offset::UNKNOWN {
         let start_offset = state.start_offset;
         return start(share, cx, replicas, key, &state, start_offset);
     }
     let Some(partition) = replicas.partition_mut(key.id) else {
-        return fail(share, cx, key, &refused(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
+        return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION));
     };
     let (high_watermark, topic) = (partition.high_watermark, partition.topic.to_string());
-    let log_start = partition.open_log().map_or(Offset::ZERO, |log| log.log_start_offset());
+    let log_start = partition.log_if_open().map_or(Offset::ZERO, |log| log.log_start_offset());
     let duration = match cx.share_offset_reset(&key.group) {
         OffsetReset::Latest => return start(share, cx, replicas, key, &state, high_watermark),
         OffsetReset::Earliest => return start(share, cx, replicas, key, &state, log_start),
         OffsetReset::ByDuration(duration) => duration,
     };
-    if let Some(place) = share.share_partitions.place(key) {
-        place.state = PlaceState::Finding(state);
+    if let Some(entry) = share.share_partitions.entry(key) {
+        entry.state = EntryState::FindingStart(state);
     }
     let age_ms = i64::try_from(duration.as_millis()).unwrap_or(i64::MAX);
     let partition = ListOffsetsPartition {
@@ -178,22 +192,23 @@ pub(super) fn loaded(
     cx.rpc.send_internal(&request, OutboundRequestKind::ShareStart(key.clone()));
 }
 
-/// It is known where a group begins that begins by time: with the latest record if there is none so young.
-pub(crate) fn start_found(
+/// Handles the result of the start offset lookup by timestamp. If no record is that recent, the group starts
+/// at the high watermark.
+pub(super) fn start_found(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    replicas: &mut ReplicaManager,
-    key: &PlaceKey,
-    answer: Option<&ListOffsetsResponse>,
+    replicas: &ReplicaManager,
+    key: &SharePartitionId,
+    response: Option<&ListOffsetsResponse>,
 ) {
-    let found = answer.and_then(|answer| answer.topics.first()?.partitions.first());
+    let found = response.and_then(|response| response.topics.first()?.partitions.first());
     let Some(found) = found.filter(|found| found.error_code == 0) else {
-        return fail(share, cx, key, &refused(ErrorCode::UNKNOWN_SERVER_ERROR));
+        return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
     };
     let latest = replicas.partition(key.id).map_or(Offset::ZERO, |partition| partition.high_watermark);
     let start_offset = if found.offset < 0 { latest } else { Offset(found.offset) };
-    let place = share.share_partitions.place(key);
-    if let Some(PlaceState::Finding(state)) = place.map(|place| &place.state) {
+    let entry = share.share_partitions.entry(key);
+    if let Some(EntryState::FindingStart(state)) = entry.map(|entry| &entry.state) {
         let state = state.clone();
         start(share, cx, replicas, key, &state, start_offset);
     }
@@ -202,122 +217,123 @@ pub(crate) fn start_found(
 fn start(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    replicas: &mut ReplicaManager,
-    key: &PlaceKey,
+    replicas: &ReplicaManager,
+    key: &SharePartitionId,
     state: &PartitionState,
     start_offset: Offset,
 ) {
     let limits = cx.share_limits(&key.group);
     let Some(partition) = replicas.partition(key.id).filter(|partition| partition.is_leader) else {
-        return fail(share, cx, key, &refused(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        return fail(share, cx, key, &share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     };
     let leader_epoch = partition.leader_epoch;
     let mut active = match SharePartition::new(state, start_offset, leader_epoch, limits) {
         Ok(active) => Box::new(active),
         Err(error) => {
-            tracing::error!(partition = %key.id, group = &*key.group, %error, "share partition cannot be loaded");
-            return fail(share, cx, key, &refused(ErrorCode::UNKNOWN_SERVER_ERROR));
+            tracing::error!(partition = %key.id, group = &*key.group, %error, "failed to load share partition");
+            return fail(share, cx, key, &share_error(ErrorCode::UNKNOWN_SERVER_ERROR));
         }
     };
     let is_new = state.start_offset == Offset::UNKNOWN;
     let write = is_new.then(|| active.write_start());
-    let Some(place) = share.share_partitions.place(key) else { return };
-    place.state = if is_new { PlaceState::Starting(active) } else { PlaceState::Active(active) };
+    let Some(entry) = share.share_partitions.entry(key) else { return };
+    entry.state = if is_new { EntryState::Starting(active) } else { EntryState::Active(active) };
     match write {
         Some(write) => persist(share, cx, key, write, None),
         None => notify(share, cx, key),
     }
 }
 
-/// Has a change written. `waiter` is answered when it is.
+/// Writes a state change. `waiter` gets its response when the write has ended.
 fn persist(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    key: &PlaceKey,
+    key: &SharePartitionId,
     write: Write,
     waiter: Option<RequestId>,
 ) {
-    if let Some(place) = share.share_partitions.place(key) {
-        place.writes.insert(write.token, waiter);
+    if let Some(entry) = share.share_partitions.entry(key) {
+        entry.writes.insert(write.token, waiter);
         persister::write(share, cx, key, write);
     }
 }
 
-/// The share coordinator has written a change, or not.
+/// Handles the share coordinator's response to a write.
 pub(super) fn written(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    key: &PlaceKey,
+    key: &SharePartitionId,
     token: WriteToken,
-    answer: ShareStateResponse,
+    response: ShareStateResponse,
     now: Now,
 ) {
-    let error = match answer {
+    let error = match response {
         ShareStateResponse::Refused(error, text) => Some((error, to_client(error, text))),
         _ => None,
     };
-    let Some(place) = share.share_partitions.place(key) else { return };
-    let waiter = place.writes.remove(&token).flatten();
-    let (mut has_news, mut deadline) = (false, Monotonic::NEVER);
-    place.state = match std::mem::replace(&mut place.state, PlaceState::Loading) {
-        PlaceState::Starting(active) => {
-            has_news = true;
+    let Some(entry) = share.share_partitions.entry(key) else { return };
+    let waiter = entry.writes.remove(&token).flatten();
+    let (mut may_have_records, mut deadline) = (false, Monotonic::NEVER);
+    entry.state = match std::mem::replace(&mut entry.state, EntryState::Loading) {
+        EntryState::Starting(active) => {
+            may_have_records = true;
             match &error {
-                None => PlaceState::Active(active),
-                Some((_, refused)) => PlaceState::Failed(refused.clone()),
+                None => EntryState::Active(active),
+                Some((_, failure)) => EntryState::Failed(failure.clone()),
             }
         }
-        PlaceState::Active(mut active) => {
+        EntryState::Active(mut active) => {
             let outcome = if error.is_none() { WriteOutcome::Written } else { WriteOutcome::Failed };
-            has_news = active.written(token, outcome, now.mono);
+            may_have_records = active.written(token, outcome, now.mono);
             deadline = active.poll_deadline();
-            PlaceState::Active(active)
+            EntryState::Active(active)
         }
         state => state,
     };
     share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
     if let Some(reply_to) = waiter {
-        let error = error.as_ref().map(|(_, refused)| refused.clone());
+        let error = error.as_ref().map(|(_, failure)| failure.clone());
         cx.rpc.reply(reply_to, SubResponse::ShareAcknowledge { partition: key.id, error });
     }
     match error {
-        // Somebody else leads the partition, or the group begins elsewhere: what is known here is not true any more.
+        // Another broker leads the partition, or the group's offsets were reset or deleted: the local state
+        // is stale.
         Some((
             ErrorCode::FENCED_LEADER_EPOCH
             | ErrorCode::FENCED_STATE_EPOCH
             | ErrorCode::GROUP_ID_NOT_FOUND
             | ErrorCode::UNKNOWN_TOPIC_OR_PARTITION
             | ErrorCode::INVALID_REQUEST,
-            refused,
-        )) => fail(share, cx, key, &refused),
-        _ if has_news => notify(share, cx, key),
+            failure,
+        )) => fail(share, cx, key, &failure),
+        _ if may_have_records => notify(share, cx, key),
         _ => {}
     }
     forget_idle(share, key);
 }
 
-/// Takes what a member says of records of this shard's partitions.
+/// Applies a member's acknowledgements to a share partition of this shard.
 pub(super) fn acknowledge(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    replicas: &mut ReplicaManager,
+    replicas: &ReplicaManager,
     reply_to: RequestId,
     request: Acknowledge,
     now: Now,
 ) {
     let Acknowledge { member: Member { group, id: member }, partition: id, acknowledgements } = request;
-    let place = share.share_partitions.places.get_mut(&(id, Arc::clone(&group)));
-    let (life, result) = match place {
-        Some(Place { life, state: PlaceState::Active(active), .. }) => {
+    let entry = share.share_partitions.entries.get_mut(&(id, Arc::clone(&group)));
+    let (generation, result) = match entry {
+        Some(Entry { generation, state: EntryState::Active(active), .. }) => {
             let result = active.acknowledge(&member, &acknowledgements, now.mono);
             let deadline = active.poll_deadline();
             share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
-            (*life, result.map_err(|refusal| (refusal.code(), refusal.text().to_owned())))
+            (*generation, result.map_err(|rejection| (rejection.code(), rejection.text().to_owned())))
         }
-        // The broker has started since, or the last session has ended: nobody holds anything.
-        _ => (0, Err(refused(SharePartitionManager::acknowledge_nowhere(cx, replicas, id)))),
+        // The broker has restarted or the last session has ended, so no records are acquired.
+        _ => (0, Err(share_error(SharePartitionManager::inactive_partition_error(cx, replicas, id)))),
     };
-    let key = PlaceKey { id, group: Arc::clone(&group), life };
+    let key = SharePartitionId { id, group: Arc::clone(&group), generation };
     match result {
         Ok(Some(write)) => persist(share, cx, &key, write, Some(reply_to)),
         result => {
@@ -326,17 +342,17 @@ pub(super) fn acknowledge(
     }
 }
 
-/// A member's session has ended: what it holds is for others.
+/// Releases the records of a member whose session has ended.
 pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardContext, member: &Member) {
     for key in share.share_partitions.keys() {
-        let Some(place) = share.share_partitions.place(&key).filter(|_| key.group == member.group) else {
+        let Some(entry) = share.share_partitions.entry(&key).filter(|_| key.group == member.group) else {
             continue;
         };
-        if !place.members.remove(&member.id) {
+        if !entry.members.remove(&member.id) {
             continue;
         }
-        place.watchers.remove(&member.id);
-        if let PlaceState::Active(active) = &mut place.state
+        entry.watchers.remove(&member.id);
+        if let EntryState::Active(active) = &mut entry.state
             && let Some(write) = active.release(&member.id)
         {
             persist(share, cx, &key, write, None);
@@ -345,37 +361,42 @@ pub(super) fn end_session(share: &mut SharePartitionManager, cx: &mut ShardConte
     }
 }
 
-/// Lets go of a place that nobody fetches from, when everything is written.
-fn forget_idle(share: &mut SharePartitionManager, key: &PlaceKey) {
-    let place = share.share_partitions.place(key);
-    if place.is_some_and(|place| place.members.is_empty() && place.writes.is_empty()) {
-        share.share_partitions.places.remove(&(key.id, Arc::clone(&key.group)));
+/// Removes a share partition that has no members and no writes in flight.
+fn forget_idle(share: &mut SharePartitionManager, key: &SharePartitionId) {
+    let entry = share.share_partitions.entry(key);
+    if entry.is_some_and(|entry| entry.members.is_empty() && entry.writes.is_empty()) {
+        share.share_partitions.entries.remove(&(key.id, Arc::clone(&key.group)));
     }
 }
 
-/// A place cannot be served: whoever waits for it asks again, and is told.
-fn fail(share: &mut SharePartitionManager, cx: &mut ShardContext, key: &PlaceKey, refused: &Refused) {
-    let Some(place) = share.share_partitions.place(key) else { return };
-    place.state = PlaceState::Failed(refused.clone());
-    let waiting = std::mem::take(&mut place.writes);
+/// Marks a share partition as failed. Its delayed fetches are retried, and get the error.
+fn fail(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    key: &SharePartitionId,
+    failure: &ShareError,
+) {
+    let Some(entry) = share.share_partitions.entry(key) else { return };
+    entry.state = EntryState::Failed(failure.clone());
+    let waiting = std::mem::take(&mut entry.writes);
     for reply_to in waiting.into_values().flatten() {
-        let error = Some(refused.clone());
+        let error = Some(failure.clone());
         cx.rpc.reply(reply_to, SubResponse::ShareAcknowledge { partition: key.id, error });
     }
     notify(share, cx, key);
 }
 
-/// Whoever got nothing may get something now.
-fn notify(share: &mut SharePartitionManager, cx: &mut ShardContext, key: &PlaceKey) {
-    let Some(place) = share.share_partitions.place(key) else { return };
-    for (watcher, waiter) in std::mem::take(&mut place.watchers).into_values() {
+/// Notifies the delayed fetches of a share partition that records may be available.
+fn notify(share: &mut SharePartitionManager, cx: &mut ShardContext, key: &SharePartitionId) {
+    let Some(entry) = share.share_partitions.entry(key) else { return };
+    for (watcher, waiter) in std::mem::take(&mut entry.watchers).into_values() {
         cx.rpc.send_to_shard(watcher, InterShardMessage::ShareRecordsAvailable { waiter });
     }
 }
 
 impl SharePartitionManager {
-    /// Why nothing of a partition can be acknowledged that no share group reads here.
-    fn acknowledge_nowhere(cx: &ShardContext, replicas: &ReplicaManager, id: PartitionId) -> ErrorCode {
+    /// Returns the error for an acknowledgement of a share partition that is not active on this shard.
+    fn inactive_partition_error(cx: &ShardContext, replicas: &ReplicaManager, id: PartitionId) -> ErrorCode {
         match replicas.partition(id) {
             Some(partition) if !partition.is_leader => ErrorCode::NOT_LEADER_OR_FOLLOWER,
             Some(_) => ErrorCode::UNKNOWN_TOPIC_OR_PARTITION,
@@ -383,15 +404,15 @@ impl SharePartitionManager {
         }
     }
 
-    /// Locks may have expired.
-    pub(super) fn tick_share_partitions(&mut self, cx: &mut ShardContext, now: Now) {
+    /// Expires the acquisition locks that are due.
+    pub(super) fn expire_locks(&mut self, cx: &mut ShardContext, now: Now) {
         if self.share_partitions.deadline > now.mono {
             return;
         }
         let mut deadline = Monotonic::NEVER;
         for key in self.share_partitions.keys() {
-            let Some(place) = self.share_partitions.place(&key) else { continue };
-            let PlaceState::Active(active) = &mut place.state else { continue };
+            let Some(entry) = self.share_partitions.entry(&key) else { continue };
+            let EntryState::Active(active) = &mut entry.state else { continue };
             let write = active.expire(now.mono);
             deadline = deadline.min(active.poll_deadline());
             if let Some(write) = write {
@@ -402,49 +423,49 @@ impl SharePartitionManager {
         self.share_partitions.deadline = deadline;
     }
 
-    /// The high watermark of a partition may be another.
-    pub(crate) fn wake_share_fetches(
+    /// Notifies the delayed fetches of a partition if its high watermark has changed.
+    pub(crate) fn on_partition_changed(
         &mut self,
         cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
+        replicas: &ReplicaManager,
         id: PartitionId,
     ) {
-        if self.share_partitions.places.is_empty() {
+        if self.share_partitions.entries.is_empty() {
             return;
         }
         let Some(high_watermark) = replicas.partition(id).map(|partition| partition.high_watermark) else {
             return;
         };
         for key in self.share_partitions.keys_of(id) {
-            let has_moved = |place: &mut Place| place.seen != high_watermark;
-            if self.share_partitions.place(&key).is_some_and(has_moved) {
+            let has_moved = |entry: &mut Entry| entry.seen != high_watermark;
+            if self.share_partitions.entry(&key).is_some_and(has_moved) {
                 notify(self, cx, &key);
             }
         }
     }
 
-    /// The partition is led here no longer, or is gone.
-    pub(crate) fn drop_share_partition(
+    /// Fails and removes the share partitions of a partition that is led elsewhere or deleted.
+    pub(crate) fn drop_partition(
         &mut self,
         cx: &mut ShardContext,
-        replicas: &mut ReplicaManager,
+        replicas: &ReplicaManager,
         id: PartitionId,
     ) {
         let is_here = replicas.partition(id).is_some();
         let error = if is_here { ErrorCode::NOT_LEADER_OR_FOLLOWER } else { cx.missing_partition_error(id) };
-        let error = refused(error);
+        let error = share_error(error);
         for key in self.share_partitions.keys_of(id) {
             fail(self, cx, &key, &error);
-            self.share_partitions.places.remove(&(key.id, key.group));
+            self.share_partitions.entries.remove(&(key.id, key.group));
         }
     }
 
-    /// The configs of groups may be others.
-    pub(crate) fn configure_share_partitions(&mut self, cx: &mut ShardContext) {
+    /// Applies changed group configs.
+    pub(crate) fn apply_group_configs(&mut self, cx: &ShardContext) {
         for key in self.share_partitions.keys() {
             let limits = cx.share_limits(&key.group);
-            if let Some(Place { state: PlaceState::Active(active) | PlaceState::Starting(active), .. }) =
-                self.share_partitions.place(&key)
+            if let Some(Entry { state: EntryState::Active(active) | EntryState::Starting(active), .. }) =
+                self.share_partitions.entry(&key)
             {
                 active.set_limits(limits);
             }
@@ -452,8 +473,9 @@ impl SharePartitionManager {
     }
 }
 
-/// What a client is told of an error of a share coordinator. Source: Kafka `SharePartition.fetchPersisterError`.
-fn to_client(error: ErrorCode, text: String) -> Refused {
+/// Maps a share coordinator's error to the error for a client. Source: Kafka
+/// `SharePartition.fetchPersisterError`.
+fn to_client(error: ErrorCode, text: String) -> ShareError {
     let code = match error {
         ErrorCode::NOT_COORDINATOR
         | ErrorCode::COORDINATOR_NOT_AVAILABLE

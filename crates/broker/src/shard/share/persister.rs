@@ -1,8 +1,9 @@
-//! Calls to share coordinators: where each partition's state is, and what to do until its coordinator answers.
+//! Share state persister: routes calls to the share coordinators of their partitions, and retries them.
 //!
-//! Whoever calls gets one answer for all that he asked: of coordinators on this broker's shards, and of those on others, which
-//! are asked over the network. A coordinator that is being loaded, that cannot be reached, or whose topic is being made, is
-//! asked again for some time. Source: Kafka `DefaultStatePersister`, `PersisterStateManager`.
+//! The caller gets one result for all requests of a call, whether their coordinators are on this broker's
+//! shards or on other brokers. A request is retried for some time if its coordinator is loading or
+//! unreachable, or if the topic is being created.
+//! Source: Kafka `DefaultStatePersister`, `PersisterStateManager`.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -16,85 +17,88 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{BrokerId, LeaderEpoch, PartitionId, TopicId};
 
-use super::{Delayed, ShareEvent, SharePartitionManager, partitions, remote};
+use super::{Delayed, ShareEvent, SharePartitionManager, inter_broker, partitions};
 use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::peer::{PeerChannel, PeerResponseBody};
 use crate::shard::context::ShardContext;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, SubRequest};
 use crate::shard::rpc::outbound::OutboundRequestKind;
-use crate::shard::rpc::share::{CallPart, PlaceKey};
+use crate::shard::rpc::share::{CallPart, SharePartitionId};
 
-/// Why somebody calls.
+/// The purpose of a call, which selects the handler of its result.
 #[derive(Clone, Debug)]
-pub(crate) enum Purpose {
-    /// A partition is fetched for the first time.
-    Load(PlaceKey),
-    /// Deliveries have changed.
-    Write(PlaceKey, WriteToken),
-    /// A group coordinator makes or deletes states: its partition, and its name for the job.
+pub(super) enum Purpose {
+    /// Read the state of a share partition on its first fetch.
+    Load(SharePartitionId),
+    /// Write changed delivery states.
+    Write(SharePartitionId, WriteToken),
+    /// Initialize or delete states for the group coordinator on this partition.
     Job(PartitionId, ShareJobToken),
-    /// Somebody wants to know how far groups are.
-    Summaries(ParkedId),
+    /// Read the state summaries for a DescribeShareGroupOffsets.
+    Summaries(DelayedOperationId),
 }
 
-/// A call that is not answered in full.
-pub(crate) struct Call {
+/// A call that still lacks responses.
+pub(super) struct Call {
     purpose: Purpose,
-    /// All ask the same of their partitions.
+    /// All requests have the same kind of operation.
     requests: Vec<ShareStateRequest>,
-    answers: Vec<Option<ShareStateResponse>>,
+    responses: Vec<Option<ShareStateResponse>>,
     /// Indexes of the requests in progress. Earlier ones have their response.
     slice: Range<usize>,
-    /// Brokers that are being asked.
+    /// Number of parts in flight.
     missing: usize,
     retries: u32,
 }
 
-/// The calls of a shard that are under way.
+/// The calls of a shard that are in flight.
 #[derive(Default)]
-pub(crate) struct Calls {
+pub(super) struct Calls {
     open: BTreeMap<u64, Box<Call>>,
-    made: u64,
+    next_id: u64,
 }
 
 impl Calls {
-    /// One broker has answered its part.
-    /// Returns the call if this was its last part.
-    pub fn answered(&mut self, part: CallPart, answers: Vec<ShareStateResponse>) -> Option<Box<Call>> {
+    /// Stores one broker's responses. Returns the call if this was its last part.
+    pub fn on_part_response(
+        &mut self,
+        part: CallPart,
+        responses: Vec<ShareStateResponse>,
+    ) -> Option<Box<Call>> {
         let call = self.open.get_mut(&part.call)?;
-        for (index, answer) in part.asked.into_iter().zip(answers) {
-            call.answers[index] = Some(answer);
+        for (index, response) in part.indexes.into_iter().zip(responses) {
+            call.responses[index] = Some(response);
         }
         call.missing -= 1;
         if call.missing == 0 { self.open.remove(&part.call) } else { None }
     }
 }
 
-/// How often a coordinator that is not there is asked again.
+/// Maximum number of retries while a coordinator is unavailable.
 const RETRIES_MAX: u32 = 9;
 /// Time until the first retry; it doubles with each, up to a limit: 30 seconds in all.
 const BACKOFF: Duration = Duration::from_millis(50);
 const BACKOFF_MAX: Duration = Duration::from_secs(10);
-/// Estimated bytes of the requests of a call that are in progress together. The key and the record of each partition repeat
-/// the group id, and the shard serves other clients between two slices.
+/// Estimated bytes of the requests of a call that are in progress together. The key and the record of each
+/// partition repeat the group id, and the shard serves other clients between two slices.
 const SLICE_SIZE_MAX: usize = 1 << 20;
 /// Estimated bytes of one request without its group id.
 const REQUEST_SIZE: usize = 256;
 /// Pause between two slices.
 const SLICE_PAUSE: Duration = Duration::from_millis(1);
 
-/// Asks the coordinators of all these partitions. The answer comes to `purpose`.
-pub(crate) fn call(
+/// Sends each request to its coordinator. `purpose` selects the handler of the responses.
+pub(super) fn call(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
     purpose: Purpose,
     requests: Vec<ShareStateRequest>,
 ) {
-    let answers = requests.iter().map(|_| None).collect();
+    let responses = requests.iter().map(|_| None).collect();
     let slice = slice_from(&requests, 0);
-    ask(share, cx, Box::new(Call { purpose, requests, answers, slice, missing: 0, retries: 0 }));
+    send(share, cx, Box::new(Call { purpose, requests, responses, slice, missing: 0, retries: 0 }));
 }
 
 fn slice_from(requests: &[ShareStateRequest], start: usize) -> Range<usize> {
@@ -106,30 +110,30 @@ fn slice_from(requests: &[ShareStateRequest], start: usize) -> Range<usize> {
     start..start + slice.count()
 }
 
-/// Has deliveries written.
+/// Writes the delivery states of a share partition.
 pub(super) fn write(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    place: &PlaceKey,
+    key: &SharePartitionId,
     write: Write,
 ) {
-    let request = ShareStateRequest { key: place.state_key(), operation: Operation::Write(write.state) };
-    call(share, cx, Purpose::Write(place.clone(), write.token), vec![request]);
+    let request = ShareStateRequest { key: key.state_key(), operation: Operation::Write(write.state) };
+    call(share, cx, Purpose::Write(key.clone(), write.token), vec![request]);
 }
 
-/// Has the state of a partition read, by the leader of this epoch.
+/// Reads the state of a share partition as the leader of `leader_epoch`.
 pub(super) fn load(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
-    place: &PlaceKey,
+    key: &SharePartitionId,
     leader_epoch: LeaderEpoch,
 ) {
-    let request = ShareStateRequest { key: place.state_key(), operation: Operation::Read { leader_epoch } };
-    call(share, cx, Purpose::Load(place.clone()), vec![request]);
+    let request = ShareStateRequest { key: key.state_key(), operation: Operation::Read { leader_epoch } };
+    call(share, cx, Purpose::Load(key.clone()), vec![request]);
 }
 
-/// Does what a group coordinator wants done.
-pub(crate) fn run_job(
+/// Runs a group coordinator's job.
+pub(super) fn run_job(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
     coordinator: PartitionId,
@@ -166,63 +170,63 @@ pub(crate) fn run_job(
     call(share, cx, Purpose::Job(coordinator, job.token), requests);
 }
 
-pub(super) fn ask(share: &mut SharePartitionManager, cx: &mut ShardContext, mut call: Box<Call>) {
+pub(super) fn send(share: &mut SharePartitionManager, cx: &mut ShardContext, mut call: Box<Call>) {
     if cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         cx.create_missing_topic(SHARE_GROUP_STATE);
     }
-    let (mut here, mut elsewhere) = (Vec::new(), BTreeMap::<(BrokerId, &str), Vec<usize>>::new());
-    for index in call.slice.clone().filter(|index| call.answers[*index].is_none()) {
+    let (mut local, mut by_broker) = (Vec::new(), BTreeMap::<(BrokerId, &str), Vec<usize>>::new());
+    for index in call.slice.clone().filter(|index| call.responses[*index].is_none()) {
         let request = &call.requests[index];
         match cx.share_coordinator(&request.key) {
             Some(broker) if broker != cx.identity.node_id => {
-                elsewhere.entry((broker, &request.key.group)).or_default().push(index);
+                by_broker.entry((broker, &request.key.group)).or_default().push(index);
             }
-            // Whoever leads nothing says so himself.
-            _ => here.push(index),
+            // Without a known coordinator, the local runtime produces the error response.
+            _ => local.push(index),
         }
     }
-    let requests = here.iter().map(|index| {
+    let requests = local.iter().map(|index| {
         let partition = cx.share_state_partition(&call.requests[*index].key);
         let request = CoordinatorRequest::ShareState(call.requests[*index].clone());
         (cx.coordinator_shard(&request, partition), SubRequest::Coordinator { partition, request })
     });
     let requests: Vec<_> = requests.collect();
-    let questions = elsewhere.into_iter().map(|((broker, _), asked)| {
-        let requests: Vec<_> = asked.iter().map(|index| &call.requests[*index]).collect();
-        (broker, remote::question(&requests), asked)
+    let bodies = by_broker.into_iter().map(|((broker, _), indexes)| {
+        let requests: Vec<_> = indexes.iter().map(|index| &call.requests[*index]).collect();
+        (broker, inter_broker::encode_request(&requests), indexes)
     });
-    let questions: Vec<_> = questions.collect();
-    let id = share.calls.made;
-    share.calls.made += 1;
-    call.missing = questions.len() + usize::from(!here.is_empty());
+    let bodies: Vec<_> = bodies.collect();
+    let id = share.calls.next_id;
+    share.calls.next_id += 1;
+    call.missing = bodies.len() + usize::from(!local.is_empty());
     share.calls.open.insert(id, call);
-    for (broker, question, asked) in questions {
-        let purpose = OutboundRequestKind::ShareStates(CallPart { call: id, asked });
-        cx.send_to_broker(broker, PeerChannel::ShareState, question, purpose);
+    for (broker, body, indexes) in bodies {
+        let purpose = OutboundRequestKind::ShareStates(CallPart { call: id, indexes });
+        cx.send_to_broker(broker, PeerChannel::ShareState, body, purpose);
     }
-    if !here.is_empty() {
-        cx.rpc.fan_out(FanOutPurpose::Persister(CallPart { call: id, asked: here }), requests);
+    if !local.is_empty() {
+        cx.rpc.fan_out(FanOutPurpose::Persister(CallPart { call: id, indexes: local }), requests);
     }
 }
 
-/// Another broker has answered its part of a call, or cannot.
-pub(crate) fn answered(
+/// Handles another broker's response to its part of a call; `None` if the request failed.
+pub(super) fn on_broker_response(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     part: CallPart,
-    answer: Option<&PeerResponseBody>,
+    response: Option<&PeerResponseBody>,
     now: Now,
 ) {
     let Some(call) = share.calls.open.get(&part.call) else { return };
-    let requests: Vec<_> = part.asked.iter().map(|index| &call.requests[*index]).collect();
-    let answers = remote::answers(answer, &requests);
-    if let Some(call) = share.calls.answered(part, answers) {
+    let requests: Vec<_> = part.indexes.iter().map(|index| &call.requests[*index]).collect();
+    let responses = inter_broker::decode_responses(response, &requests);
+    if let Some(call) = share.calls.on_part_response(part, responses) {
         finished(share, cx, replicas, call, now);
     }
 }
 
-/// Takes the answers to a call: goes on with what it is for, or asks again.
+/// Handles the responses of a slice: retries it, schedules the next slice, or completes the call.
 pub(super) fn finished(
     share: &mut SharePartitionManager,
     cx: &mut ShardContext,
@@ -230,11 +234,11 @@ pub(super) fn finished(
     mut call: Box<Call>,
     now: Now,
 ) {
-    let answers = &mut call.answers[call.slice.clone()];
+    let responses = &mut call.responses[call.slice.clone()];
     if call.retries < RETRIES_MAX && !cx.is_stopping {
-        answers.iter_mut().for_each(|answer| drop(answer.take_if(|answer| is_retriable(answer))));
+        responses.iter_mut().for_each(|response| drop(response.take_if(|response| is_retriable(response))));
     }
-    if answers.iter().any(Option::is_none) {
+    if responses.iter().any(Option::is_none) {
         let backoff = (BACKOFF * (1 << call.retries.min(16))).min(BACKOFF_MAX);
         call.retries += 1;
         share.delayed.park(Delayed::Call(call), now.mono + backoff, None);
@@ -245,22 +249,22 @@ pub(super) fn finished(
         share.delayed.park(Delayed::Call(call), now.mono + SLICE_PAUSE, None);
         return;
     }
-    let Call { purpose, requests, answers, .. } = *call;
-    let answers = requests.into_iter().zip(answers.into_iter().flatten());
+    let Call { purpose, requests, responses, .. } = *call;
+    let responses = requests.into_iter().zip(responses.into_iter().flatten());
     match purpose {
-        Purpose::Load(place) => {
-            if let Some((_, answer)) = answers.into_iter().next() {
-                partitions::loaded(share, cx, replicas, &place, answer, now);
+        Purpose::Load(key) => {
+            if let Some((_, response)) = responses.into_iter().next() {
+                partitions::loaded(share, cx, replicas, &key, response, now);
             }
         }
-        Purpose::Write(place, token) => {
-            if let Some((_, answer)) = answers.into_iter().next() {
-                partitions::written(share, cx, &place, token, answer, now);
+        Purpose::Write(key, token) => {
+            if let Some((_, response)) = responses.into_iter().next() {
+                partitions::written(share, cx, &key, token, response, now);
             }
         }
         Purpose::Job(coordinator, job) => {
-            let outcomes = answers.map(|(request, answer)| {
-                let error = match answer {
+            let outcomes = responses.map(|(request, response)| {
+                let error = match response {
                     ShareStateResponse::Refused(error, _) => error,
                     _ => ErrorCode::NONE,
                 };
@@ -270,14 +274,14 @@ pub(super) fn finished(
             share.events.push_back(ShareEvent::JobDone { partition: coordinator, job, outcomes });
         }
         Purpose::Summaries(waiter) => {
-            share.events.push_back(ShareEvent::Summaries { waiter, summaries: answers.collect() })
+            share.events.push_back(ShareEvent::Summaries { waiter, summaries: responses.collect() })
         }
     }
 }
 
-fn is_retriable(answer: &ShareStateResponse) -> bool {
+fn is_retriable(response: &ShareStateResponse) -> bool {
     matches!(
-        answer,
+        response,
         ShareStateResponse::Refused(
             ErrorCode::NOT_COORDINATOR
                 | ErrorCode::COORDINATOR_NOT_AVAILABLE

@@ -1,9 +1,9 @@
 //! The check that a replica still has the log for which the controller considers it eligible to lead.
 //!
-//! A broker that stopped cleanly, or was only killed, stays in the ELR. If its partition directory or its segments were
-//! removed meanwhile, it would be elected, and the intact replicas would truncate their logs to match. So such a log is
-//! quarantined: it stays closed, and serves neither clients nor followers, until the metadata shows that the controller
-//! has been notified with AssignReplicasToDirs (docs/decisions/0019).
+//! A broker that stopped cleanly, or was only killed, stays in the ELR. If its partition directory or its
+//! segments were removed meanwhile, it would be elected, and the intact replicas would truncate their logs to
+//! match. So such a log is quarantined: it stays closed, and serves neither clients nor followers, until the
+//! metadata shows that the controller has been notified with AssignReplicasToDirs (docs/decisions/0019).
 
 use ottla_metadata::image::PartitionRegistration;
 use ottla_protocol::types::{BrokerId, DirectoryId, Offset};
@@ -13,8 +13,8 @@ use ottla_storage::recovery::RecoveryReport;
 /// The strength of the evidence that a log lacks records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Loss {
-    /// A crash, or a partition that is new, can leave the same state. The replica gives way to other eligible ones,
-    /// and leads if there is none.
+    /// A crash, or a partition that is new, can leave the same state. The replica gives way to other eligible
+    /// ones, and leads if there is none.
     Possible,
     /// Records that were synced are gone. The replica does not lead, even if the partition stays offline.
     Certain,
@@ -27,12 +27,14 @@ pub(crate) struct LogCheck {
     loss: Option<Loss>,
     /// Whether another replica is in the ISR or the ELR.
     has_alternative: bool,
-    /// The checkpointed recovery point, if it was above the high watermark. After a clean stop it is the log end.
+    /// The checkpointed recovery point, if it was above the high watermark. After a clean stop it is the log
+    /// end.
     recovery_point: Offset,
 }
 
 impl LogCheck {
-    /// The check for a replica of a broker that is starting; `None` if the replica must catch up before it can lead.
+    /// The check for a replica of a broker that is starting; `None` if the replica must catch up before it
+    /// can lead.
     pub fn at_start(registration: &PartitionRegistration, local: BrokerId) -> Option<Self> {
         // A starting broker is in the ISR of a partition with a leader only if the partition is new.
         let is_new = registration.has_leader() && registration.isr.contains(&local);
@@ -43,7 +45,8 @@ impl LogCheck {
         })
     }
 
-    /// Records that the partition directory does not exist, though the checkpoint had this recovery point for it.
+    /// Records that the partition directory does not exist, though the checkpoint had this recovery point for
+    /// it.
     pub fn missing(self, recovery_point: Offset) -> Option<Self> {
         self.with_loss(if recovery_point > Offset::ZERO { Loss::Certain } else { Loss::Possible })
     }
@@ -63,7 +66,8 @@ impl LogCheck {
     ) -> Option<Self> {
         // After a kill the checkpoints are seconds old, and may know nothing of a young partition.
         let may_be_emptied = !open.had_clean_shutdown && log_end == Offset::ZERO;
-        // A follower learns the high watermark late, so it may have stopped with committed records above its own.
+        // A follower learns the high watermark late, so it may have stopped with committed records above its
+        // own.
         let is_shortened = open.had_clean_shutdown && log_end < self.recovery_point;
         if report.lacks_synced_records {
             self.with_loss(Loss::Certain)
@@ -78,7 +82,7 @@ impl LogCheck {
     pub fn updated(self, registration: &PartitionRegistration, local: BrokerId) -> Option<Self> {
         let has_alternative = registration.other_electable_replica(local).is_some();
         let is_trusted = is_trusted(registration, local);
-        let goes_on = match self.loss {
+        let continues = match self.loss {
             None => is_trusted,
             Some(Loss::Possible) => is_trusted && has_alternative,
             // While the replica is reported as lost, an unclean election picks one of the others.
@@ -88,7 +92,7 @@ impl LogCheck {
                 is_trusted || is_stranded || (has_alternative && registration.isr.contains(&local))
             }
         };
-        goes_on.then_some(Self { has_alternative, ..self })
+        continues.then_some(Self { has_alternative, ..self })
     }
 
     /// Returns `true` if the log must stay closed.
@@ -109,7 +113,8 @@ impl LogCheck {
     }
 }
 
-/// Returns `true` if the controller may elect the replica for a log that it believes to be in a known directory.
+/// Returns `true` if the controller may elect the replica for a log that it believes to be in a known
+/// directory.
 fn is_trusted(registration: &PartitionRegistration, local: BrokerId) -> bool {
     let unnamed = [DirectoryId::UNASSIGNED, DirectoryId::LOST, DirectoryId::MIGRATING];
     let sets = [&registration.isr, &registration.elr, &registration.last_known_elr];

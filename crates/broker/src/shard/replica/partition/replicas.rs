@@ -1,4 +1,4 @@
-//! A partition's other replicas, as the broker sees them that leads it or follows.
+//! The replication state of a partition with several replicas.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use ottla_replication::partition::{Assignment, IsrChange};
 
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
-use crate::shard::purgatory::ParkedId;
+use crate::shard::purgatory::DelayedOperationId;
 
 /// The offsets of the leader's own log.
 #[derive(Clone, Copy, Debug)]
@@ -24,7 +24,7 @@ pub(crate) struct LeaderLog {
     pub synced_end: Option<Offset>,
 }
 
-/// What a partition with several replicas has beside its log. One that is alone needs none of it.
+/// The assignment and the leader state of a replicated partition. A partition with one replica has none.
 #[derive(Debug)]
 pub(crate) struct Replicas {
     local: BrokerId,
@@ -33,24 +33,24 @@ pub(crate) struct Replicas {
     lag_max: Duration,
     /// Registrations of the brokers that may be in sync.
     active: Vec<(BrokerId, BrokerEpoch)>,
-    /// This broker's reign, from when the log is open.
-    reign: Option<Leader>,
+    /// The leader state, if this broker leads and the log is open.
+    leader: Option<Leader>,
     /// The connection on which each follower fetched last.
     fetched_on: Vec<(BrokerId, ConnectionId)>,
     /// Followers' fetches that wait for records.
-    pub waiters: Vec<ParkedId>,
-    /// Where the log ended when they were last looked at.
+    pub waiters: Vec<DelayedOperationId>,
+    /// The log end offset at the last check of `waiters`.
     pub waiters_seen: Offset,
     /// Whether a reassignment is in progress that leaves a single replica.
     pub is_shrinking_to_one: bool,
 }
 
 impl Replicas {
-    /// The replicas of a partition, or `None` if this broker's is the only one.
+    /// Creates the replication state of a partition, or returns `None` if this broker has the only replica.
     pub fn of(
         registration: &PartitionRegistration,
         image: &MetadataImage,
-        settings: &EffectiveTopicConfig,
+        topic_config: &EffectiveTopicConfig,
         config: &BrokerConfig,
     ) -> Option<Box<Self>> {
         if registration.replicas.len() < 2 {
@@ -64,10 +64,10 @@ impl Replicas {
                 replicas: registration.replicas.clone(),
                 isr: registration.isr.clone(),
             },
-            isr_size_min: isr_size_min(settings),
+            isr_size_min: isr_size_min(topic_config),
             lag_max: lag_max(config),
             active: Vec::new(),
-            reign: None,
+            leader: None,
             fetched_on: Vec::new(),
             waiters: Vec::new(),
             waiters_seen: Offset::ZERO,
@@ -83,54 +83,54 @@ impl Replicas {
         registered.filter(|broker| broker.is_active()).map(|broker| (broker.id, broker.epoch)).collect()
     }
 
-    /// This broker.
+    /// Returns the id of this broker.
     pub fn local(&self) -> BrokerId {
         self.local
     }
 
-    /// Takes over from what was known before; a reign goes on unless another has begun.
+    /// Carries over the previous state. The leader state is kept unless the leader epoch has changed.
     pub fn succeed(&mut self, before: Option<Box<Self>>, now: Monotonic) {
         let Some(before) = before else { return };
         (self.waiters, self.waiters_seen) = (before.waiters, before.waiters_seen);
         if before.assignment.leader_epoch == self.assignment.leader_epoch {
-            (self.reign, self.fetched_on) = (before.reign, before.fetched_on);
-            if let Some(reign) = &mut self.reign {
-                reign.on_assignment(self.assignment.clone(), now);
+            (self.leader, self.fetched_on) = (before.leader, before.fetched_on);
+            if let Some(leader) = &mut self.leader {
+                leader.on_assignment(self.assignment.clone(), now);
             }
-            self.tell_active();
+            self.update_active_epochs();
         }
     }
 
-    fn tell_active(&mut self) {
-        let Some(reign) = &mut self.reign else { return };
+    fn update_active_epochs(&mut self) {
+        let Some(leader) = &mut self.leader else { return };
         for id in &self.assignment.replicas {
             let active = self.active.iter().find(|(active, _)| active == id);
-            reign.set_active_epoch(*id, active.map(|(_, epoch)| *epoch));
+            leader.set_active_epoch(*id, active.map(|(_, epoch)| *epoch));
         }
     }
 
-    /// Brokers have come, gone or been fenced.
+    /// Applies registrations, unregistrations and fencing of brokers.
     pub fn brokers_changed(&mut self, image: &MetadataImage) {
         self.active = self.find_active(image);
-        self.tell_active();
+        self.update_active_epochs();
     }
 
-    /// Configs have changed.
+    /// Applies changed configs.
     pub fn configured(
         &mut self,
-        settings: &Arc<EffectiveTopicConfig>,
+        topic_config: &Arc<EffectiveTopicConfig>,
         config: &BrokerConfig,
         now: Monotonic,
     ) {
-        (self.isr_size_min, self.lag_max) = (isr_size_min(settings), lag_max(config));
-        if let Some(reign) = &mut self.reign {
-            reign.set_config(self.isr_size_min, self.lag_max, now);
+        (self.isr_size_min, self.lag_max) = (isr_size_min(topic_config), lag_max(config));
+        if let Some(leader) = &mut self.leader {
+            leader.set_config(self.isr_size_min, self.lag_max, now);
         }
     }
 
-    /// Leads with this log, unless it does already. Returns the high watermark.
-    pub fn reign(&mut self, log: LeaderLog, high_watermark: Offset, now: Monotonic) -> Offset {
-        if self.reign.is_none() {
+    /// Creates the leader state for this log, unless it exists. Returns the high watermark.
+    pub fn become_leader(&mut self, log: LeaderLog, high_watermark: Offset, now: Monotonic) -> Offset {
+        if self.leader.is_none() {
             let setup = LeaderSetup {
                 local: self.local,
                 assignment: self.assignment.clone(),
@@ -140,44 +140,44 @@ impl Replicas {
                 high_watermark,
                 synced_end: log.synced_end,
             };
-            self.reign.insert(Leader::new(setup, now)).set_log_start(log.start);
-            self.tell_active();
+            self.leader.insert(Leader::new(setup, now)).set_log_start(log.start);
+            self.update_active_epochs();
         }
-        self.reign.as_ref().map_or(high_watermark, Leader::high_watermark)
+        self.leader.as_ref().map_or(high_watermark, Leader::high_watermark)
     }
 
-    /// Leads no longer.
-    pub fn abdicate(&mut self) {
-        self.reign = None;
+    /// Drops the leader state.
+    pub fn resign(&mut self) {
+        self.leader = None;
     }
 
-    /// This broker's reign, if it leads and the log is open.
+    /// Returns the leader state, if this broker leads and the log is open.
     pub fn leading(&self) -> Option<&Leader> {
-        self.reign.as_ref()
+        self.leader.as_ref()
     }
 
-    /// The same, to be told something.
+    /// Like [`Self::leading`], but mutable.
     pub fn leading_mut(&mut self) -> Option<&mut Leader> {
-        self.reign.as_mut()
+        self.leader.as_mut()
     }
 
     /// Passes the log's current offsets to the leader. Returns the high watermark.
     pub fn appended(&mut self, log: LeaderLog, now: Monotonic) -> Option<Offset> {
-        let reign = self.reign.as_mut()?;
-        reign.set_log_start(log.start);
-        reign.set_synced_end(log.synced_end);
-        reign.on_append(log.end, now);
-        Some(reign.high_watermark())
+        let leader = self.leader.as_mut()?;
+        leader.set_log_start(log.start);
+        leader.set_synced_end(log.synced_end);
+        leader.on_append(log.end, now);
+        Some(leader.high_watermark())
     }
 
-    /// A follower fetches on this connection. Errors: `NOT_LEADER_OR_FOLLOWER`.
+    /// Handles a follower's fetch on this connection. Errors: `NOT_LEADER_OR_FOLLOWER`.
     pub fn fetched(
         &mut self,
         fetch: &FollowerFetch,
         connection: ConnectionId,
         now: Monotonic,
     ) -> Result<(), ErrorCode> {
-        self.reign.as_mut().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.on_follower_fetch(fetch, now)?;
+        self.leader.as_mut().ok_or(ErrorCode::NOT_LEADER_OR_FOLLOWER)?.on_follower_fetch(fetch, now)?;
         match self.fetched_on.iter_mut().find(|(id, _)| *id == fetch.broker) {
             Some((_, last)) => *last = connection,
             None => self.fetched_on.push((fetch.broker, connection)),
@@ -185,38 +185,38 @@ impl Replicas {
         Ok(())
     }
 
-    /// A connection has closed. Whether a follower fetched on it last.
+    /// Handles a closed connection. Returns `true` if a follower's last fetch used it.
     pub fn disconnected(&mut self, connection: ConnectionId, now: Monotonic) -> bool {
-        let Some(reign) = &mut self.reign else { return false };
+        let Some(leader) = &mut self.leader else { return false };
         let mut is_any = false;
         for (id, _) in self.fetched_on.iter().filter(|(_, last)| *last == connection) {
-            reign.on_follower_disconnected(*id, now);
+            leader.on_follower_disconnected(*id, now);
             is_any = true;
         }
         is_any
     }
 
-    /// Whether writes with acks=all may be taken.
+    /// Returns `true` if the ISR is large enough for writes with acks=all.
     pub fn are_enough(&self) -> bool {
-        match &self.reign {
-            Some(reign) => reign.has_enough_replicas(),
+        match &self.leader {
+            Some(leader) => leader.has_enough_replicas(),
             None => self.assignment.isr.len() >= self.isr_size_min.min(self.assignment.replicas.len()),
         }
     }
 
-    /// The next change of the in-sync replicas to ask the controller for.
+    /// Returns the next ISR change to send to the controller.
     pub fn poll_change(&mut self) -> Option<IsrChange> {
-        self.reign.as_mut()?.poll_isr_change()
+        self.leader.as_mut()?.poll_isr_change()
     }
 
-    /// Whether there is one.
+    /// Returns `true` if there is an unsent ISR change.
     pub fn wants_change(&self) -> bool {
-        self.reign.as_ref().is_some_and(Leader::has_unsent_isr_change)
+        self.leader.as_ref().is_some_and(Leader::has_unsent_isr_change)
     }
 }
 
-fn isr_size_min(settings: &EffectiveTopicConfig) -> usize {
-    usize::try_from(settings.topic.min_insync_replicas).unwrap_or(1)
+fn isr_size_min(topic_config: &EffectiveTopicConfig) -> usize {
+    usize::try_from(topic_config.topic.min_insync_replicas).unwrap_or(1)
 }
 
 fn lag_max(config: &BrokerConfig) -> Duration {

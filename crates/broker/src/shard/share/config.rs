@@ -1,4 +1,4 @@
-//! What the config of a share group says to those who serve its members.
+//! The group configs that share partition leaders apply.
 
 use std::time::Duration;
 
@@ -9,56 +9,57 @@ use ottla_metadata::image::ConfigResource;
 
 use crate::shard::context::ShardContext;
 
-/// Where a group begins in a partition of which it knows nothing. Source: Kafka `ShareGroupAutoOffsetResetStrategy`.
+/// The start offset of a group in a partition without state. Source: Kafka
+/// `ShareGroupAutoOffsetResetStrategy`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OffsetReset {
-    /// With what comes next.
+    /// The high watermark.
     Latest,
-    /// With the log's first record.
+    /// The log start offset.
     Earliest,
-    /// With what is not older than this.
+    /// The first record that is not older than this.
     ByDuration(Duration),
 }
 
 impl ShardContext {
-    /// Whether the cluster has share groups.
+    /// Returns `true` if share groups are enabled in the cluster.
     pub(crate) fn has_share_groups(&self) -> bool {
         self.image.features.level(SHARE_VERSION) >= 1
     }
 
-    fn share_setting(&self, group: &str, key: &str) -> Option<String> {
+    fn share_group_config(&self, group: &str, key: &str) -> Option<String> {
         let own = self.image.configs.get(&ConfigResource::group(group))?;
         own.get(key).map(|value| value.trim().to_owned())
     }
 
-    /// What holds for the deliveries of a group. A value out of bounds counts as the bound.
+    /// Returns the delivery limits of a group. A value out of bounds is clamped.
     pub(crate) fn share_limits(&self, group: &str) -> Limits {
         let config = &self.config.share_groups;
-        let setting = |key: &str, bounds: Bounded| {
-            let own = self.share_setting(group, key).and_then(|value| value.parse::<i32>().ok());
-            // Not `clamp`: nothing says that the bounds are in order.
+        let bounded = |key: &str, bounds: Bounded| {
+            let own = self.share_group_config(group, key).and_then(|value| value.parse::<i32>().ok());
+            // Not `clamp`, which panics if the bounds are not in order.
             own.map_or(bounds.default, |value| value.max(bounds.min).min(bounds.max))
         };
-        let lock_ms = setting("share.record.lock.duration.ms", config.record_lock_duration_ms);
-        let delivery_count_max = setting("share.delivery.count.limit", config.delivery_count_limit);
-        let renew = self.share_setting(group, "share.renew.acknowledge.enable");
+        let lock_ms = bounded("share.record.lock.duration.ms", config.record_lock_duration_ms);
+        let delivery_count_max = bounded("share.delivery.count.limit", config.delivery_count_limit);
+        let renew = self.share_group_config(group, "share.renew.acknowledge.enable");
         Limits {
             delivery_count_max: i16::try_from(delivery_count_max).unwrap_or(i16::MAX),
             lock_duration: Duration::from_millis(u64::try_from(lock_ms).unwrap_or(0)),
-            in_flight_max: setting("share.partition.max.record.locks", config.partition_record_locks).into(),
+            in_flight_max: bounded("share.partition.max.record.locks", config.partition_record_locks).into(),
             is_renew_enabled: renew.is_none_or(|value| !value.eq_ignore_ascii_case("false")),
         }
     }
 
-    /// Whether a group reads committed records alone.
+    /// Returns `true` if the group's isolation level is `read_committed`.
     pub(crate) fn reads_share_committed(&self, group: &str) -> bool {
-        let level = self.share_setting(group, "share.isolation.level");
+        let level = self.share_group_config(group, "share.isolation.level");
         level.is_some_and(|level| level.eq_ignore_ascii_case("read_committed"))
     }
 
-    /// Where a group begins.
+    /// Returns the group's `share.auto.offset.reset`.
     pub(crate) fn share_offset_reset(&self, group: &str) -> OffsetReset {
-        let reset = self.share_setting(group, "share.auto.offset.reset").unwrap_or_default();
+        let reset = self.share_group_config(group, "share.auto.offset.reset").unwrap_or_default();
         if reset.eq_ignore_ascii_case("earliest") {
             return OffsetReset::Earliest;
         }
@@ -68,7 +69,7 @@ impl ShardContext {
     }
 }
 
-/// Reads a duration like `P2DT3H4M5.006S`. Source: Java `Duration.parse`, which the config names.
+/// Parses a duration like `P2DT3H4M5.006S`. Source: Java `Duration.parse`, which the config names.
 fn iso_duration(text: &str) -> Option<Duration> {
     let text = text.trim().to_ascii_uppercase();
     let (days, time) = text.strip_prefix('P')?.split_once('T').unwrap_or((&text[1..], ""));
@@ -101,7 +102,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn durations_are_read_as_java_reads_them() {
+    fn durations_are_parsed_as_in_java() {
         let seconds = |text| iso_duration(text).map(|duration| duration.as_secs_f64());
         assert_eq!(seconds("PT1H"), Some(3_600.0));
         assert_eq!(seconds("P2DT3H4M5.5S"), Some(183_845.5));

@@ -1,11 +1,11 @@
-//! From a log to a coordinator: its records are replayed slice by slice, so that no step of the shard is long and no more
-//! than a slice is in memory.
+//! Loader of a coordinator's log. It replays one slice at a time, so that it neither blocks the shard for
+//! long nor holds more than a slice in memory.
 //!
 //! ```text
 //!   index, then bytes in the page cache? ── yes ──► replay ──► next slice at the next tick … ──► loaded
 //!                      └── no ──► Job::Load on another thread ──┘
 //! ```
-//! What cannot be read or replayed ends the loading: a coordinator that has forgotten something must not serve.
+//! Any read or replay error fails the load: a coordinator with incomplete state must not serve requests.
 //! Source: Kafka `CoordinatorLoaderImpl`.
 
 use ottla_coordinator::{group, share_state, transaction};
@@ -24,36 +24,36 @@ use crate::shard::job::load::LoadRead;
 
 /// Bytes of a log that are replayed in one step, if no single batch is larger.
 const SLICE_BYTES: u32 = 128 << 10;
-/// Most bytes that a batch of coordinator records may decompress to: the format's own limit. Kafka bounds only the
-/// compressed size of such a batch, and everything that it has written must load.
+/// Maximum decompressed size of a batch of coordinator records, in bytes: the format's own limit. Kafka
+/// bounds only the compressed size of such a batch, and everything that it has written must load.
 const DECOMPRESSED_BYTES_MAX: usize = i32::MAX as usize;
 
-/// How far a coordinator's log has been replayed.
+/// The progress of replaying a coordinator's log.
 #[derive(Debug)]
-pub(super) struct Loading {
-    /// First offset that has not been; `None` before the first slice.
+pub(super) struct Loader {
+    /// The next offset to replay; `None` before the first slice.
     next: Option<Offset>,
-    /// A read is under way on another thread.
+    /// `true` while a read job is in flight.
     pub is_reading: bool,
-    /// What that read brought.
+    /// The bytes that the last read job returned.
     read: Option<Vec<u8>>,
 }
 
-/// What has come of a step.
+/// The result of one loading step.
 #[derive(Debug)]
 pub(super) enum Step {
-    /// There is more.
+    /// More slices remain.
     More,
-    /// There is more, and the disk must be waited for.
+    /// The next slice is not in the page cache, and needs this read job.
     Read(LoadRead),
     /// Everything is replayed.
     Loaded,
 }
 
-/// Why a coordinator's log cannot be replayed.
+/// An error while loading a coordinator's log.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum LoadError {
-    #[error("its log cannot be opened now: {0}")]
+    #[error("failed to open the log: {0}")]
     Unopened(ErrorCode),
     #[error(transparent)]
     Read(#[from] ReadError),
@@ -61,8 +61,8 @@ pub(super) enum LoadError {
     Storage(#[from] StorageError),
     #[error("no batch at offset {offset}: {source}")]
     Batch { offset: Offset, source: BatchError },
-    #[error("offset {0} is not where the index leads")]
-    Astray(Offset),
+    #[error("offset {0} is not at the position that the index returned")]
+    IndexMismatch(Offset),
     #[error(transparent)]
     Crc(#[from] CrcMismatch),
     #[error(transparent)]
@@ -88,25 +88,25 @@ pub(super) enum ReplayError {
     ShareState(#[from] share_state::LoadError),
 }
 
-impl Loading {
+impl Loader {
     pub fn new() -> Self {
         Self { next: None, is_reading: false, read: None }
     }
 
-    /// Takes what a read brought.
+    /// Stores the result of a read job.
     pub fn read_done(&mut self, bytes: Option<Vec<u8>>) {
         self.is_reading = false;
         self.read = bytes;
     }
 
-    /// Replays a slice. Errors: the coordinator must not serve.
+    /// Replays a slice. After an error the coordinator must not serve requests.
     pub(super) fn step<C: Coordinator>(
         &mut self,
         coordinator: &mut C,
         log: &mut Log,
     ) -> Result<Step, LoadError> {
         let end = log.log_end_offset();
-        // Retention may have taken what was to come next.
+        // Retention may have deleted the next records.
         let next = self.next.unwrap_or(Offset::ZERO).max(log.log_start_offset());
         if next >= end {
             return Ok(Step::Loaded);
@@ -136,7 +136,7 @@ impl Loading {
         Step::Read(read)
     }
 
-    /// Replays the whole batches of `bytes`; the one that is cut at the end begins the next slice.
+    /// Replays the complete batches of `bytes`. A partial batch at the end begins the next slice.
     fn replay<C: Coordinator>(
         &mut self,
         coordinator: &mut C,
@@ -163,7 +163,7 @@ impl Loading {
             bytes = rest;
         }
         if next == from {
-            return Err(LoadError::Astray(from));
+            return Err(LoadError::IndexMismatch(from));
         }
         self.next = Some(next);
         Ok(Step::More)
@@ -182,24 +182,24 @@ fn replay_batch<C: Coordinator>(
     let plain = batch.uncompressed_records(DECOMPRESSED_BYTES_MAX)?;
     for record in records(&plain, header.record_count) {
         let record = record?;
-        let at = header.base_offset.plus(record.offset_delta.into());
-        if at < from {
-            // The batch begins before what is to be replayed.
+        let offset = header.base_offset.plus(record.offset_delta.into());
+        if offset < from {
+            // Skip the records of the first batch that precede `from`.
         } else if header.attributes.is_control() {
-            // Control records of other kinds say nothing to coordinators.
+            // Coordinators ignore other kinds of control records.
             if let Some(marker) = EndTransactionMarker::from_record(record.key, record.value)? {
                 coordinator.load_marker(header.producer_id, marker.result);
             }
         } else {
             let producer_id = if is_transactional { header.producer_id } else { ProducerId::NONE };
             let key = record.key.unwrap_or_default();
-            coordinator.load(at, producer_id, key, record.value)?;
+            coordinator.load(offset, producer_id, key, record.value)?;
         }
     }
     Ok(())
 }
 
-/// Records of magic 0 and 1: of clusters that are older than transactions.
+/// Replays records of magic 0 and 1, which predate transactions.
 fn replay_legacy<C: Coordinator>(
     coordinator: &mut C,
     from: Offset,

@@ -1,4 +1,4 @@
-//! Share coordinators on other brokers: what they are asked and answer, as the cluster's brokers say it to each other.
+//! Encoding of the requests to share coordinators on other brokers, and decoding of their responses.
 //! Source: KIP-932; Kafka `PersisterStateManager`.
 
 use std::collections::BTreeMap;
@@ -18,14 +18,15 @@ use ottla_protocol::wire::DecodeError;
 
 use crate::peer::{PeerBody, PeerResponseBody};
 
-/// What became of each partition.
+/// The response for each partition.
 type Results = BTreeMap<(TopicId, i32), ShareStateResponse>;
 
-/// The request that asks all this of another broker's share coordinators: requests of one group and one kind, at least one.
-pub(super) fn question(requests: &[&ShareStateRequest]) -> PeerBody {
+/// Encodes `requests` as one inter-broker request. There must be at least one, all of one group and one
+/// operation.
+pub(super) fn encode_request(requests: &[&ShareStateRequest]) -> PeerBody {
     let first = requests[0];
-    /// Makes a request of the kind, with the data of each partition.
-    macro_rules! question {
+    /// Builds a request of one API, with the data of each partition.
+    macro_rules! build_request {
         ($kind:ident::{$request:ident, $topic:ident}, $operation:pat => $data:expr) => {{
             let mut topics = BTreeMap::<TopicId, Vec<$kind::PartitionData>>::new();
             for request in requests {
@@ -43,7 +44,7 @@ pub(super) fn question(requests: &[&ShareStateRequest]) -> PeerBody {
         }};
     }
     match &first.operation {
-        Operation::Initialize { .. } => question!(
+        Operation::Initialize { .. } => build_request!(
             initialize::{InitializeShareGroupStateRequest, InitializeStateData},
             Operation::Initialize { state_epoch, start_offset } => initialize::PartitionData {
                 state_epoch: *state_epoch,
@@ -51,39 +52,39 @@ pub(super) fn question(requests: &[&ShareStateRequest]) -> PeerBody {
                 ..Default::default()
             }
         ),
-        Operation::Read { .. } => question!(
+        Operation::Read { .. } => build_request!(
             read::{ReadShareGroupStateRequest, ReadStateData},
             Operation::Read { leader_epoch } => read::PartitionData {
                 leader_epoch: leader_epoch.0,
                 ..Default::default()
             }
         ),
-        Operation::Write(_) => question!(
+        Operation::Write(_) => build_request!(
             write::{WriteShareGroupStateRequest, WriteStateData},
             Operation::Write(state) => write::PartitionData {
                 state_epoch: state.state_epoch,
                 leader_epoch: state.leader_epoch.0,
                 start_offset: state.start_offset.0,
                 delivery_complete_count: state.delivery_complete_count,
-                state_batches: state.batches.iter().map(written).collect(),
+                state_batches: state.batches.iter().map(encode_batch).collect(),
                 ..Default::default()
             }
         ),
-        Operation::ReadSummary => question!(
+        Operation::ReadSummary => build_request!(
             summary::{ReadShareGroupStateSummaryRequest, ReadStateSummaryData},
             Operation::ReadSummary => summary::PartitionData {
                 leader_epoch: LeaderEpoch::UNKNOWN.0,
                 ..Default::default()
             }
         ),
-        Operation::Delete => question!(
+        Operation::Delete => build_request!(
             delete::{DeleteShareGroupStateRequest, DeleteStateData},
             Operation::Delete => delete::PartitionData::default()
         ),
     }
 }
 
-fn written(batch: &StateBatch) -> write::StateBatch {
+fn encode_batch(batch: &StateBatch) -> write::StateBatch {
     write::StateBatch {
         first_offset: batch.first_offset.0,
         last_offset: batch.last_offset.0,
@@ -92,34 +93,34 @@ fn written(batch: &StateBatch) -> write::StateBatch {
     }
 }
 
-/// What another broker has answered to each of these requests; `None` if it has not.
-pub(super) fn answers(
-    answer: Option<&PeerResponseBody>,
+/// Returns the response to each of `requests`. `body` is `None` if the inter-broker request failed.
+pub(super) fn decode_responses(
+    body: Option<&PeerResponseBody>,
     requests: &[&ShareStateRequest],
 ) -> Vec<ShareStateResponse> {
-    let mut results = answer.and_then(|answer| results(answer).ok()).unwrap_or_default();
-    let answers = requests.iter().map(|request| {
+    let mut results = body.and_then(|body| results(body).ok()).unwrap_or_default();
+    let responses = requests.iter().map(|request| {
         let result = results.remove(&(request.key.topic_id, request.key.partition));
-        result.unwrap_or_else(|| refused(ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
+        result.unwrap_or_else(|| error_response(ErrorCode::COORDINATOR_NOT_AVAILABLE, None))
     });
-    answers.collect()
+    responses.collect()
 }
 
-fn refused(error: ErrorCode, text: Option<String>) -> ShareStateResponse {
+fn error_response(error: ErrorCode, text: Option<String>) -> ShareStateResponse {
     ShareStateResponse::Refused(error, text.unwrap_or_else(|| error.message().to_owned()))
 }
 
-fn results(answer: &PeerResponseBody) -> Result<Results, DecodeError> {
-    /// Reads a response, and makes of each partition without an error what the last expression says.
+fn results(body: &PeerResponseBody) -> Result<Results, DecodeError> {
+    /// Decodes a response, and evaluates the last expression for each partition without an error.
     macro_rules! results {
         ($request:ty, |$partition:ident| $response:expr) => {{
             let mut found = Results::new();
-            for topic in answer.decode::<$request>()?.results {
+            for topic in body.decode::<$request>()?.results {
                 for $partition in topic.partitions {
                     let key = (TopicId(topic.topic_id), $partition.partition);
                     let response = match ErrorCode($partition.error_code) {
                         ErrorCode::NONE => $response,
-                        error => refused(error, $partition.error_message),
+                        error => error_response(error, $partition.error_message),
                     };
                     found.insert(key, response);
                 }
@@ -127,7 +128,7 @@ fn results(answer: &PeerResponseBody) -> Result<Results, DecodeError> {
             found
         }};
     }
-    Ok(match answer.api_key {
+    Ok(match body.api_key {
         ApiKey::ReadShareGroupState => results!(read::ReadShareGroupStateRequest, |partition| {
             let batches = partition.state_batches.iter().map(|batch| StateBatch {
                 first_offset: Offset(batch.first_offset),

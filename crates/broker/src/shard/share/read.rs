@@ -1,0 +1,330 @@
+//! The read path of ShareFetch: reads this shard's partitions, and acquires records for a member.
+//!
+//! The log is read from the first available record, and the share partition selects the records that the
+//! member acquires. The bytes stay in the segment file: the response refers to the batches that hold acquired
+//! records.
+//! Source: Kafka `DelayedShareFetch`, `ShareFetchUtils.processFetchResponse`.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use ottla_coordinator::share_partition::{Acquire, Acquired, FetchedBatch, SharePartition};
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::record::legacy::AnyHeader;
+use ottla_protocol::time::Now;
+use ottla_protocol::types::{Offset, PartitionId};
+use ottla_storage::io::{StorageError, read_exact_at};
+use ottla_storage::log::{AbortedTransaction, CachedRead, ColdRead, Log, ReadError, ReadRequest, Region};
+
+use super::partitions::{self, EntryState};
+use super::{Delayed, SharePartitionManager};
+use crate::request::RequestId;
+use crate::shard::context::ShardContext;
+use crate::shard::job::Job;
+use crate::shard::replica::ReplicaManager;
+use crate::shard::rpc::ShardEffect;
+use crate::shard::rpc::fan_out::SubResponse;
+use crate::shard::rpc::share::{AcquiredPartition, ShareError, ShareReadRequest, share_error};
+
+/// Maximum number of bytes read from one partition at once, unless a single batch is larger. Every batch
+/// header in them is parsed.
+const READ_BYTES_MAX: u64 = 1 << 20;
+/// Size of the buffer for scanning batch headers, in bytes.
+const CHUNK_BYTES: usize = 64 << 10;
+/// Maximum number of reads of one partition, if they yield only records that cannot be acquired.
+const READS_MAX: usize = 8;
+/// Timeout of a read from the disk.
+const DISK_TIMEOUT: Duration = Duration::from_secs(30);
+
+enum Read {
+    /// No records are available now.
+    Nothing,
+    Acquired(AcquiredPartition),
+    Cold(ColdRead),
+}
+
+/// Opens the request's share partitions, and begins to read them.
+pub(super) fn begin(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    reply_to: RequestId,
+    request: ShareReadRequest,
+    now: Now,
+) {
+    for id in request.targets.clone() {
+        partitions::open(share, cx, replicas, id, &request.member);
+    }
+    read_targets(share, cx, replicas, reply_to, request, now);
+}
+
+fn read_targets(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    reply_to: RequestId,
+    mut request: ShareReadRequest,
+    now: Now,
+) {
+    while let Some(id) = request.targets.get(request.next_target).copied() {
+        if request.records_max <= 0 || request.bytes_max == 0 {
+            break;
+        }
+        match read_one(share, cx, replicas, &request, id, now) {
+            Ok(Read::Nothing) => watch(share, replicas, &request, id),
+            Ok(Read::Acquired(result)) => {
+                if request.is_probe {
+                    // The available bytes may be fewer than `min_bytes`.
+                    watch(share, replicas, &request, id);
+                }
+                request.add_result(result);
+            }
+            Ok(Read::Cold(read)) => {
+                let deadline = now.mono + DISK_TIMEOUT;
+                let waiter = share.delayed.park(Delayed::Read(reply_to, Box::new(request)), deadline, None);
+                return cx.rpc.push(ShardEffect::Run(Job::WarmShare { waiter, read }));
+            }
+            Err(error) => request.add_result(failed(id, error)),
+        }
+        request.next_target += 1;
+    }
+    cx.rpc.reply(reply_to, SubResponse::ShareRead(request.results));
+}
+
+/// Resumes a read after its job. `is_read` is `false` if the records could not be read into the page cache.
+pub(super) fn warmed(
+    share: &mut SharePartitionManager,
+    cx: &mut ShardContext,
+    replicas: &mut ReplicaManager,
+    reply_to: RequestId,
+    mut request: ShareReadRequest,
+    is_read: bool,
+    now: Now,
+) {
+    if !is_read && let Some(id) = request.targets.get(request.next_target) {
+        request.add_result(failed(*id, share_error(ErrorCode::KAFKA_STORAGE_ERROR)));
+        request.next_target += 1;
+    }
+    read_targets(share, cx, replicas, reply_to, request, now);
+}
+
+impl ShareReadRequest {
+    fn add_result(&mut self, result: AcquiredPartition) {
+        if !self.is_probe {
+            self.records_max -= result.acquired.iter().map(Acquired::count).sum::<i64>();
+        }
+        self.bytes_max = self.bytes_max.saturating_sub(result.available);
+        self.results.push(result);
+    }
+
+    /// Returns the number of bytes to read from the next partition: an equal share of the remaining bytes.
+    fn partition_bytes_max(&self) -> u32 {
+        if self.is_probe {
+            // The backlog of a single partition can satisfy `min_bytes`.
+            return u32::try_from(self.bytes_max).unwrap_or(u32::MAX);
+        }
+        let left = (self.targets.len() - self.next_target).max(1) as u64;
+        u32::try_from((self.bytes_max / left).min(READ_BYTES_MAX)).unwrap_or(u32::MAX)
+    }
+}
+
+fn failed(partition: PartitionId, error: ShareError) -> AcquiredPartition {
+    AcquiredPartition { partition, error: Some(error), available: 0, acquired: Vec::new(), region: None }
+}
+
+/// Registers the fetch to be notified when records may be available.
+fn watch(
+    share: &mut SharePartitionManager,
+    replicas: &ReplicaManager,
+    request: &ShareReadRequest,
+    id: PartitionId,
+) {
+    let high_watermark = replicas.partition(id).map_or(Offset::UNKNOWN, |partition| partition.high_watermark);
+    if let Some(entry) = share.share_partitions.entries.get_mut(&(id, Arc::clone(&request.member.group))) {
+        entry.watch(&request.member.id, (request.from, request.waiter), high_watermark);
+    }
+}
+
+fn read_one(
+    share: &mut SharePartitionManager,
+    cx: &ShardContext,
+    replicas: &mut ReplicaManager,
+    request: &ShareReadRequest,
+    id: PartitionId,
+    now: Now,
+) -> Result<Read, ShareError> {
+    let missing = cx.missing_partition_error(id);
+    let is_committed = cx.reads_share_committed(&request.member.group);
+    let partition = replicas.partition_mut(id).filter(|partition| partition.is_leader);
+    let partition = partition.ok_or_else(|| share_error(missing))?;
+    let entry_key = (id, Arc::clone(&request.member.group));
+    let Some(entry) = share.share_partitions.entries.get_mut(&entry_key) else { return Ok(Read::Nothing) };
+    if !entry.members.contains(&request.member.id) {
+        // The member's session ended during the disk read.
+        return Ok(Read::Nothing);
+    }
+    let active = match &mut entry.state {
+        EntryState::Active(active) if active.leader_epoch() == partition.leader_epoch => active,
+        EntryState::Active(_) => {
+            share.share_partitions.entries.remove(&entry_key);
+            return Err(share_error(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        }
+        EntryState::Failed(error) => {
+            let error = error.clone();
+            share.share_partitions.entries.remove(&entry_key);
+            return Err(error);
+        }
+        EntryState::Loading | EntryState::FindingStart(_) | EntryState::Starting(_) => {
+            return Ok(Read::Nothing);
+        }
+    };
+    // Opening the log initializes the high watermark.
+    partition.get_or_open_log(&cx.disk, now).map_err(share_error)?;
+    let high_watermark = partition.high_watermark;
+    let log = partition.get_or_open_log(&cx.disk, now).map_err(share_error)?;
+    let bound = if is_committed { log.last_stable_offset(high_watermark) } else { high_watermark };
+    let read = acquire(active, log, request, &Bounds { id, bound, is_committed }, now);
+    let deadline = active.poll_deadline();
+    share.share_partitions.deadline = share.share_partitions.deadline.min(deadline);
+    read.map_err(|error| {
+        tracing::error!(partition = %id, %error, "read for a share group failed");
+        share_error(ErrorCode::KAFKA_STORAGE_ERROR)
+    })
+}
+
+struct Bounds {
+    id: PartitionId,
+    /// Exclusive: the last stable offset, or the high watermark.
+    bound: Offset,
+    is_committed: bool,
+}
+
+/// Reads the log, and acquires the available records for the member.
+fn acquire(
+    active: &mut SharePartition,
+    log: &mut Log,
+    request: &ShareReadRequest,
+    bounds: &Bounds,
+    now: Now,
+) -> Result<Read, StorageError> {
+    for _ in 0..READS_MAX {
+        active.log_start_moved(log.log_start_offset());
+        let fetch_offset = active.next_fetch_offset();
+        if !active.can_acquire() || fetch_offset >= bounds.bound {
+            return Ok(Read::Nothing);
+        }
+        let log_read = ReadRequest {
+            offset: fetch_offset,
+            upper_bound: bounds.bound,
+            max_bytes: request.partition_bytes_max(),
+            min_one_batch: true,
+        };
+        let region = match log.read_cached(&log_read) {
+            Ok(CachedRead::Region(region)) => region,
+            Ok(CachedRead::Empty) | Err(ReadError::OffsetOutOfRange { .. }) => return Ok(Read::Nothing),
+            Ok(CachedRead::Cold(cold)) => return Ok(Read::Cold(cold)),
+            Err(ReadError::Storage(error)) => return Err(error),
+        };
+        let result = |available, acquired, region| {
+            Read::Acquired(AcquiredPartition {
+                partition: bounds.id,
+                error: None,
+                available,
+                acquired,
+                region,
+            })
+        };
+        if request.is_probe {
+            // A read ends with its segment, so waiting cannot add to one that is not in the active segment.
+            let is_in_older_segment = region.segment_base_offset != log.active_segment_base_offset()
+                && region.end_offset < bounds.bound;
+            return Ok(result(
+                if is_in_older_segment { request.bytes_max } else { region.size.into() },
+                Vec::new(),
+                None,
+            ));
+        }
+        let aborted = match bounds.is_committed {
+            true => log.aborted_transactions(fetch_offset, region.end_offset)?,
+            false => Vec::new(),
+        };
+        let batches = batches(&region, &aborted)?;
+        let fetched: Vec<FetchedBatch> = batches.iter().map(|(batch, _)| *batch).collect();
+        let acquired = active.acquire(&Acquire {
+            member: Arc::clone(&request.member.id),
+            is_record_limit_strict: request.is_record_limit_strict,
+            batch_size: request.batch_size,
+            records_max: request.records_max,
+            fetch_offset,
+            fetched: &fetched,
+            now: now.mono,
+        });
+        if let (Some(first), Some(last)) = (acquired.first(), acquired.last()) {
+            let region = slice(region, &batches, first.first, last.last);
+            return Ok(result(region.size.into(), acquired, Some(region)));
+        }
+        // All those records were aborted or deleted; the following ones may be available.
+        if active.next_fetch_offset() == fetch_offset {
+            return Ok(Read::Nothing);
+        }
+    }
+    Ok(Read::Nothing)
+}
+
+/// Returns the batches of a region with their sizes in bytes. A partial batch at the end is omitted.
+fn batches(
+    region: &Region,
+    aborted: &[AbortedTransaction],
+) -> Result<Vec<(FetchedBatch, u32)>, StorageError> {
+    let mut batches = Vec::new();
+    let (mut position, mut next) = (0_u32, region.base_offset);
+    let mut chunk = vec![0; CHUNK_BYTES.min(region.size as usize)];
+    let mut held = 0..0;
+    while position < region.size {
+        let left = region.size - position;
+        let from = (position as usize).wrapping_sub(held.start);
+        let mut header = (position as usize >= held.start)
+            .then(|| chunk.get(from..held.len()))
+            .flatten()
+            .map(AnyHeader::parse);
+        if !matches!(header, Some(Ok(_))) {
+            let size = chunk.len().min(left as usize);
+            read_exact_at(&*region.file, &mut chunk[..size], region.position + u64::from(position))?;
+            held = position as usize..position as usize + size;
+            header = Some(AnyHeader::parse(&chunk[..size]));
+        }
+        // A header that does not parse belongs to a partial batch.
+        let Some(Ok(header)) = header else { break };
+        let size = u32::try_from(header.size_bytes()).unwrap_or(u32::MAX);
+        if size > left {
+            break;
+        }
+        let (first, last) = (header.base_offset().unwrap_or(next), header.last_offset());
+        let is_aborted = match &header {
+            AnyHeader::Current(header) => {
+                let attributes = header.attributes;
+                attributes.is_transactional()
+                    && !attributes.is_control()
+                    && aborted.iter().any(|transaction| {
+                        transaction.producer_id == header.producer_id
+                            && (transaction.first_offset..=transaction.last_offset).contains(&first)
+                    })
+            }
+            AnyHeader::Legacy(_) => false,
+        };
+        batches.push((FetchedBatch { first, last, is_aborted }, size));
+        next = header.next_offset();
+        position += size;
+    }
+    Ok(batches)
+}
+
+/// Narrows `region` to the batches that hold the offsets from `first` to `last`.
+fn slice(mut region: Region, batches: &[(FetchedBatch, u32)], first: Offset, last: Offset) -> Region {
+    let before = batches.iter().take_while(|(batch, _)| batch.last < first);
+    let skipped: u32 = before.map(|(_, size)| *size).sum();
+    let wanted = batches.iter().filter(|(batch, _)| batch.last >= first && batch.first <= last);
+    region.size = wanted.map(|(_, size)| *size).sum();
+    region.position += u64::from(skipped);
+    region
+}
