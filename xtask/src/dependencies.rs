@@ -22,17 +22,6 @@ const ALLOWED: &[(&str, &[&str])] = &[
     ("ottla-server", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-client"]),
     ("ottla", &["ottla-protocol", "ottla-storage", "ottla-broker", "ottla-client", "ottla-server"]),
     ("ottla-sim", &["ottla-protocol", "ottla-storage", "ottla-broker"]),
-    (
-        "ottla-testkit",
-        &[
-            "ottla-protocol",
-            "ottla-storage",
-            "ottla-metadata",
-            "ottla-coordinator",
-            "ottla-replication",
-            "ottla-broker",
-        ],
-    ),
 ];
 
 /// Development tools, which may depend on any crate.

@@ -19,7 +19,7 @@ pub struct Suite {
     /// One line for `--list`.
     pub description: &'static str,
     /// Command lines, run in order from the root of the checkout. Words are separated by spaces. A command
-    /// under `compat/` must print `N passed, N failed`.
+    /// that runs pytest must print `N passed, N failed`.
     pub commands: &'static [&'static str],
     /// Limit for all its commands together, in minutes.
     pub timeout_minutes: u64,
@@ -167,7 +167,7 @@ fn check_result(line: &str, status: ExitStatus, counts: Option<(u64, u64)>) -> a
     match counts {
         Some((_, failed @ 1..)) => bail!("`{line}`: {failed} cases failed"),
         _ if !status.success() => bail!("`{line}` failed ({status})"),
-        None | Some((0, _)) if line.starts_with("compat/") => bail!("`{line}` ran no case"),
+        None | Some((0, _)) if line.starts_with("pytest ") => bail!("`{line}` ran no case"),
         _ => Ok(()),
     }
 }
@@ -273,7 +273,7 @@ mod tests {
 
     #[test]
     fn script_must_report_passed_cases_and_no_failed_one() {
-        let passes = |code, counts| check_result("compat/x", ExitStatus::from_raw(code << 8), counts).is_ok();
+        let passes = |code, counts| check_result("pytest x", ExitStatus::from_raw(code << 8), counts).is_ok();
         assert!(passes(0, Some((3, 0))));
         assert!(!passes(1, Some((3, 0))));
         assert!(!passes(0, Some((3, 1))));

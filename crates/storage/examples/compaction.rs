@@ -1,5 +1,5 @@
 //! Generates logs for the cleaners of Ottla and Apache Kafka, and runs Ottla's side of the comparison
-//! (`compat/storage/compaction`).
+//! (`cargo xtask compat compaction`).
 //!
 //! ```text
 //! compaction fill DIR COUNT ROUND NOW
