@@ -1,4 +1,4 @@
-//! Rules of classic groups and offsets, stated as scenarios; and the records of Apache Kafka 4.3.1, byte for byte.
+//! Scenario tests of the group coordinator, and byte-for-byte comparisons with Apache Kafka 4.3.1.
 
 #[path = "group/anything.rs"]
 mod anything;

@@ -1,4 +1,4 @@
-//! Rules of a share partition, stated as scenarios. Offsets are inclusive.
+//! Scenario tests of a share partition. Offset ranges are inclusive.
 
 use std::time::Duration;
 
@@ -19,8 +19,8 @@ const LIMITS: Limits = Limits {
     is_renew_enabled: true,
 };
 
-/// First and last offset, and how often they were delivered.
-type Got = Vec<(i64, i64, i16)>;
+/// Acquired ranges: first offset, last offset and delivery count.
+type AcquiredRanges = Vec<(i64, i64, i16)>;
 
 struct World {
     partition: SharePartition,
@@ -32,7 +32,8 @@ impl World {
         Self::loaded(limits, &[])
     }
 
-    /// Begins at offset 0 with what the share coordinator knows: first, last, state, count.
+    /// Creates a partition at start offset 0 from persisted batches: first offset, last offset, delivery
+    /// state and delivery count.
     fn loaded(limits: Limits, batches: &[(i64, i64, i8, i16)]) -> Self {
         let batches = batches.iter().map(|(first, last, delivery_state, delivery_count)| StateBatch {
             first_offset: Offset(*first),
@@ -45,8 +46,8 @@ impl World {
         Self { partition, now: Monotonic(0) }
     }
 
-    /// Member `name` fetches when the log has these batches: what it gets.
-    fn fetch(&mut self, name: &str, records_max: i64, log: &[(i64, i64)]) -> Got {
+    /// Fetches as member `name` from a log with the given batches. Returns the acquired ranges.
+    fn fetch(&mut self, name: &str, records_max: i64, log: &[(i64, i64)]) -> AcquiredRanges {
         self.fetch_with(name, records_max, false, log, &[])
     }
 
@@ -57,7 +58,7 @@ impl World {
         is_record_limit_strict: bool,
         log: &[(i64, i64)],
         aborted: &[i64],
-    ) -> Got {
+    ) -> AcquiredRanges {
         let fetch_offset = self.partition.next_fetch_offset();
         if !self.partition.can_acquire() {
             return Vec::new();
@@ -83,24 +84,30 @@ impl World {
         acquired.iter().map(|it| (it.first.0, it.last.0, it.delivery_count)).collect()
     }
 
-    /// Member `name` says something, and it is written.
-    fn say(&mut self, name: &str, first: i64, last: i64, what: Acknowledgement) -> Result<(), ErrorCode> {
-        if let Some(write) = self.begin(name, first, last, what)? {
+    /// Acknowledges a range as member `name`, and completes the state write.
+    fn acknowledge(
+        &mut self,
+        name: &str,
+        first: i64,
+        last: i64,
+        kind: Acknowledgement,
+    ) -> Result<(), ErrorCode> {
+        if let Some(write) = self.begin_acknowledge(name, first, last, kind)? {
             self.partition.written(write.token, WriteOutcome::Written, self.now);
         }
         Ok(())
     }
 
-    /// Member `name` says something.
-    fn begin(
+    /// Acknowledges a range as member `name`. Returns the pending state write.
+    fn begin_acknowledge(
         &mut self,
         name: &str,
         first: i64,
         last: i64,
-        what: Acknowledgement,
+        kind: Acknowledgement,
     ) -> Result<Option<Write>, ErrorCode> {
-        let said = [(Offset(first), Offset(last), what)];
-        self.partition.acknowledge(name, &said, self.now).map_err(|refusal| refusal.code())
+        let ranges = [(Offset(first), Offset(last), kind)];
+        self.partition.acknowledge(name, &ranges, self.now).map_err(|rejection| rejection.code())
     }
 
     fn release(&mut self, name: &str) {
@@ -109,12 +116,12 @@ impl World {
         }
     }
 
-    /// Time passes. Returns what is written of it.
-    fn pass(&mut self, time: Duration) -> Vec<(i64, i64, i8, i16)> {
+    /// Advances the clock. Returns the state batches written for expired locks.
+    fn advance(&mut self, time: Duration) -> Vec<(i64, i64, i8, i16)> {
         self.now = self.now + time;
         let Some(write) = self.partition.expire(self.now) else { return Vec::new() };
         self.partition.written(write.token, WriteOutcome::Written, self.now);
-        plain(&write)
+        batches_of(&write)
     }
 
     fn start(&self) -> i64 {
@@ -122,90 +129,98 @@ impl World {
     }
 }
 
-fn plain(write: &Write) -> Vec<(i64, i64, i8, i16)> {
+fn batches_of(write: &Write) -> Vec<(i64, i64, i8, i16)> {
     let batches = write.state.batches.iter();
     batches.map(|it| (it.first_offset.0, it.last_offset.0, it.delivery_state, it.delivery_count)).collect()
 }
 
 #[test]
-fn each_record_goes_to_one_member() {
+fn each_record_is_acquired_by_one_member() {
     let mut world = World::new(LIMITS);
     let log = [(0, 9), (10, 19), (20, 29)];
-    // The last batch is had whole, unless the limit is strict.
+    // The last batch is acquired whole, unless the record limit is strict.
     assert_eq!(world.fetch("a", 15, &log), [(0, 19, 1)]);
     assert_eq!(world.fetch_with("b", 5, true, &log, &[]), [(20, 24, 1)]);
     assert_eq!(world.fetch("c", 100, &log), [(25, 29, 1)]);
     assert_eq!(world.fetch("c", 100, &log), []);
-    assert_eq!(world.say("a", 0, 19, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 19, Accept), Ok(()));
     assert_eq!(world.start(), 20);
 }
 
 #[test]
-fn an_acknowledgement_counts_when_it_is_written() {
+fn acknowledgement_takes_effect_once_written() {
     let mut world = World::new(LIMITS);
     assert_eq!(world.fetch("a", 10, &[(0, 9)]), [(0, 9, 1)]);
-    let write = world.begin("a", 0, 9, Accept).unwrap().unwrap();
-    assert_eq!(plain(&write), [(0, 9, 2, 1)]);
+    let write = world.begin_acknowledge("a", 0, 9, Accept).unwrap().unwrap();
+    assert_eq!(batches_of(&write), [(0, 9, 2, 1)]);
     assert_eq!((write.state.state_epoch, write.state.leader_epoch), (1, LeaderEpoch(3)));
     assert_eq!(write.state.start_offset, Offset(0));
     assert_eq!(write.state.delivery_complete_count, 10);
     assert_eq!(world.start(), 0);
-    // Nobody may say anything else meanwhile.
-    assert_eq!(world.say("a", 0, 9, Release), Err(ErrorCode::INVALID_RECORD_STATE));
+    // Other acknowledgements of the range are rejected while the write is pending.
+    assert_eq!(world.acknowledge("a", 0, 9, Release), Err(ErrorCode::INVALID_RECORD_STATE));
     world.partition.written(write.token, WriteOutcome::Failed, world.now);
     assert_eq!(world.start(), 0);
-    assert_eq!(world.say("a", 0, 9, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 9, Accept), Ok(()));
     assert_eq!(world.start(), 10);
 }
 
 #[test]
-fn what_is_given_back_comes_again_and_what_is_rejected_does_not() {
+fn released_records_are_redelivered_and_rejected_records_are_not() {
     let mut world = World::new(LIMITS);
     let log = [(0, 9)];
     assert_eq!(world.fetch("a", 10, &log), [(0, 9, 1)]);
-    assert_eq!(world.say("a", 0, 2, Accept), Ok(()));
-    assert_eq!(world.say("a", 3, 4, Reject), Ok(()));
-    assert_eq!(world.say("a", 5, 5, Gap), Ok(()));
-    assert_eq!(world.say("a", 6, 9, Release), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 2, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 3, 4, Reject), Ok(()));
+    assert_eq!(world.acknowledge("a", 5, 5, Gap), Ok(()));
+    assert_eq!(world.acknowledge("a", 6, 9, Release), Ok(()));
     assert_eq!(world.start(), 6);
     assert_eq!(world.fetch("b", 10, &log), [(6, 9, 2)]);
-    assert_eq!(world.say("a", 6, 9, Accept), Err(ErrorCode::INVALID_RECORD_STATE), "it is b's");
-    assert_eq!(world.say("b", 6, 12, Accept), Err(ErrorCode::INVALID_REQUEST), "there is no 12");
-    assert_eq!(world.say("b", 6, 9, Accept), Ok(()));
-    assert_eq!(world.say("b", 6, 9, Accept), Ok(()), "it is behind: nobody cares");
+    assert_eq!(world.acknowledge("a", 6, 9, Accept), Err(ErrorCode::INVALID_RECORD_STATE), "acquired by b");
+    assert_eq!(
+        world.acknowledge("b", 6, 12, Accept),
+        Err(ErrorCode::INVALID_REQUEST),
+        "offset 12 is not in flight"
+    );
+    assert_eq!(world.acknowledge("b", 6, 9, Accept), Ok(()));
+    assert_eq!(world.acknowledge("b", 6, 9, Accept), Ok(()), "offsets below the start offset are ignored");
     assert_eq!(world.start(), 10);
 }
 
 #[test]
-fn all_of_a_request_counts_or_nothing() {
+fn acknowledgement_request_is_atomic() {
     let mut world = World::new(LIMITS);
     assert_eq!(world.fetch("a", 10, &[(0, 9)]), [(0, 9, 1)]);
-    let said = [(Offset(0), Offset(4), Accept), (Offset(5), Offset(20), Accept)];
-    assert!(world.partition.acknowledge("a", &said, world.now).is_err());
-    assert_eq!(world.say("a", 0, 9, Release), Ok(()), "nothing has changed");
+    let ranges = [(Offset(0), Offset(4), Accept), (Offset(5), Offset(20), Accept)];
+    assert!(world.partition.acknowledge("a", &ranges, world.now).is_err());
+    assert_eq!(world.acknowledge("a", 0, 9, Release), Ok(()), "nothing has changed");
     assert_eq!(world.fetch("a", 10, &[(0, 9)]), [(0, 9, 2)]);
 }
 
 #[test]
-fn a_lock_expires_unless_it_is_renewed() {
+fn lock_expires_unless_renewed() {
     let mut world = World::new(LIMITS);
     let log = [(0, 9)];
     assert_eq!(world.fetch("a", 10, &log), [(0, 9, 1)]);
     assert_eq!(world.partition.poll_deadline(), Monotonic(0) + Duration::from_secs(30));
-    assert_eq!(world.pass(Duration::from_secs(20)), []);
-    assert_eq!(world.say("a", 0, 4, Renew), Ok(()));
-    assert_eq!(world.pass(Duration::from_secs(10)), [(5, 9, 0, 1)]);
-    assert_eq!(world.say("a", 5, 9, Accept), Err(ErrorCode::INVALID_RECORD_STATE), "too late");
+    assert_eq!(world.advance(Duration::from_secs(20)), []);
+    assert_eq!(world.acknowledge("a", 0, 4, Renew), Ok(()));
+    assert_eq!(world.advance(Duration::from_secs(10)), [(5, 9, 0, 1)]);
+    assert_eq!(
+        world.acknowledge("a", 5, 9, Accept),
+        Err(ErrorCode::INVALID_RECORD_STATE),
+        "the lock has expired"
+    );
     assert_eq!(world.fetch("b", 10, &log), [(5, 9, 2)]);
-    assert_eq!(world.say("a", 0, 4, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 4, Accept), Ok(()));
     assert_eq!(world.start(), 5);
     let mut strict = World::new(Limits { is_renew_enabled: false, ..LIMITS });
     strict.fetch("a", 10, &log);
-    assert_eq!(strict.say("a", 0, 9, Renew), Err(ErrorCode::INVALID_RECORD_STATE));
+    assert_eq!(strict.acknowledge("a", 0, 9, Renew), Err(ErrorCode::INVALID_RECORD_STATE));
 }
 
 #[test]
-fn a_record_is_delivered_only_so_often() {
+fn record_is_archived_at_delivery_count_limit() {
     let mut world = World::new(Limits { delivery_count_max: 2, ..LIMITS });
     let log = [(0, 0)];
     assert_eq!(world.fetch("a", 10, &log), [(0, 0, 1)]);
@@ -217,7 +232,7 @@ fn a_record_is_delivered_only_so_often() {
 }
 
 #[test]
-fn the_more_often_records_fail_the_fewer_come_together() {
+fn redeliveries_are_throttled_as_delivery_count_rises() {
     let mut world = World::new(LIMITS);
     let log = [(0, 99)];
     let mut sizes = Vec::new();
@@ -226,73 +241,77 @@ fn the_more_often_records_fail_the_fewer_come_together() {
         sizes.push(got.iter().map(|(first, last, _)| last - first + 1).sum::<i64>());
         world.release("a");
     }
-    // Halved from half of the limit of 5 on, which is 3.
+    // Throttling halves the range once the delivery count reaches 3, half of the limit of 5.
     assert_eq!(sizes, [100, 100, 100, 50]);
-    // The last time a record comes alone.
+    // On its last delivery attempt, a record is delivered alone.
     assert_eq!(world.fetch("a", 500, &log), [(0, 0, 5)]);
 }
 
 #[test]
-fn only_so_many_records_are_in_flight() {
+fn in_flight_records_are_limited() {
     let mut world = World::new(Limits { in_flight_max: 10, ..LIMITS });
     let log = [(0, 4), (5, 9), (10, 14)];
     assert_eq!(world.fetch("a", 100, &log), [(0, 9, 1)]);
     assert_eq!(world.fetch("b", 100, &log), []);
-    // What is done with behind a record that is not still counts.
-    assert_eq!(world.say("a", 5, 9, Accept), Ok(()));
+    // Completed records still count as in flight while an earlier record is incomplete.
+    assert_eq!(world.acknowledge("a", 5, 9, Accept), Ok(()));
     assert_eq!(world.fetch("b", 100, &log), []);
-    assert_eq!(world.say("a", 0, 4, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 4, Accept), Ok(()));
     assert_eq!(world.fetch("b", 100, &log), [(10, 14, 1)]);
 }
 
 #[test]
-fn a_state_goes_on_where_it_was() {
-    // 0-4 available, 5-9 done, 10-14 never told of, 15-19 available.
+fn delivery_resumes_from_loaded_state() {
+    // 0-4 available, 5-9 acknowledged, 10-14 not persisted, 15-19 available.
     let mut world = World::loaded(LIMITS, &[(0, 4, 0, 1), (5, 9, 2, 1), (15, 19, 0, 2)]);
     let log = [(0, 9), (10, 14), (15, 19), (20, 24)];
     assert_eq!(world.fetch("a", 100, &log), [(0, 4, 2), (10, 14, 1), (15, 19, 3), (20, 24, 1)]);
-    assert_eq!(world.say("a", 0, 24, Accept), Err(ErrorCode::INVALID_RECORD_STATE), "5-9 are done with");
+    assert_eq!(
+        world.acknowledge("a", 0, 24, Accept),
+        Err(ErrorCode::INVALID_RECORD_STATE),
+        "5-9 are already acknowledged"
+    );
     for (first, last) in [(0, 4), (10, 24)] {
-        assert_eq!(world.say("a", first, last, Accept), Ok(()));
+        assert_eq!(world.acknowledge("a", first, last, Accept), Ok(()));
     }
     assert_eq!(world.start(), 25);
 }
 
 #[test]
-fn what_was_aborted_is_left_out() {
+fn aborted_batches_are_skipped() {
     let mut world = World::new(LIMITS);
     let log = [(0, 4), (5, 9), (11, 14)];
     assert_eq!(world.fetch_with("a", 100, false, &log, &[5]), [(0, 4, 1), (10, 14, 1)]);
-    assert_eq!(world.say("a", 0, 4, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 4, Accept), Ok(()));
     assert_eq!(world.start(), 10);
 }
 
 #[test]
-fn the_log_may_lose_its_beginning() {
+fn start_offset_follows_log_start_offset() {
     let mut world = World::new(LIMITS);
     let log = [(0, 9), (10, 19)];
     assert_eq!(world.fetch("a", 5, &log), [(0, 9, 1)]);
     world.partition.log_start_moved(Offset(15));
     assert_eq!(world.start(), 15);
-    assert_eq!(world.say("a", 0, 9, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 9, Accept), Ok(()));
     assert_eq!(world.fetch("a", 100, &log), [(15, 19, 1)]);
 }
 
-/// What was with a member when the leader died was never written down.
+/// Records that were acquired when the leader crashed were never persisted, so the loaded state has gaps.
 #[test]
-fn holes_of_a_loaded_state_are_delivered_whatever_happens_before_them() {
+fn gaps_in_loaded_state_are_always_delivered() {
     let done = 2;
-    // The log loses its beginning within the hole.
+    // The log start offset moves into the gap.
     let mut world = World::loaded(LIMITS, &[(10, 19, done, 1)]);
     world.partition.log_start_moved(Offset(5));
     assert_eq!(world.fetch("a", 100, &[(5, 9), (10, 19), (20, 24)]), [(5, 9, 1), (20, 24, 1)]);
-    // One read ends before the second hole, and the first is done with before the next.
+    // One read ends before the second gap, and the first gap is acknowledged before the next read.
     let mut world = World::loaded(LIMITS, &[(10, 999, done, 1), (1010, 1019, done, 1)]);
     assert_eq!(world.fetch("a", 100, &[(0, 9), (10, 499)]), [(0, 9, 1)]);
-    assert_eq!(world.say("a", 0, 9, Accept), Ok(()));
+    assert_eq!(world.acknowledge("a", 0, 9, Accept), Ok(()));
     assert_eq!(world.partition.next_fetch_offset(), Offset(1000));
     assert_eq!(world.fetch("a", 100, &[(1000, 1009), (1010, 1019)]), [(1000, 1009, 1)]);
-    // Compaction has taken the hole, and one read does not reach behind what is done with.
+    // Compaction has removed the records of the gap, and one read does not get past the completed range.
     let mut world = World::loaded(LIMITS, &[(10, 999, done, 1)]);
     assert_eq!(world.fetch("a", 100, &[(10, 499)]), []);
     assert!(world.partition.next_fetch_offset() >= Offset(500));
@@ -300,12 +319,12 @@ fn holes_of_a_loaded_state_are_delivered_whatever_happens_before_them() {
 }
 
 #[test]
-fn the_start_moves_over_all_that_was_done_with_behind_a_gap() {
+fn start_offset_advances_over_completed_records_after_gap() {
     let mut world = World::loaded(Limits { in_flight_max: 5, ..LIMITS }, &[(1, 2, 2, 2), (3, 7, 2, 1)]);
     let log = [(0, 3), (4, 7), (8, 11)];
     assert_eq!(world.fetch("a", 4, &log), [(0, 0, 1)]);
-    assert_eq!(world.say("a", 0, 0, Accept), Ok(()));
-    // Nothing else would move it: there is no room for more in flight, and nobody holds anything.
+    assert_eq!(world.acknowledge("a", 0, 0, Accept), Ok(()));
+    // No later event would advance it: the in-flight limit is reached, and no member holds a record.
     assert_eq!(world.start(), 8);
     assert_eq!(world.fetch("a", 4, &log), [(8, 11, 1)]);
 }

@@ -1,4 +1,4 @@
-//! Rules of the share coordinator, stated as scenarios.
+//! Scenario tests of the share coordinator.
 
 use std::sync::Arc;
 
@@ -39,13 +39,13 @@ fn image() -> Arc<MetadataImage> {
     Arc::new(delta.apply())
 }
 
-/// A coordinator with a log that takes everything at once, unless it is told to refuse.
+/// A coordinator with a log that commits every append immediately, unless `append_error` is set.
 struct World {
     config: ShareStateConfig,
     coordinator: ShareStateCoordinator,
     now_ms: i64,
     log: Vec<(Vec<u8>, Option<Vec<u8>>)>,
-    refuses: Option<ErrorCode>,
+    append_error: Option<ErrorCode>,
     deleted_before: Offset,
 }
 
@@ -54,10 +54,17 @@ impl World {
         let config = ShareStateConfig { updates_per_snapshot, ..ShareStateConfig::default() };
         let mut coordinator = ShareStateCoordinator::new(config.clone(), image());
         coordinator.loaded(now(0));
-        Self { config, coordinator, now_ms: 0, log: Vec::new(), refuses: None, deleted_before: Offset(0) }
+        Self {
+            config,
+            coordinator,
+            now_ms: 0,
+            log: Vec::new(),
+            append_error: None,
+            deleted_before: Offset(0),
+        }
     }
 
-    /// Another broker takes over.
+    /// Simulates a failover: a new coordinator loads the log.
     fn restart(&mut self) {
         self.coordinator = ShareStateCoordinator::new(self.config.clone(), image());
         for (offset, (key, value)) in (0..).zip(&self.log) {
@@ -66,24 +73,24 @@ impl World {
         self.coordinator.loaded(now(self.now_ms));
     }
 
-    fn ask(&mut self, partition: i32, operation: Operation) -> ShareStateResponse {
+    fn send(&mut self, partition: i32, operation: Operation) -> ShareStateResponse {
         let key =
             SharePartitionKey { group: "g".into(), topic_id: TopicId(Uuid::from_u128(TOPIC)), partition };
         let request = ShareStateRequest { key, operation };
-        let answers = self.handle(Input::Request { token: RequestToken(1), request });
-        answers.into_iter().next().expect("an answer")
+        let responses = self.handle(Input::Request { token: RequestToken(1), request });
+        responses.into_iter().next().expect("a response")
     }
 
     fn handle(&mut self, input: Input) -> Vec<ShareStateResponse> {
-        let mut answers = Vec::new();
+        let mut responses = Vec::new();
         self.coordinator.handle(input, now(self.now_ms));
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
-                Effect::Respond { response, .. } => answers.push(response),
+                Effect::Respond { response, .. } => responses.push(response),
                 Effect::DeleteRecords { before } => self.deleted_before = before,
                 Effect::Append { batch, records, .. } => {
                     let base = Offset(i64::try_from(self.log.len()).unwrap());
-                    if self.refuses.is_none() {
+                    if self.append_error.is_none() {
                         let records = records.iter();
                         self.log.extend(
                             records.map(|it| (it.key.to_vec(), it.value.as_ref().map(|v| v.to_vec()))),
@@ -93,18 +100,18 @@ impl World {
                 }
             }
         }
-        answers
+        responses
     }
 
     fn appended(&mut self, batch: AppendToken, base: Offset) {
-        let result = self.refuses.map_or(Ok(base), Err);
+        let result = self.append_error.map_or(Ok(base), Err);
         self.coordinator.handle(Input::Appended { batch, result }, now(self.now_ms));
         let end_offset = Offset(i64::try_from(self.log.len()).unwrap());
         self.coordinator.handle(Input::Committed { end_offset }, now(self.now_ms));
     }
 
     fn initialize(&mut self, state_epoch: i32, start_offset: i64) -> ShareStateResponse {
-        self.ask(0, Operation::Initialize { state_epoch, start_offset: Offset(start_offset) })
+        self.send(0, Operation::Initialize { state_epoch, start_offset: Offset(start_offset) })
     }
 
     fn write(
@@ -113,7 +120,7 @@ impl World {
         start_offset: i64,
         batch: (i64, i64, i8, i16),
     ) -> ShareStateResponse {
-        self.ask(
+        self.send(
             0,
             Operation::Write(StateWrite {
                 state_epoch: epochs.0,
@@ -126,10 +133,10 @@ impl World {
     }
 
     fn read(&mut self, leader_epoch: i32) -> ShareStateResponse {
-        self.ask(0, Operation::Read { leader_epoch: LeaderEpoch(leader_epoch) })
+        self.send(0, Operation::Read { leader_epoch: LeaderEpoch(leader_epoch) })
     }
 
-    /// The record types of the log, with `-` for a tombstone.
+    /// Returns the record types in the log, with `-` for a tombstone.
     fn log_types(&self) -> String {
         let types = self.log.iter().map(|(key, value)| match value {
             None => "-".to_owned(),
@@ -155,7 +162,7 @@ fn state(state_epoch: i32, start_offset: i64, batches: &[(i64, i64, i8, i16)]) -
     })
 }
 
-fn refused(response: ShareStateResponse) -> ErrorCode {
+fn error_of(response: ShareStateResponse) -> ErrorCode {
     match response {
         ShareStateResponse::Rejected(error, _) => error,
         other => panic!("{other:?}"),
@@ -163,7 +170,7 @@ fn refused(response: ShareStateResponse) -> ErrorCode {
 }
 
 #[test]
-fn what_is_written_is_read_by_whoever_comes_next() {
+fn written_state_survives_restart() {
     let mut world = World::new(500);
     assert_eq!(world.initialize(1, -1), ShareStateResponse::Done);
     assert_eq!(world.read(2), state(1, -1, &[]));
@@ -173,29 +180,29 @@ fn what_is_written_is_read_by_whoever_comes_next() {
     assert_eq!(world.read(2), expected);
     world.restart();
     assert_eq!(world.read(3), expected);
-    // The start moves on, and what lies behind it is forgotten.
+    // The start offset advances, and the state below it is dropped.
     assert_eq!(world.write((1, 3), 20, (20, 24, 2, 3)), ShareStateResponse::Done);
     assert_eq!(world.read(3), state(1, 20, &[(20, 24, 2, 3), (25, 29, 0, 2)]));
 }
 
 #[test]
-fn a_write_that_was_overtaken_does_not_set_the_start_back() {
+fn reordered_write_does_not_move_start_offset_back() {
     for updates_per_snapshot in [0, 500] {
         let mut world = World::new(updates_per_snapshot);
         world.initialize(1, 0);
         assert_eq!(world.write((1, 0), 20, (20, 24, 2, 1)), ShareStateResponse::Done);
-        // It was sent before, when nothing of the first twenty records was done with.
+        // This write was sent earlier, before any of the first twenty records was completed.
         assert_eq!(world.write((1, 0), 0, (10, 29, 0, 1)), ShareStateResponse::Done);
         assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1), (25, 29, 0, 1)]));
     }
 }
 
 #[test]
-fn an_initialization_that_comes_again_forgets_nothing() {
+fn repeated_initialization_keeps_state() {
     let mut world = World::new(500);
     world.initialize(1, -1);
     assert_eq!(world.write((1, 0), 20, (20, 24, 2, 1)), ShareStateResponse::Done);
-    // Seed 2029756: the second try has a higher epoch if a member has joined in between.
+    // Seed 2029756: the retry has a higher epoch if a member has joined in between.
     for state_epoch in [1, 2] {
         assert_eq!(world.initialize(state_epoch, -1), ShareStateResponse::Done);
         assert_eq!(world.read(0), state(1, 20, &[(20, 24, 2, 1)]));
@@ -207,18 +214,18 @@ fn older_epochs_are_fenced() {
     let mut world = World::new(500);
     world.initialize(5, 0);
     world.read(7);
-    assert_eq!(refused(world.write((5, 6), 0, (0, 0, 2, 1))), ErrorCode::FENCED_LEADER_EPOCH);
-    assert_eq!(refused(world.read(6)), ErrorCode::FENCED_LEADER_EPOCH);
-    assert_eq!(refused(world.write((4, 7), 0, (0, 0, 2, 1))), ErrorCode::FENCED_STATE_EPOCH);
-    assert_eq!(refused(world.initialize(4, 0)), ErrorCode::FENCED_STATE_EPOCH);
+    assert_eq!(error_of(world.write((5, 6), 0, (0, 0, 2, 1))), ErrorCode::FENCED_LEADER_EPOCH);
+    assert_eq!(error_of(world.read(6)), ErrorCode::FENCED_LEADER_EPOCH);
+    assert_eq!(error_of(world.write((4, 7), 0, (0, 0, 2, 1))), ErrorCode::FENCED_STATE_EPOCH);
+    assert_eq!(error_of(world.initialize(4, 0)), ErrorCode::FENCED_STATE_EPOCH);
     world.restart();
-    assert_eq!(refused(world.write((4, 7), 0, (0, 0, 2, 1))), ErrorCode::FENCED_STATE_EPOCH);
+    assert_eq!(error_of(world.write((4, 7), 0, (0, 0, 2, 1))), ErrorCode::FENCED_STATE_EPOCH);
     assert_eq!(world.initialize(6, 3), ShareStateResponse::Done);
     assert_eq!(world.read(7), state(6, 3, &[]));
 }
 
 #[test]
-fn after_so_many_updates_everything_is_written_anew() {
+fn snapshot_is_written_after_update_limit() {
     let mut world = World::new(2);
     world.initialize(1, 0);
     for offset in 0..5 {
@@ -231,28 +238,28 @@ fn after_so_many_updates_everything_is_written_anew() {
     assert_eq!(world.read(0), state(1, 0, &[(0, 4, 2, 1)]));
     world.now_ms = 300_000;
     world.handle(Input::Timer);
-    assert_eq!(world.deleted_before, Offset(3), "nobody needs what lies before the last snapshot");
+    assert_eq!(world.deleted_before, Offset(3), "records before the last snapshot are redundant");
 }
 
 #[test]
-fn what_the_log_refuses_has_not_happened() {
+fn failed_append_is_rolled_back() {
     let mut world = World::new(500);
     world.initialize(1, 0);
-    world.refuses = Some(ErrorCode::NOT_ENOUGH_REPLICAS);
-    assert_eq!(refused(world.write((1, 0), 0, (0, 9, 2, 1))), ErrorCode::COORDINATOR_NOT_AVAILABLE);
-    world.refuses = None;
+    world.append_error = Some(ErrorCode::NOT_ENOUGH_REPLICAS);
+    assert_eq!(error_of(world.write((1, 0), 0, (0, 9, 2, 1))), ErrorCode::COORDINATOR_NOT_AVAILABLE);
+    world.append_error = None;
     assert_eq!(world.read(0), state(1, 0, &[]));
 }
 
 #[test]
-fn what_is_deleted_is_gone() {
+fn deletion_writes_tombstone_and_removes_state() {
     let mut world = World::new(500);
     world.initialize(1, 0);
-    assert_eq!(world.ask(0, Operation::Delete), ShareStateResponse::Done);
+    assert_eq!(world.send(0, Operation::Delete), ShareStateResponse::Done);
     assert_eq!(world.log_types(), "0-");
     world.restart();
     assert_ne!(world.read(0), state(1, 0, &[]));
-    assert_eq!(refused(world.ask(1, Operation::Delete)), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(error_of(world.send(1, Operation::Delete)), ErrorCode::UNKNOWN_TOPIC_OR_PARTITION);
     world.initialize(1, 0);
     world.handle(Input::TopicsDeleted(vec![TopicId(Uuid::from_u128(TOPIC))]));
     assert_eq!(world.log_types(), "0-0-");
@@ -287,6 +294,6 @@ fn full_memory_budget_rejects_only_writes_that_enlarge_the_state() {
 #[test]
 fn offset_that_no_share_partition_could_load_is_rejected() {
     let response =
-        World::new(10).ask(0, Operation::Initialize { state_epoch: 1, start_offset: Offset(i64::MAX) });
+        World::new(10).send(0, Operation::Initialize { state_epoch: 1, start_offset: Offset(i64::MAX) });
     assert!(matches!(response, ShareStateResponse::Rejected(ErrorCode::INVALID_REQUEST, _)), "{response:?}");
 }

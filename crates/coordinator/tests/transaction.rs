@@ -1,4 +1,4 @@
-//! Rules of transactions, stated as scenarios; and the records of Apache Kafka 4.3.1, byte for byte.
+//! Scenario tests of the transaction coordinator, and byte-for-byte comparisons with Apache Kafka 4.3.1.
 
 #[path = "transaction/anything.rs"]
 mod anything;

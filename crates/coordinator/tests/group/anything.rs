@@ -1,4 +1,5 @@
-//! Whatever happens: every request is answered once, nothing panics, and what is in memory is what is in the log.
+//! Property tests with random commands: every request gets exactly one response, nothing panics, and the
+//! in-memory state matches the log.
 
 use ottla_coordinator::group::{GroupConfig, GroupCoordinator, LoadedBatch};
 use ottla_protocol::types::{Offset, ProducerId};
@@ -65,9 +66,9 @@ fn any_command() -> impl Strategy<Value = String> {
     ]
 }
 
-/// Groups and offsets, as anybody sees them.
+/// Returns the groups and offsets that are visible to clients.
 fn state(world: &mut World) -> Vec<String> {
-    // Only which groups there are: one that rebalances is loaded as it was before.
+    // Compare only which groups exist: a rebalancing group is loaded in its state from before the rebalance.
     let list = world.run("list").join(" ");
     let list = ["g", "h"].map(|group| list.split(' ').any(|word| word == group).to_string()).join(" ");
     let g = world.run("fetch all stable group=g");
@@ -79,7 +80,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn memory_is_what_the_log_says_and_every_request_is_answered(commands in vec(any_command(), 1..80)) {
+    fn memory_matches_log_and_every_request_gets_response(commands in vec(any_command(), 1..80)) {
         let mut world = World::new();
         let mut transcript = String::new();
         for command in &commands {
@@ -105,7 +106,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_in_the_log_make_it_panic(
+    fn loading_arbitrary_bytes_does_not_panic(
         record_type in 0..24i16,
         version in -1..6i16,
         key in vec(any::<u8>(), 0..40),

@@ -1,9 +1,9 @@
-//! Offsets: who may commit, what is fetched, and how they go.
+//! Offset commit, fetch, deletion and expiration.
 
 use super::scenario::check;
 
 #[test]
-fn a_client_without_a_group_commits_and_fetches() {
+fn simple_consumer_commits_and_fetches() {
     check(
         r"
         commit t-0=5 t-1=6 u-0=7 meta=text => writes g t-0=5; writes g t-1=6; writes g u-0=7; commit t-0=5: ok ok ok
@@ -19,7 +19,7 @@ fn a_client_without_a_group_commits_and_fetches() {
 }
 
 #[test]
-fn the_empty_id_is_a_group_like_any_other() {
+fn empty_group_id_is_valid_only_for_commit_and_fetch() {
     check(
         r"
         commit t-0=5 group=''           => writes t-0=5; commit t-0=5: ok
@@ -31,7 +31,7 @@ fn the_empty_id_is_a_group_like_any_other() {
 }
 
 #[test]
-fn a_generation_needs_a_group() {
+fn commit_with_generation_requires_existing_group() {
     check(
         r"
         commit t-0=5 gen=0              => commit t-0=5: GROUP_ID_NOT_FOUND
@@ -44,7 +44,7 @@ fn a_generation_needs_a_group() {
 }
 
 #[test]
-fn members_commit_by_the_state_of_their_group() {
+fn commit_validation_depends_on_group_state() {
     check(
         r"
         join a v3 rebalance=5m          => writes g gen 0 none leader none
@@ -79,7 +79,7 @@ fn members_commit_by_the_state_of_their_group() {
 }
 
 #[test]
-fn a_commit_keeps_the_session_alive() {
+fn commit_renews_session() {
     check(
         r"
         join a v3 session=10s           => writes g gen 0 none leader none
@@ -88,7 +88,7 @@ fn a_commit_keeps_the_session_alive() {
         after 9s                        =>
         commit t-0=1 member=a1 gen=1    => writes g t-0=1; commit t-0=1: ok
         after 9s                        =>
-        # A transactional one does not.
+        # A transactional commit does not renew the session.
         txn t-0=1 pid=1 member=a1 gen=1 => writes pid 1 g t-0=1; txn t-0=1: ok
         after 1s                        => writes g gen 2 none leader none
     ",
@@ -96,13 +96,13 @@ fn a_commit_keeps_the_session_alive() {
 }
 
 #[test]
-fn too_much_metadata_is_refused_for_its_partition_alone() {
+fn oversized_metadata_is_rejected_per_partition() {
     check(
         r"
         config meta_max=4
         commit t-0=5 meta=12345         => commit t-0=5: OFFSET_METADATA_TOO_LARGE
         commit t-0=5 meta=1234          => writes g t-0=5; commit t-0=5: ok
-        # It counts UTF-16 units, not bytes.
+        # The limit counts UTF-16 code units, not bytes.
         commit t-0=5 meta=äöüß          => writes g t-0=5; commit t-0=5: ok
         commit t-0=5 meta=😀😀😀         => commit t-0=5: OFFSET_METADATA_TOO_LARGE
         txn t-0=5 pid=1 meta=12345      => txn t-0=5: OFFSET_METADATA_TOO_LARGE
@@ -111,7 +111,7 @@ fn too_much_metadata_is_refused_for_its_partition_alone() {
 }
 
 #[test]
-fn an_offset_belongs_to_one_life_of_its_topic() {
+fn offset_is_tied_to_topic_id() {
     check(
         r"
         commit t-0=5 id=7               => writes g t-0=5; commit t-0=5: ok
@@ -129,7 +129,7 @@ fn an_offset_belongs_to_one_life_of_its_topic() {
 }
 
 #[test]
-fn offsets_are_deleted_unless_somebody_reads_the_topic() {
+fn offset_delete_is_rejected_for_subscribed_topic() {
     check(
         r"
         offset-delete t-0               => offset-delete t-0: GROUP_ID_NOT_FOUND
@@ -147,7 +147,7 @@ fn offsets_are_deleted_unless_somebody_reads_the_topic() {
 }
 
 #[test]
-fn a_consumer_group_that_cannot_be_read_may_read_anything() {
+fn offset_delete_is_rejected_if_subscription_is_unparsable() {
     check(
         r"
         join a v3 protocols=range       => writes g gen 0 none leader none
@@ -158,7 +158,7 @@ fn a_consumer_group_that_cannot_be_read_may_read_anything() {
 }
 
 #[test]
-fn offsets_of_groups_of_other_types_are_deleted_when_they_are_empty() {
+fn offset_delete_requires_non_consumer_group_to_be_empty() {
     check(
         r"
         join w v3 type=connect          => writes g gen 0 none leader none
@@ -187,7 +187,7 @@ fn empty_groups_are_deleted_with_their_offsets() {
 }
 
 #[test]
-fn what_is_on_its_way_into_the_log_is_deleted_too() {
+fn deletion_covers_uncommitted_offsets() {
     check(
         r"
         log hold                        =>
@@ -225,7 +225,7 @@ fn groups_are_listed_by_state_and_type() {
 }
 
 #[test]
-fn offsets_of_a_simple_group_expire_by_their_commit() {
+fn simple_group_offsets_expire_by_commit_time() {
     check(
         r"
         config retention=7d check=10m
@@ -241,7 +241,7 @@ fn offsets_of_a_simple_group_expire_by_their_commit() {
 }
 
 #[test]
-fn a_wall_clock_that_jumps_deletes_no_offsets() {
+fn wall_clock_jump_expires_no_offsets() {
     check(
         r"
         config retention=7d check=10m
@@ -256,7 +256,7 @@ fn a_wall_clock_that_jumps_deletes_no_offsets() {
 }
 
 #[test]
-fn offsets_of_an_empty_group_expire_by_when_it_became_empty() {
+fn empty_group_offsets_expire_by_time_group_became_empty() {
     check(
         r"
         config retention=7d check=10m
@@ -267,7 +267,7 @@ fn offsets_of_an_empty_group_expire_by_when_it_became_empty() {
         after 20m                       =>
         leave a1                        => writes g gen 2 none leader none; leave a1: ok
         after 6d                        =>
-        # A later commit does not help.
+        # A later commit does not extend the retention.
         commit t-0=2                    => writes g t-0=2; commit t-0=2: ok
         after 23h                       =>
         after 71m                       => writes g t-0 gone; writes g gone
@@ -276,7 +276,7 @@ fn offsets_of_an_empty_group_expire_by_when_it_became_empty() {
 }
 
 #[test]
-fn only_offsets_of_topics_that_no_member_reads_expire() {
+fn only_offsets_of_unsubscribed_topics_expire() {
     check(
         r"
         config retention=20m check=10m
@@ -293,7 +293,7 @@ fn only_offsets_of_topics_that_no_member_reads_expire() {
 }
 
 #[test]
-fn nothing_expires_while_a_rebalance_runs_or_a_group_of_another_type_has_members() {
+fn offsets_do_not_expire_during_rebalance_or_in_active_non_consumer_group() {
     check(
         r"
         config retention=1m check=2m
@@ -313,7 +313,7 @@ fn nothing_expires_while_a_rebalance_runs_or_a_group_of_another_type_has_members
 }
 
 #[test]
-fn an_old_client_may_say_when_its_offset_expires() {
+fn old_commit_version_sets_retention_time() {
     check(
         r"
         config retention=1m check=1m
@@ -326,7 +326,7 @@ fn an_old_client_may_say_when_its_offset_expires() {
 }
 
 #[test]
-fn an_empty_group_without_offsets_goes_at_the_next_scan() {
+fn empty_group_without_offsets_is_deleted_at_next_check() {
     check(
         r"
         config check=10m
@@ -338,7 +338,7 @@ fn an_empty_group_without_offsets_goes_at_the_next_scan() {
 }
 
 #[test]
-fn what_is_on_its_way_into_the_log_keeps_its_group() {
+fn uncommitted_offset_prevents_group_expiration() {
     check(
         r"
         config check=10m

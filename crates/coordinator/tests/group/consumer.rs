@@ -1,9 +1,9 @@
-//! Rules of consumer groups, stated as scenarios.
+//! Scenario tests of consumer groups.
 
 use super::scenario::check;
 
 #[test]
-fn the_first_member_gets_everything_at_once() {
+fn first_member_gets_all_partitions_immediately() {
     check(
         r"
         topics t=3              =>
@@ -19,7 +19,7 @@ fn the_first_member_gets_everything_at_once() {
 }
 
 #[test]
-fn a_partition_moves_when_its_owner_has_given_it_up() {
+fn partition_moves_after_owner_revokes_it() {
     check(
         r"
         topics t=4              =>
@@ -31,9 +31,9 @@ fn a_partition_moves_when_its_owner_has_given_it_up() {
                                 => writes b wants t:2,3; writes g target epoch 3
                                 => writes b @3 unreleased has nothing; beat b: epoch 3 has nothing
         show g                  => show g: g Reconciling 3/3 uniform (a @2 t:0,1,2,3 wants t:0,1, b @3 nothing wants t:2,3)
-        # b waits for partitions that a still has.
+        # b waits for partitions that a still owns.
         beat b epoch=3          => writes b @3 unreleased has nothing; beat b: epoch 3
-        # a has to give them up, and is told so once.
+        # a must revoke them. The reduced assignment is sent once.
         beat a epoch=2 owned=t:0,1,2,3 => writes a @2 unrevoked has t:0,1 gives up t:2,3
                                 => beat a: epoch 2 has t:0,1
         beat a epoch=2          => beat a: epoch 2
@@ -48,7 +48,7 @@ fn a_partition_moves_when_its_owner_has_given_it_up() {
 }
 
 #[test]
-fn targets_are_computed_one_in_an_interval_at_most() {
+fn target_assignment_is_computed_at_most_once_per_interval() {
     check(
         r"
         topics t=4              =>
@@ -70,7 +70,7 @@ fn targets_are_computed_one_in_an_interval_at_most() {
 }
 
 #[test]
-fn a_member_that_does_not_give_up_its_partitions_in_time_is_out() {
+fn member_is_removed_on_revocation_timeout() {
     check(
         r"
         topics t=2              =>
@@ -96,7 +96,7 @@ fn a_member_that_does_not_give_up_its_partitions_in_time_is_out() {
 }
 
 #[test]
-fn a_silent_member_is_out() {
+fn member_is_removed_on_session_timeout() {
     check(
         r"
         topics t=2              =>
@@ -116,7 +116,7 @@ fn a_silent_member_is_out() {
 }
 
 #[test]
-fn a_group_may_have_its_own_session_timeout() {
+fn group_config_overrides_session_timeout() {
     check(
         r"
         topics t=2              =>
@@ -128,7 +128,7 @@ fn a_group_may_have_its_own_session_timeout() {
         show g                  => show g: g Stable 2/2 uniform (a @2 t:0,1)
         after 1ms               => writes a current gone; writes a target gone
                                 => writes a member gone; writes g epoch 3
-        # Out of bounds counts as the bound.
+        # An out-of-range value is clamped.
         group-config g session=70000 =>
         beat a epoch=0          => writes a reads t; writes g epoch 4; writes a wants t:0,1
                                 => writes g target epoch 4; writes a @4 has t:0,1
@@ -142,7 +142,7 @@ fn a_group_may_have_its_own_session_timeout() {
 }
 
 #[test]
-fn a_member_leaves() {
+fn leave_removes_member() {
     check(
         r"
         topics t=2              =>
@@ -160,7 +160,7 @@ fn a_member_leaves() {
 }
 
 #[test]
-fn epochs_are_checked() {
+fn member_epoch_is_validated() {
     check(
         r"
         topics t=2              =>
@@ -173,7 +173,7 @@ fn epochs_are_checked() {
         beat b epoch=-1         => beat b: UNKNOWN_MEMBER_ID
         beat a epoch=3          => beat a: FENCED_MEMBER_EPOCH
         beat a epoch=1          => beat a: FENCED_MEMBER_EPOCH
-        # The answer that told of epoch 2 may be lost.
+        # The response that carried epoch 2 may have been lost.
         beat a epoch=0          => beat a: epoch 2 has t:0,1
         after 1s                =>
         beat b epoch=0          => writes b reads t; writes g epoch 3; writes a wants t:0
@@ -190,7 +190,7 @@ fn epochs_are_checked() {
 }
 
 #[test]
-fn what_is_asked_is_checked() {
+fn heartbeat_request_is_validated() {
     check(
         r"
         beat a epoch=0 group='' => beat a: INVALID_REQUEST
@@ -212,7 +212,7 @@ fn what_is_asked_is_checked() {
 }
 
 #[test]
-fn a_full_group_takes_nobody() {
+fn full_group_rejects_new_member() {
     check(
         r"
         config consumer_max=1   =>
@@ -227,7 +227,7 @@ fn a_full_group_takes_nobody() {
 }
 
 #[test]
-fn a_static_member_comes_back_to_a_full_group() {
+fn static_member_rejoins_full_group() {
     check(
         r"
         config consumer_max=1   =>
@@ -246,7 +246,7 @@ fn a_static_member_comes_back_to_a_full_group() {
 }
 
 #[test]
-fn a_change_of_topics_is_noticed_with_the_next_heartbeat() {
+fn topic_change_is_applied_on_next_heartbeat() {
     check(
         r"
         topics t=1 x=1          =>
@@ -278,14 +278,14 @@ fn a_change_of_topics_is_noticed_with_the_next_heartbeat() {
 }
 
 #[test]
-fn a_member_changes_its_subscription() {
+fn subscription_change_revokes_unsubscribed_topic() {
     check(
         r"
         topics t=2 u=2          =>
         beat a epoch=0 topics=t+u => writes a reads t+u; writes g epoch 2
                                 => writes a wants t:0,1+u:0,1; writes g target epoch 2
                                 => writes a @2 has t:0,1+u:0,1; beat a: epoch 2 has t:0,1+u:0,1
-        # It gives up the topic at once, though the target is computed later.
+        # The member revokes the topic immediately, although the target is computed later.
         beat a epoch=2 topics=u owned=t:0,1+u:0,1 => writes a reads u; writes g epoch 3
                                 => writes a @2 unrevoked has u:0,1 gives up t:0,1
                                 => beat a: epoch 2 has u:0,1
@@ -298,7 +298,7 @@ fn a_member_changes_its_subscription() {
 }
 
 #[test]
-fn the_assignor_that_most_ask_for_is_taken() {
+fn most_requested_assignor_is_selected() {
     check(
         r"
         config interval=0s      =>
@@ -325,7 +325,7 @@ fn the_assignor_that_most_ask_for_is_taken() {
 }
 
 #[test]
-fn a_static_member_keeps_its_partitions_while_it_is_away() {
+fn static_member_keeps_partitions_during_temporary_leave() {
     check(
         r"
         topics t=2              =>
@@ -336,7 +336,7 @@ fn a_static_member_keeps_its_partitions_while_it_is_away() {
         beat a epoch=-2         => beat a: INVALID_REQUEST
         beat a epoch=-2 instance=i => writes a @-2 has t:0,1; beat a: epoch -2
         show g                  => show g: g Reconciling 2/2 uniform (a @-2 t:0,1)
-        # Whoever has the instance id next takes over.
+        # The next member with the instance id takes over the assignment.
         beat b epoch=0 instance=i => writes a current gone; writes a target gone
                                 => writes a member gone; writes b reads t; writes b wants t:0,1
                                 => writes b @0 has t:0,1; writes b reads t; writes b @2 has t:0,1
@@ -353,7 +353,7 @@ fn a_static_member_keeps_its_partitions_while_it_is_away() {
 }
 
 #[test]
-fn a_static_member_that_does_not_come_back_is_out() {
+fn departed_static_member_is_removed_on_session_timeout() {
     check(
         r"
         topics t=2              =>
@@ -372,7 +372,7 @@ fn a_static_member_that_does_not_come_back_is_out() {
 }
 
 #[test]
-fn a_regular_expression_is_resolved_apart() {
+fn regex_is_resolved_asynchronously() {
     check(
         r"
         topics topic-a=2 other=1 =>
@@ -383,7 +383,7 @@ fn a_regular_expression_is_resolved_apart() {
         beat a epoch=1          => writes a wants topic-a:0,1; writes g target epoch 2
                                 => writes a @2 has topic-a:0,1; beat a: epoch 2 has topic-a:0,1
         show g                  => show g: g Stable 2/2 uniform (a @2 topic-a:0,1)
-        # A new topic has it resolved again, ten seconds later at the earliest.
+        # A new topic triggers another resolution, after at least ten seconds.
         topics topic-b=1        =>
         beat a epoch=2          => beat a: epoch 2
         after 10001ms           =>
@@ -392,14 +392,14 @@ fn a_regular_expression_is_resolved_apart() {
         beat a epoch=2          => writes a wants topic-a:0,1+topic-b:0; writes g target epoch 3
                                 => writes a @3 has topic-a:0,1+topic-b:0
                                 => beat a: epoch 3 has topic-a:0,1+topic-b:0
-        # A second member of the same expression has nothing to wait for.
+        # A second member with the same regex does not wait for a resolution.
         beat b epoch=0 regex=topic-.* => writes b reads /topic-.*/; writes g epoch 4
                                 => writes b @3 has nothing; beat b: epoch 3 has nothing
         after 1s                =>
         beat b epoch=3          => writes a wants topic-a:0,1; writes b wants topic-b:0
                                 => writes g target epoch 4; writes b @4 unreleased has nothing
                                 => beat b: epoch 4
-        # The last member takes the expression along.
+        # The regex is deleted with its last subscriber.
         beat a epoch=-1         => writes a current gone; writes a target gone
                                 => writes a member gone; writes g epoch 5; beat a: epoch -1
         beat b epoch=-1         => writes b current gone; writes b target gone
@@ -410,7 +410,7 @@ fn a_regular_expression_is_resolved_apart() {
 }
 
 #[test]
-fn a_member_turns_from_an_expression_to_names() {
+fn member_switches_from_regex_to_topic_names() {
     check(
         r"
         topics t=1 u=1          =>
@@ -430,7 +430,7 @@ fn a_member_turns_from_an_expression_to_names() {
 }
 
 #[test]
-fn expressions_are_resolved_again_in_a_while() {
+fn regexes_are_refreshed_periodically() {
     check(
         r"
         config refresh=20s      =>
@@ -453,7 +453,7 @@ fn expressions_are_resolved_again_in_a_while() {
 }
 
 #[test]
-fn members_commit_in_their_epoch_or_what_they_have_since() {
+fn commit_epoch_is_validated_against_assignment_epoch() {
     check(
         r"
         topics t=2              =>
@@ -472,7 +472,7 @@ fn members_commit_in_their_epoch_or_what_they_have_since() {
         beat a epoch=2 owned=t:0,1 => writes a @2 unrevoked has t:0 gives up t:1
                                 => beat a: epoch 2 has t:0
         beat a epoch=2 owned=t:0 => writes a @3 has t:0; beat a: epoch 3
-        # It has partition 0 since epoch 2, and partition 1 no more.
+        # The member has owned partition 0 since epoch 2, and no longer owns partition 1.
         commit t-0=7 member=a gen=2 id=116 => writes g t-0=7; commit t-0=7: ok
         commit t-0=7 member=a gen=1 id=116 => commit t-0=7: STALE_MEMBER_EPOCH
         commit t-1=7 member=a gen=2 id=116 => commit t-1=7: STALE_MEMBER_EPOCH
@@ -488,7 +488,7 @@ fn members_commit_in_their_epoch_or_what_they_have_since() {
 }
 
 #[test]
-fn offsets_of_subscribed_topics_stay() {
+fn offsets_of_subscribed_topics_are_retained() {
     check(
         r"
         config retention=1m check=2m =>
@@ -509,7 +509,7 @@ fn offsets_of_subscribed_topics_stay() {
         delete g                => delete g: NON_EMPTY_GROUP
         beat a epoch=-1         => writes a current gone; writes a target gone
                                 => writes a member gone; writes g epoch 3; beat a: epoch -1
-        # The offset is old, but the group is only just empty.
+        # The offset is old, but the group has only just become empty.
         after 2m                =>
         after 2m                => writes g t-0 gone; writes g target gone; writes topics gone
                                 => writes g gone
@@ -519,7 +519,7 @@ fn offsets_of_subscribed_topics_stay() {
 }
 
 #[test]
-fn an_empty_group_can_be_deleted() {
+fn empty_group_can_be_deleted() {
     check(
         r"
         topics t=1              =>
@@ -563,7 +563,7 @@ fn groups_are_listed_by_type_and_state() {
 }
 
 #[test]
-fn a_new_coordinator_goes_on_where_the_log_ends() {
+fn new_coordinator_resumes_reconciliation_from_log() {
     check(
         r"
         topics t=4              =>
@@ -579,7 +579,7 @@ fn a_new_coordinator_goes_on_where_the_log_ends() {
         show g                  => show g: g Reconciling 3/3 uniform (a @2 t:0,1,2,3 wants t:0,1, b @3 nothing wants t:2,3)
         restart                 =>
         show g                  => show g: g Reconciling 3/3 uniform (a @2 t:0,1,2,3 wants t:0,1, b @3 nothing wants t:2,3)
-        # Who was to give up partitions has its full time again.
+        # A member with a pending revocation gets its full timeout again.
         after 44999ms           =>
         beat b epoch=3          => writes b @3 unreleased has nothing; beat b: epoch 3
         after 1ms               => writes a current gone; writes a target gone
@@ -590,7 +590,7 @@ fn a_new_coordinator_goes_on_where_the_log_ends() {
 }
 
 #[test]
-fn an_answer_waits_for_what_it_tells_of() {
+fn response_waits_for_commit_of_state_it_reports() {
     check(
         r"
         topics t=2              =>
@@ -607,7 +607,7 @@ fn an_answer_waits_for_what_it_tells_of() {
 }
 
 #[test]
-fn what_the_log_refuses_has_never_been() {
+fn failed_append_is_rolled_back() {
     check(
         r"
         topics t=2              =>

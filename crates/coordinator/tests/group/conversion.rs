@@ -1,9 +1,9 @@
-//! Classic members and consumer groups in each other's place, stated as scenarios.
+//! Scenario tests of migration between classic groups and consumer groups.
 
 use super::scenario::check;
 
 #[test]
-fn a_classic_group_becomes_a_consumer_group_when_such_a_member_comes() {
+fn classic_group_upgrades_and_downgrades_with_consumer_protocol_member() {
     check(
         r"
         topics t=2              =>
@@ -31,7 +31,7 @@ fn a_classic_group_becomes_a_consumer_group_when_such_a_member_comes() {
         show g                  => show g: g Stable 2/2 uniform (a1 @2 classic t:0, b @2 t:1)
         commit t-0=1 member=a1 gen=2 id=116 => writes g t-0=1; commit t-0=1: ok
         commit t-0=1 member=a1 gen=3 id=116 => commit t-0=1: ILLEGAL_GENERATION
-        # The last member of the newer protocol leaves: the group is a classic one again.
+        # The last consumer protocol member leaves, so the group is downgraded.
         beat b epoch=-1         => writes a1 current gone; writes b current gone
                                 => writes a1 target gone; writes b target gone
                                 => writes g target gone; writes a1 member gone
@@ -47,7 +47,7 @@ fn a_classic_group_becomes_a_consumer_group_when_such_a_member_comes() {
 }
 
 #[test]
-fn a_classic_member_joins_a_consumer_group() {
+fn classic_member_joins_consumer_group() {
     check(
         r"
         topics t=2              =>
@@ -69,9 +69,9 @@ fn a_classic_member_joins_a_consumer_group() {
     );
 }
 
-/// Apache Kafka 4.3.1 leaves what the last member of the newer protocol had to nobody.
+/// Apache Kafka 4.3.1 leaves the partitions of the last consumer protocol member unassigned.
 #[test]
-fn classic_members_that_are_left_get_what_the_last_of_the_newer_protocol_had() {
+fn classic_members_get_partitions_of_last_consumer_protocol_member() {
     check(
         r"
         config policy=upgrade   =>
@@ -103,7 +103,7 @@ fn classic_members_that_are_left_get_what_the_last_of_the_newer_protocol_had() {
 }
 
 #[test]
-fn without_migration_each_kind_stays_what_it_is() {
+fn disabled_migration_policy_prevents_conversion() {
     check(
         r"
         config policy=disabled  =>
@@ -121,7 +121,7 @@ fn without_migration_each_kind_stays_what_it_is() {
 }
 
 #[test]
-fn an_empty_group_changes_its_kind_whatever_the_policy() {
+fn empty_group_changes_type_regardless_of_policy() {
     check(
         r"
         config policy=disabled  =>
@@ -142,7 +142,7 @@ fn an_empty_group_changes_its_kind_whatever_the_policy() {
 }
 
 #[test]
-fn a_group_of_another_protocol_stays() {
+fn non_consumer_classic_group_is_not_upgraded() {
     check(
         r"
         topics t=2              =>
@@ -156,7 +156,7 @@ fn a_group_of_another_protocol_stays() {
 }
 
 #[test]
-fn a_classic_member_that_does_not_sync_or_join_in_time_is_out() {
+fn classic_member_is_removed_on_sync_timeout() {
     check(
         r"
         topics t=2              =>
@@ -174,7 +174,7 @@ fn a_classic_member_that_does_not_sync_or_join_in_time_is_out() {
 }
 
 #[test]
-fn administrators_send_members_away() {
+fn admin_leave_group_removes_consumer_group_members() {
     check(
         r"
         topics t=2              =>
@@ -193,7 +193,7 @@ fn administrators_send_members_away() {
 }
 
 #[test]
-fn a_refused_conversion_leaves_the_classic_group() {
+fn conversion_is_rolled_back_on_append_failure() {
     check(
         r"
         topics t=2              =>
@@ -231,7 +231,7 @@ fn a_refused_conversion_leaves_the_classic_group() {
 }
 
 #[test]
-fn a_static_classic_member_takes_the_place_of_the_last_of_the_newer_protocol() {
+fn group_downgrades_when_static_classic_member_replaces_last_consumer_protocol_member() {
     check(
         r"
         topics t=2              =>
@@ -263,7 +263,7 @@ fn a_static_classic_member_takes_the_place_of_the_last_of_the_newer_protocol() {
 }
 
 #[test]
-fn a_classic_group_in_the_midst_of_a_rebalance_is_taken_over() {
+fn classic_group_upgrades_during_rebalance() {
     check(
         r"
         topics t=2              =>
@@ -287,7 +287,7 @@ fn a_classic_group_in_the_midst_of_a_rebalance_is_taken_over() {
 }
 
 #[test]
-fn an_assignment_of_an_own_assignor_is_not_taken_over() {
+fn group_with_custom_assignment_format_is_not_upgraded() {
     check(
         r"
         topics t=2              =>

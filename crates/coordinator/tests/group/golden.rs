@@ -1,15 +1,16 @@
-//! The records of Apache Kafka 4.3.1, byte for byte.
+//! Byte-for-byte comparison of classic group and offset records with Apache Kafka 4.3.1.
 //!
-//! `fixtures/consumer_offsets_4_3_1.log` is the only segment of `__consumer_offsets-0` (the topic had one partition) of a
-//! broker of Kafka 4.3.1, after:
+//! `fixtures/consumer_offsets_4_3_1.log` is the only segment of `__consumer_offsets-0` (the topic had one
+//! partition) of a broker of Kafka 4.3.1, after:
 //!
-//! 1. a Java consumer (classic protocol, client id `alpha`, group `g-dynamic`) subscribed to `t` and `u`, committed
-//!    `t-0` with metadata, then `t-1`, and closed;
-//! 2. a static consumer (`beta`, instance `i-1`, group `g-static`, CooperativeStickyAssignor) subscribed to `t`, committed,
-//!    closed, and came back once;
-//! 3. an Admin client committed two offsets for `g-simple` and deleted one, committed one for `g-deleted` and deleted the
-//!    group;
-//! 4. a transactional producer committed an offset for `g-txn` in a transaction, and another in one that it aborted;
+//! 1. a Java consumer (classic protocol, client id `alpha`, group `g-dynamic`) subscribed to `t` and `u`,
+//!    committed `t-0` with metadata, then `t-1`, and closed;
+//! 2. a static consumer (`beta`, instance `i-1`, group `g-static`, CooperativeStickyAssignor) subscribed to
+//!    `t`, committed, closed, and rejoined once;
+//! 3. an Admin client committed two offsets for `g-simple` and deleted one, committed one for `g-deleted` and
+//!    deleted the group;
+//! 4. a transactional producer committed an offset for `g-txn` in a transaction, and another in one that it
+//!    aborted;
 //! 5. an OffsetCommit of version 2 with a retention time of an hour, for `g-old`.
 
 use bytes::Bytes;
@@ -34,7 +35,7 @@ use ottla_protocol::types::{Offset, ProducerId};
 const LOG: &[u8] = include_bytes!("../fixtures/consumer_offsets_4_3_1.log");
 const TOPIC_T: &str = "J0YtIw88QXmf5rnxc2GAPw";
 
-/// The records of Kafka's log, with their offsets.
+/// Returns the records of Kafka's log, with their offsets.
 fn kafka_records() -> Vec<(Offset, Record)> {
     let mut list = Vec::new();
     for batch in batches(LOG).map(Result::unwrap) {
@@ -59,11 +60,11 @@ fn group_value(record: &Record) -> GroupMetadataValue {
     GroupMetadataValue::from_bytes(&record.value.as_ref().unwrap()[2..], 3).unwrap()
 }
 
-/// A coordinator that runs beside Kafka's log: what it writes is compared with what Kafka wrote.
+/// A coordinator whose records are compared with those in Kafka's log.
 struct Twin {
     coordinator: GroupCoordinator,
     now: Now,
-    /// Our member id and Kafka's: both end in a random uuid, and are of the same length.
+    /// Ottla's member id and Kafka's. Both end in a random UUID and have the same length.
     ids: Option<(String, String)>,
     log_end: Offset,
     responses: Vec<GroupResponse>,
@@ -103,7 +104,7 @@ impl Twin {
         }
     }
 
-    fn ask(&mut self, client_id: &str, request: GroupRequest, api_version: i16) {
+    fn send(&mut self, client_id: &str, request: GroupRequest, api_version: i16) {
         let context = RequestContext {
             client_id: client_id.to_owned(),
             client_host: "/127.0.0.1".to_owned(),
@@ -112,7 +113,7 @@ impl Twin {
         self.handle(Input::Request { token: RequestToken(0), context, request });
     }
 
-    /// Waits out the initial delay; the state changes at `wall`.
+    /// Lets the initial rebalance delay expire, with the wall clock set to `wall`.
     fn pass_initial_delay(&mut self, wall: i64) {
         self.now = Now { wall: Timestamp(wall), mono: Monotonic(self.now.mono.0 + 600_000_000) };
         self.handle(Input::Timer);
@@ -125,7 +126,7 @@ impl Twin {
         }
     }
 
-    /// What was written since the last call, with Kafka's member ids in place of ours.
+    /// Returns the records written since the last call, with Ottla's member id replaced by Kafka's.
     fn take_written(&mut self) -> Vec<Record> {
         let mut written = std::mem::take(&mut self.written);
         if let Some((ours, kafkas)) = &self.ids {
@@ -148,7 +149,7 @@ fn replace(bytes: &Bytes, from: &str, to: &str) -> Bytes {
     bytes.into()
 }
 
-/// The JoinGroup that must have led to the one-member generation of `value`.
+/// Reconstructs the JoinGroup request that led to the single-member generation in `value`.
 fn join_for(group: &str, value: &GroupMetadataValue, member_id: &str) -> JoinGroupRequest {
     let [member] = &value.members[..] else { panic!("one member: {value:?}") };
     JoinGroupRequest {
@@ -195,18 +196,18 @@ fn commit(partition: i32, offset: i64, epoch: i32, metadata: &str) -> OffsetComm
 }
 
 #[test]
-fn a_dynamic_members_life_is_written_as_kafka_writes_it() {
+fn dynamic_member_records_match_kafka() {
     let kafkas: Vec<Record> = (0..=4).map(kafka_record).collect();
     let first = group_value(&kafkas[1]);
     let mut twin = Twin::new();
 
     twin.now.wall = Timestamp(group_value(&kafkas[0]).current_state_timestamp);
-    twin.ask("alpha", GroupRequest::JoinGroup(join_for("g-dynamic", &first, "")), 9);
+    twin.send("alpha", GroupRequest::JoinGroup(join_for("g-dynamic", &first, "")), 9);
     let member_id = twin.member_id();
     twin.ids = Some((member_id.clone(), first.members[0].member_id.clone()));
-    twin.ask("alpha", GroupRequest::JoinGroup(join_for("g-dynamic", &first, &member_id)), 9);
+    twin.send("alpha", GroupRequest::JoinGroup(join_for("g-dynamic", &first, &member_id)), 9);
     twin.pass_initial_delay(first.current_state_timestamp);
-    twin.ask("alpha", GroupRequest::SyncGroup(sync_for("g-dynamic", &first, &member_id)), 5);
+    twin.send("alpha", GroupRequest::SyncGroup(sync_for("g-dynamic", &first, &member_id)), 5);
 
     let commits = [(1_795_516_014_957, commit(0, 5, 0, "halfä")), (1_795_516_014_967, commit(1, 5, -1, ""))];
     for (wall, topic) in commits {
@@ -218,41 +219,41 @@ fn a_dynamic_members_life_is_written_as_kafka_writes_it() {
             topics: vec![topic],
             ..OffsetCommitRequest::default()
         };
-        twin.ask("alpha", GroupRequest::OffsetCommit(request), 10);
+        twin.send("alpha", GroupRequest::OffsetCommit(request), 10);
     }
 
     twin.now.wall = Timestamp(group_value(&kafkas[4]).current_state_timestamp);
     let members = vec![MemberIdentity { member_id, ..MemberIdentity::default() }];
     let group_id = "g-dynamic".to_owned();
     let leave = LeaveGroupRequest { group_id, members, ..LeaveGroupRequest::default() };
-    twin.ask("alpha", GroupRequest::LeaveGroup(leave), 5);
+    twin.send("alpha", GroupRequest::LeaveGroup(leave), 5);
     assert_eq!(twin.take_written(), kafkas);
 }
 
 #[test]
-fn a_static_member_that_comes_back_is_written_as_kafka_writes_it() {
+fn static_member_rejoin_records_match_kafka() {
     let kafkas: Vec<Record> = [5, 6, 9].map(kafka_record).into();
     let (first, second) = (group_value(&kafkas[1]), group_value(&kafkas[2]));
     let mut twin = Twin::new();
 
     twin.now.wall = Timestamp(group_value(&kafkas[0]).current_state_timestamp);
-    twin.ask("beta", GroupRequest::JoinGroup(join_for("g-static", &first, "")), 9);
+    twin.send("beta", GroupRequest::JoinGroup(join_for("g-static", &first, "")), 9);
     twin.pass_initial_delay(first.current_state_timestamp);
     let member_id = twin.member_id();
     twin.ids = Some((member_id.clone(), first.members[0].member_id.clone()));
     // The next record shows when the group became stable.
     twin.now.wall = Timestamp(second.current_state_timestamp);
-    twin.ask("beta", GroupRequest::SyncGroup(sync_for("g-static", &first, &member_id)), 5);
+    twin.send("beta", GroupRequest::SyncGroup(sync_for("g-static", &first, &member_id)), 5);
     let mut written = twin.take_written();
 
-    twin.ask("beta", GroupRequest::JoinGroup(join_for("g-static", &second, "")), 9);
+    twin.send("beta", GroupRequest::JoinGroup(join_for("g-static", &second, "")), 9);
     twin.ids = Some((twin.member_id(), second.members[0].member_id.clone()));
     written.extend(twin.take_written());
     assert_eq!(written, kafkas);
 }
 
 #[test]
-fn commits_with_a_retention_time_and_deletions_are_written_as_kafka_writes_them() {
+fn retention_time_and_deletion_records_match_kafka() {
     let mut twin = Twin::new();
     twin.now.wall = Timestamp(1_795_516_018_022);
     let request = OffsetCommitRequest {
@@ -261,7 +262,7 @@ fn commits_with_a_retention_time_and_deletions_are_written_as_kafka_writes_them(
         topics: vec![commit(1, 4, -1, "kept an hour")],
         ..OffsetCommitRequest::default()
     };
-    twin.ask("old", GroupRequest::OffsetCommit(request), 2);
+    twin.send("old", GroupRequest::OffsetCommit(request), 2);
     assert_eq!(twin.take_written(), [kafka_record(20)]);
 
     twin.now.wall = Timestamp(1_795_516_017_191);
@@ -270,12 +271,12 @@ fn commits_with_a_retention_time_and_deletions_are_written_as_kafka_writes_them(
         topics: vec![commit(0, 1, -1, "")],
         ..OffsetCommitRequest::default()
     };
-    twin.ask("admin", GroupRequest::OffsetCommit(request), 10);
-    twin.ask("admin", GroupRequest::DeleteGroups { groups: vec!["g-deleted".to_owned()] }, 2);
+    twin.send("admin", GroupRequest::OffsetCommit(request), 10);
+    twin.send("admin", GroupRequest::DeleteGroups { groups: vec!["g-deleted".to_owned()] }, 2);
     assert_eq!(twin.take_written(), [13, 14, 15].map(kafka_record));
 }
 
-/// A coordinator that has loaded Kafka's log.
+/// Returns a coordinator that has loaded Kafka's log.
 fn loaded() -> GroupCoordinator {
     let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
     for batch in batches(LOG).map(Result::unwrap) {
@@ -296,7 +297,7 @@ fn loaded() -> GroupCoordinator {
     coordinator
 }
 
-fn ask(coordinator: &mut GroupCoordinator, request: GroupRequest, api_version: i16) -> GroupResponse {
+fn send(coordinator: &mut GroupCoordinator, request: GroupRequest, api_version: i16) -> GroupResponse {
     let context =
         RequestContext { client_id: String::new(), client_host: "/127.0.0.1".to_owned(), api_version };
     let now = Now { wall: Timestamp(1_795_516_020_000), mono: Monotonic(1) };
@@ -308,11 +309,11 @@ fn ask(coordinator: &mut GroupCoordinator, request: GroupRequest, api_version: i
 }
 
 #[test]
-fn kafkas_log_is_loaded() {
+fn kafka_log_loads() {
     let mut coordinator = loaded();
     let groups = ["g-dynamic", "g-static", "g-simple", "g-txn", "g-old", "g-deleted"];
     let request = GroupRequest::DescribeGroups { groups: groups.map(str::to_owned).into() };
-    let GroupResponse::DescribeGroups(described) = ask(&mut coordinator, request, 6) else { panic!() };
+    let GroupResponse::DescribeGroups(described) = send(&mut coordinator, request, 6) else { panic!() };
     let shown = described.iter().map(|group| {
         let members: Vec<_> = group.members.iter().map(|member| member.client_id.as_str()).collect();
         format!("{} {} {} {members:?}", group.group_id, group.group_state, group.protocol_data)
@@ -336,7 +337,7 @@ fn kafkas_log_is_loaded() {
             ..OffsetFetchRequestGroup::default()
         };
         let request = GroupRequest::OffsetFetch(OffsetFetch { group, require_stable: true });
-        let GroupResponse::OffsetFetch(group) = ask(&mut coordinator, request, 10) else { panic!() };
+        let GroupResponse::OffsetFetch(group) = send(&mut coordinator, request, 10) else { panic!() };
         let partitions = group.topics.iter().flat_map(|topic| {
             topic.partitions.iter().map(|partition| {
                 let metadata = partition.metadata.as_deref().unwrap();

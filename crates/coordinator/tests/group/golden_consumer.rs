@@ -1,14 +1,16 @@
-//! Requests, answers and records of consumer groups of Apache Kafka 4.3.1.
+//! Comparison of consumer group responses and records with a recording of Apache Kafka 4.3.1.
 //!
-//! `fixtures/consumer_groups_4_3_1.txt` has the topics, and a line for each request to a broker of Kafka 4.3.1 in rack
-//! `rack-a`, with no assignment interval and no initial rebalance delay: API, version, where `__consumer_offsets-0` (the
-//! topic had one partition) ended afterwards, request, response. `fixtures/consumer_groups_4_3_1.log` is that partition's
-//! segment. The requests come from client id `golden`: members of consumer group `g` come and go, a static one among them;
-//! a member of the classic protocol joins and is the last; the empty group changes its kind, and is deleted; `r` has a
-//! regular expression; the classic group `h` becomes a consumer group and is a classic one again, until its member does not
-//! come back in time.
+//! `fixtures/consumer_groups_4_3_1.txt` lists the topics, and has one line per request to a Kafka 4.3.1
+//! broker in rack `rack-a`, with no assignment interval and no initial rebalance delay. The columns are API
+//! key, version, end offset of `__consumer_offsets-0` (the only partition) after the request, request and
+//! response. `fixtures/consumer_groups_4_3_1.log` is that partition's segment.
 //!
-//! Where Kafka walks through hash maps its order is arbitrary: members, and topics of an assignment, are put in order.
+//! The requests have client id `golden`. Members of consumer group `g` join and leave, one of them static. A
+//! classic member joins and is the last to remain. The empty group changes its type and is deleted. Group `r`
+//! subscribes with a regex. Classic group `h` is upgraded and downgraded again, and then its member fails to
+//! rejoin in time.
+//!
+//! Kafka's hash map iteration order is arbitrary, so members and assigned topics are sorted before comparing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -51,7 +53,7 @@ use ottla_protocol::types::{Offset, ProducerId, Uuid};
 const LOG: &[u8] = include_bytes!("../fixtures/consumer_groups_4_3_1.log");
 const REQUESTS: &str = include_str!("../fixtures/consumer_groups_4_3_1.txt");
 
-/// The records of Kafka's log, in order.
+/// Returns the records of Kafka's log, in order.
 fn kafka_records() -> Vec<Record> {
     let batches = batches(LOG).map(Result::unwrap);
     let all = batches.flat_map(|batch| {
@@ -77,8 +79,8 @@ fn value<M: Message>(record: &Record) -> Option<M> {
     Some(M::from_bytes(&value[2..], version).unwrap())
 }
 
-/// When a record says it was made, in milliseconds since 1970.
-fn made_at(record: &Record) -> Option<i64> {
+/// Returns the timestamp in a record's value, in milliseconds since the Unix epoch.
+fn timestamp_of(record: &Record) -> Option<i64> {
     match record_type(record) {
         0 | 1 => value(record).map(|value: OffsetCommitValue| value.commit_timestamp),
         6 => {
@@ -90,8 +92,9 @@ fn made_at(record: &Record) -> Option<i64> {
     .filter(|at| *at > 0)
 }
 
-/// A record with everything in order that Kafka has in the order of a hash map, and no time of a classic group's state.
-fn in_order(record: &Record) -> Record {
+/// Normalizes a record: sorts the lists that Kafka writes in hash map order, and clears the state timestamp
+/// of a classic group.
+fn normalize(record: &Record) -> Record {
     let encode = |version: i16, bytes: Vec<u8>| Some([&version.to_be_bytes()[..], &bytes].concat().into());
     let value = match record_type(record) {
         2 => value(record).and_then(|mut value: GroupMetadataValue| {
@@ -113,9 +116,9 @@ fn in_order(record: &Record) -> Record {
     Record { key: record.key.clone(), value }
 }
 
-/// Records in order; runs of one type in order of their keys.
-fn all_in_order(records: &[Record]) -> Vec<Record> {
-    let mut records: Vec<Record> = records.iter().map(in_order).collect();
+/// Normalizes the records, and sorts each run of one record type by key.
+fn normalize_all(records: &[Record]) -> Vec<Record> {
+    let mut records: Vec<Record> = records.iter().map(normalize).collect();
     for run in records.chunk_by_mut(|a, b| record_type(a) == record_type(b)) {
         run.sort_by(|a, b| a.key.cmp(&b.key));
     }
@@ -138,7 +141,7 @@ fn replace(bytes: &[u8], from: &str, to: &str) -> Vec<u8> {
     bytes
 }
 
-/// The cluster as it was.
+/// Builds the metadata image of the recorded cluster.
 fn image(topics: &BTreeMap<Uuid, (String, i32)>, offset: i64) -> Arc<MetadataImage> {
     let mut delta = MetadataDelta::new(&MetadataImage::default());
     let at = Provenance { last_contained_offset: Offset(offset), ..Provenance::default() };
@@ -168,7 +171,7 @@ fn image(topics: &BTreeMap<Uuid, (String, i32)>, offset: i64) -> Arc<MetadataIma
     Arc::new(delta.apply())
 }
 
-/// A coordinator that is asked what Kafka was asked.
+/// A coordinator that receives the requests recorded from Kafka.
 struct Twin {
     coordinator: GroupCoordinator,
     topics: BTreeMap<Uuid, (String, i32)>,
@@ -193,7 +196,7 @@ impl Twin {
                 }
                 Effect::ResolveRegexes(job) => {
                     let resolved = job.run(|_| true);
-                    self.written_then(resolved);
+                    self.deliver_resolved(resolved);
                 }
                 Effect::ShareState(job) => panic!("{job:?}"),
                 Effect::Append { contents, .. } => panic!("{contents:?}"),
@@ -201,8 +204,8 @@ impl Twin {
         }
     }
 
-    /// What is resolved is written behind what the heartbeat wrote.
-    fn written_then(&mut self, resolved: ottla_coordinator::group::ResolvedRegexes) {
+    /// Appends the heartbeat's records, and then delivers the resolved regexes so that their records follow.
+    fn deliver_resolved(&mut self, resolved: ottla_coordinator::group::ResolvedRegexes) {
         while let Some(effect) = self.coordinator.poll_effect() {
             let Effect::Append { batch, contents: BatchContents::Records(records), .. } = effect else {
                 panic!("{effect:?}")
@@ -219,7 +222,7 @@ impl Twin {
         self.coordinator.handle(Input::RegexesResolved(resolved), self.now);
     }
 
-    fn ask(&mut self, api: i16, version: i16, body: &[u8]) -> GroupResponse {
+    fn send(&mut self, api: i16, version: i16, body: &[u8]) -> GroupResponse {
         fn read<R: Request>(body: &[u8], version: i16) -> R {
             R::from_bytes(body, version).unwrap()
         }
@@ -256,19 +259,19 @@ impl Twin {
         };
         self.handle(Input::Request { token: RequestToken(0), context, request });
         self.handle(Input::Timer);
-        self.responses.pop().expect("an answer at once")
+        self.responses.pop().expect("an immediate response")
     }
 }
 
-/// A response as bytes, with everything in order that Kafka has in the order of a hash map.
-fn response_in_order(response: &GroupResponse, version: i16) -> Vec<u8> {
+/// Encodes a response, after sorting the lists that Kafka returns in hash map order.
+fn normalize_response(response: &GroupResponse, version: i16) -> Vec<u8> {
     match response {
         GroupResponse::ConsumerGroupHeartbeat(response) => {
-            heartbeat_in_order(response.clone()).to_vec(version)
+            normalize_heartbeat(response.clone()).to_vec(version)
         }
         GroupResponse::ConsumerGroupDescribe(groups) => {
             let response = ConsumerGroupDescribeResponse { groups: groups.clone(), ..Default::default() };
-            describe_in_order(response).to_vec(version)
+            normalize_describe(response).to_vec(version)
         }
         GroupResponse::ListGroups(response) => response.to_vec(version),
         GroupResponse::DeleteGroups(results) => {
@@ -283,29 +286,29 @@ fn response_in_order(response: &GroupResponse, version: i16) -> Vec<u8> {
     }
 }
 
-fn kafka_response_in_order(api: i16, version: i16, body: &[u8]) -> Vec<u8> {
+fn normalize_kafka_response(api: i16, version: i16, body: &[u8]) -> Vec<u8> {
     match api {
         16 => {
             let mut response = ListGroupsResponse::from_bytes(body, version).unwrap();
             response.groups.sort_by(|a, b| a.group_id.cmp(&b.group_id));
             response.to_vec(version)
         }
-        68 => heartbeat_in_order(ConsumerGroupHeartbeatResponse::from_bytes(body, version).unwrap())
+        68 => normalize_heartbeat(ConsumerGroupHeartbeatResponse::from_bytes(body, version).unwrap())
             .to_vec(version),
-        69 => describe_in_order(ConsumerGroupDescribeResponse::from_bytes(body, version).unwrap())
+        69 => normalize_describe(ConsumerGroupDescribeResponse::from_bytes(body, version).unwrap())
             .to_vec(version),
         _ => body.to_vec(),
     }
 }
 
-fn heartbeat_in_order(mut response: ConsumerGroupHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
+fn normalize_heartbeat(mut response: ConsumerGroupHeartbeatResponse) -> ConsumerGroupHeartbeatResponse {
     if let Some(assignment) = &mut response.assignment {
         assignment.topic_partitions.sort_by_key(|topic| topic.topic_id);
     }
     response
 }
 
-fn describe_in_order(mut response: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse {
+fn normalize_describe(mut response: ConsumerGroupDescribeResponse) -> ConsumerGroupDescribeResponse {
     for group in &mut response.groups {
         group.members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
         for member in &mut group.members {
@@ -321,7 +324,7 @@ fn describe_in_order(mut response: ConsumerGroupDescribeResponse) -> ConsumerGro
 }
 
 #[test]
-fn answers_and_records_are_those_of_kafka() {
+fn responses_and_records_match_kafka() {
     let kafka = kafka_records();
     let topics = REQUESTS.lines().filter_map(|line| line.strip_prefix("topic ")).map(|line| {
         let words: Vec<&str> = line.split(' ').collect();
@@ -341,7 +344,7 @@ fn answers_and_records_are_those_of_kafka() {
     let mut twin =
         Twin { coordinator, topics, now, log_end: Offset::ZERO, responses: Vec::new(), written: Vec::new() };
 
-    // The id that each of us gave to the member of the classic group.
+    // The ids that Ottla and Kafka generated for the member of the classic group.
     let mut ids: Option<(String, String)> = None;
     let mut kafka_end = 0;
     for (number, line) in REQUESTS.lines().filter(|line| !line.starts_with("topic ")).enumerate() {
@@ -354,13 +357,13 @@ fn answers_and_records_are_those_of_kafka() {
         if let Some((ours, kafkas)) = &ids {
             request = replace(&request, kafkas, ours);
         }
-        if let Some(at) = step.iter().find_map(made_at) {
+        if let Some(at) = step.iter().find_map(timestamp_of) {
             twin.now.wall = Timestamp(at);
         }
         twin.now.mono = Monotonic(twin.now.mono.0 + 1_000_000);
         let written_before = twin.written.len();
-        let answer = twin.ask(api, version, &request);
-        if let GroupResponse::JoinGroup(join) = &answer
+        let actual = twin.send(api, version, &request);
+        if let GroupResponse::JoinGroup(join) = &actual
             && join.member_id.starts_with("golden-")
             && ids.is_none()
         {
@@ -372,12 +375,12 @@ fn answers_and_records_are_those_of_kafka() {
         let (ours, kafkas) = ids.clone().unwrap_or_default();
         let as_kafka =
             |bytes: &[u8]| if ours.is_empty() { bytes.to_vec() } else { replace(bytes, &ours, &kafkas) };
-        let answer_bytes = as_kafka(&response_in_order(&answer, version));
-        let wanted = kafka_response_in_order(api, version, &response);
+        let actual_bytes = as_kafka(&normalize_response(&actual, version));
+        let expected = normalize_kafka_response(api, version, &response);
         assert!(
-            answer_bytes == wanted,
-            "request {number}, API {api}: {answer:?}\nKafka's: {}",
-            String::from_utf8_lossy(&wanted)
+            actual_bytes == expected,
+            "request {number}, API {api}: {actual:?}\nKafka's: {}",
+            String::from_utf8_lossy(&expected)
         );
         let written: Vec<Record> = twin.written[written_before..]
             .iter()
@@ -386,9 +389,9 @@ fn answers_and_records_are_those_of_kafka() {
                 value: record.value.as_ref().map(|value| as_kafka(value).into()),
             })
             .collect();
-        assert_eq!(all_in_order(&written), all_in_order(step), "request {number}, API {api}: {answer:?}");
+        assert_eq!(normalize_all(&written), normalize_all(step), "request {number}, API {api}: {actual:?}");
     }
-    // The member of `h` did not join again in its rebalance timeout.
+    // The member of `h` did not rejoin within its rebalance timeout.
     let (ours, kafkas) = ids.expect("the classic group had a member");
     let written_before = twin.written.len();
     twin.now.mono = Monotonic(twin.now.mono.0 + 60_000_000_000);
@@ -397,11 +400,11 @@ fn answers_and_records_are_those_of_kafka() {
         key: record.key.clone(),
         value: record.value.as_ref().map(|value| replace(value, &ours, &kafkas).into()),
     });
-    assert_eq!(all_in_order(&written.collect::<Vec<_>>()), all_in_order(&kafka[kafka_end..]));
+    assert_eq!(normalize_all(&written.collect::<Vec<_>>()), normalize_all(&kafka[kafka_end..]));
 }
 
 #[test]
-fn kafkas_log_can_be_loaded() {
+fn kafka_log_loads() {
     let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
     for (offset, record) in (0..).zip(kafka_records()) {
         let batch = LoadedBatch { producer_id: ProducerId::NONE };

@@ -1,11 +1,12 @@
-//! Requests, answers and records of streams groups of Apache Kafka 4.3.1.
+//! Comparison of streams group responses and records with a recording of Apache Kafka 4.3.1.
 //!
-//! `fixtures/streams_groups_4_3_1.txt` is what `client/examples/record_streams_group` printed: a line for each request to a
-//! broker of Kafka 4.3.1 (API, version, where `__consumer_offsets-0` ended afterwards, request, response), and lines for
-//! topics and configs that the group saw from there on. `fixtures/streams_groups_4_3_1.log` is that partition's segment.
+//! `fixtures/streams_groups_4_3_1.txt` is the output of `client/examples/record_streams_group`. It has one
+//! line per request to a Kafka 4.3.1 broker (API key, version, end offset of `__consumer_offsets-0` after the
+//! request, request, response), and lines for the topics and configs that apply from that point on.
+//! `fixtures/streams_groups_4_3_1.log` is that partition's segment.
 //!
-//! Where Kafka walks through hash maps its order is arbitrary: members, tasks, topics and texts that list them are put in
-//! order.
+//! Kafka's hash map iteration order is arbitrary, so members, tasks, topics and the messages that list them
+//! are sorted before comparing.
 
 use std::collections::BTreeMap;
 
@@ -33,8 +34,9 @@ use super::topics::Topics;
 
 const LOG: &[u8] = include_bytes!("../fixtures/streams_groups_4_3_1.log");
 const REQUESTS: &str = include_str!("../fixtures/streams_groups_4_3_1.txt");
-/// The line in which a member says that it has less than it was given. Kafka does not tell it again (docs/decisions/0024).
-const TOLD_AGAIN: usize = 19;
+/// Fixture line in which a member reports fewer tasks than it was assigned. Ottla resends the assignment and
+/// Kafka does not (docs/decisions/0024).
+const RESENT_ASSIGNMENT_LINE: usize = 19;
 
 fn kafka_records() -> Vec<Record> {
     let mut all = Vec::new();
@@ -53,8 +55,8 @@ fn record_type(record: &Record) -> i16 {
     i16::from_be_bytes([record.key[0], record.key[1]])
 }
 
-/// When a record says it was made, in milliseconds since 1970.
-fn made_at(record: &Record) -> Option<i64> {
+/// Returns the timestamp in a record's value, in milliseconds since the Unix epoch.
+fn timestamp_of(record: &Record) -> Option<i64> {
     let value = record.value.as_ref()?;
     match record_type(record) {
         1 => Some(OffsetCommitValue::from_bytes(&value[2..], 4).unwrap().commit_timestamp),
@@ -66,8 +68,8 @@ fn made_at(record: &Record) -> Option<i64> {
     }
 }
 
-/// Records in order; runs of one type in order of their keys.
-fn in_order(records: &[Record]) -> Vec<Record> {
+/// Sorts each run of one record type by key.
+fn normalize(records: &[Record]) -> Vec<Record> {
     let mut records = records.to_vec();
     for run in records.chunk_by_mut(|a, b| record_type(a) == record_type(b)) {
         run.sort_by(|a, b| a.key.cmp(&b.key));
@@ -79,14 +81,14 @@ fn from_hex(text: &str) -> Vec<u8> {
     (0..text.len()).step_by(2).map(|at| u8::from_str_radix(&text[at..at + 2], 16).unwrap()).collect()
 }
 
-/// The words of a text that lists topics.
+/// Sorts the words of a message that lists topics.
 fn words(text: &str) -> String {
     let mut words: Vec<&str> = text.split([' ', ',']).collect();
     words.sort_unstable();
     words.join(" ")
 }
 
-fn heartbeat_in_order(mut response: StreamsGroupHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
+fn normalize_heartbeat(mut response: StreamsGroupHeartbeatResponse) -> StreamsGroupHeartbeatResponse {
     for status in response.status.iter_mut().flatten() {
         status.status_detail = words(&status.status_detail);
     }
@@ -102,14 +104,14 @@ fn heartbeat_in_order(mut response: StreamsGroupHeartbeatResponse) -> StreamsGro
     response
 }
 
-fn describe_in_order(mut response: StreamsGroupDescribeResponse) -> StreamsGroupDescribeResponse {
+fn normalize_describe(mut response: StreamsGroupDescribeResponse) -> StreamsGroupDescribeResponse {
     for group in &mut response.groups {
         group.members.sort_by(|a, b| a.member_id.cmp(&b.member_id));
     }
     response
 }
 
-/// A coordinator that is asked what Kafka was asked.
+/// A coordinator that receives the requests recorded from Kafka.
 struct Twin {
     coordinator: GroupCoordinator,
     topics: Topics,
@@ -122,10 +124,10 @@ struct Twin {
 impl Twin {
     fn handle(&mut self, input: Input) -> Option<GroupResponse> {
         self.coordinator.handle(input, self.now);
-        let mut answer = None;
+        let mut actual = None;
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
-                Effect::Respond { response, .. } => answer = Some(response),
+                Effect::Respond { response, .. } => actual = Some(response),
                 Effect::Append { batch, contents: BatchContents::Records(records), .. } => {
                     let base_offset = self.log_end;
                     self.log_end = base_offset.plus(i64::try_from(records.len()).unwrap());
@@ -136,10 +138,10 @@ impl Twin {
                 other => panic!("{other:?}"),
             }
         }
-        answer
+        actual
     }
 
-    fn ask(&mut self, api: i16, version: i16, body: &[u8]) -> GroupResponse {
+    fn send(&mut self, api: i16, version: i16, body: &[u8]) -> GroupResponse {
         fn read<R: Request>(body: &[u8], version: i16) -> R {
             R::from_bytes(body, version).unwrap()
         }
@@ -170,11 +172,12 @@ impl Twin {
             client_host: "/127.0.0.1".to_owned(),
             api_version: version,
         };
-        self.handle(Input::Request { token: RequestToken(0), context, request }).expect("an answer at once")
+        self.handle(Input::Request { token: RequestToken(0), context, request })
+            .expect("an immediate response")
     }
 
-    /// Takes a line about a topic or a config.
-    fn learn(&mut self, words: &[&str]) {
+    /// Applies a fixture line that describes a topic or a config.
+    fn apply_metadata(&mut self, words: &[&str]) {
         match words[0] {
             "topic" => {
                 let id: Uuid = words[3].parse().unwrap();
@@ -191,18 +194,18 @@ impl Twin {
     }
 }
 
-/// Our answer and Kafka's, as bytes that can be compared.
-fn both(answer: &GroupResponse, version: i16, kafkas: &[u8]) -> (Vec<u8>, Vec<u8>) {
-    match answer {
+/// Returns Ottla's response and Kafka's, normalized and encoded for comparison.
+fn encode_both(actual: &GroupResponse, version: i16, kafkas: &[u8]) -> (Vec<u8>, Vec<u8>) {
+    match actual {
         GroupResponse::StreamsGroupHeartbeat(heartbeat) => {
             let theirs = StreamsGroupHeartbeatResponse::from_bytes(kafkas, version).unwrap();
-            let ours = heartbeat_in_order(heartbeat.response.clone());
-            (ours.to_vec(version), heartbeat_in_order(theirs).to_vec(version))
+            let ours = normalize_heartbeat(heartbeat.response.clone());
+            (ours.to_vec(version), normalize_heartbeat(theirs).to_vec(version))
         }
         GroupResponse::StreamsGroupDescribe(groups) => {
             let theirs = StreamsGroupDescribeResponse::from_bytes(kafkas, version).unwrap();
             let ours = StreamsGroupDescribeResponse { groups: groups.clone(), ..Default::default() };
-            (describe_in_order(ours).to_vec(version), describe_in_order(theirs).to_vec(version))
+            (normalize_describe(ours).to_vec(version), normalize_describe(theirs).to_vec(version))
         }
         GroupResponse::ListGroups(response) => (response.to_vec(version), kafkas.to_vec()),
         GroupResponse::DeleteGroups(results) => {
@@ -215,7 +218,7 @@ fn both(answer: &GroupResponse, version: i16, kafkas: &[u8]) -> (Vec<u8>, Vec<u8
 }
 
 #[test]
-fn answers_and_records_are_those_of_kafka() {
+fn responses_and_records_match_kafka() {
     let kafka = kafka_records();
     let mut config = GroupConfig { initial_rebalance_delay_ms: 0, ..GroupConfig::default() };
     config.streams.assignment_interval.default_ms = 0;
@@ -231,20 +234,20 @@ fn answers_and_records_are_those_of_kafka() {
     for (number, line) in REQUESTS.lines().enumerate() {
         let words: Vec<&str> = line.split(' ').collect();
         let Ok(api) = words[0].parse::<i16>() else {
-            twin.learn(&words);
+            twin.apply_metadata(&words);
             continue;
         };
         let (version, end): (i16, usize) = (words[1].parse().unwrap(), words[2].parse().unwrap());
         let step = &kafka[kafka_end..end];
         kafka_end = end;
-        if let Some(at) = step.iter().find_map(made_at) {
+        if let Some(at) = step.iter().find_map(timestamp_of) {
             twin.now.wall = Timestamp(at);
         }
         twin.now.mono = Monotonic(twin.now.mono.0 + 1_000_000);
         let written_before = twin.written.len();
-        let mut answer = twin.ask(api, version, &from_hex(words[3]));
-        if number + 1 == TOLD_AGAIN
-            && let GroupResponse::StreamsGroupHeartbeat(heartbeat) = &mut answer
+        let mut actual = twin.send(api, version, &from_hex(words[3]));
+        if number + 1 == RESENT_ASSIGNMENT_LINE
+            && let GroupResponse::StreamsGroupHeartbeat(heartbeat) = &mut actual
         {
             let response = &mut heartbeat.response;
             for tasks in [&mut response.active_tasks, &mut response.standby_tasks, &mut response.warmup_tasks]
@@ -252,21 +255,21 @@ fn answers_and_records_are_those_of_kafka() {
                 assert!(tasks.take().is_some());
             }
         }
-        let (ours, kafkas) = both(&answer, version, &from_hex(words[4]));
+        let (ours, kafkas) = encode_both(&actual, version, &from_hex(words[4]));
         if ours != kafkas {
             let theirs = String::from_utf8_lossy(&kafkas);
-            differences.push(format!("line {}, API {api}: {answer:?}\nKafka's: {theirs:?}", number + 1));
+            differences.push(format!("line {}, API {api}: {actual:?}\nKafka's: {theirs:?}", number + 1));
         }
-        let (written, wanted) = (in_order(&twin.written[written_before..]), in_order(step));
-        if written != wanted {
-            differences.push(format!("line {}, API {api}: {written:?}\nKafka's: {wanted:?}", number + 1));
+        let (written, expected) = (normalize(&twin.written[written_before..]), normalize(step));
+        if written != expected {
+            differences.push(format!("line {}, API {api}: {written:?}\nKafka's: {expected:?}", number + 1));
         }
     }
     assert!(differences.is_empty(), "{}", differences.join("\n\n"));
 }
 
 #[test]
-fn kafkas_log_can_be_loaded() {
+fn kafka_log_loads() {
     let mut coordinator = GroupCoordinator::new(GroupConfig::default(), 1);
     for (offset, record) in (0..).zip(kafka_records()) {
         let batch = LoadedBatch { producer_id: ProducerId::NONE };

@@ -1,9 +1,9 @@
-//! Who may join, and as whom.
+//! JoinGroup validation and member identity in classic groups.
 
 use super::scenario::check;
 
 #[test]
-fn one_member_goes_all_the_way() {
+fn single_member_joins_syncs_and_leaves() {
     check(
         r"
         join a                  => join a: MEMBER_ID_REQUIRED a1; writes g gen 0 none leader none
@@ -22,7 +22,7 @@ fn one_member_goes_all_the_way() {
 }
 
 #[test]
-fn before_version_4_a_member_joins_without_an_id() {
+fn member_id_is_not_required_before_version_4() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -34,7 +34,7 @@ fn before_version_4_a_member_joins_without_an_id() {
 }
 
 #[test]
-fn a_group_begins_with_a_member_without_an_id() {
+fn join_with_member_id_does_not_create_group() {
     check(
         r"
         join a id=old           => join a: UNKNOWN_MEMBER_ID old
@@ -57,7 +57,7 @@ fn group_id_and_session_timeout_are_checked_first() {
 }
 
 #[test]
-fn a_group_has_one_protocol_type_and_a_protocol_that_all_offer() {
+fn join_requires_same_protocol_type_and_common_protocol() {
     check(
         r"
         join x protocols=none           => join x: INCONSISTENT_GROUP_PROTOCOL
@@ -76,7 +76,7 @@ fn a_group_has_one_protocol_type_and_a_protocol_that_all_offer() {
 }
 
 #[test]
-fn the_protocol_with_most_votes_wins_and_the_leader_breaks_a_tie() {
+fn protocol_with_most_votes_wins_and_leader_breaks_tie() {
     check(
         r"
         join a v3 protocols=p,q         => writes g gen 0 none leader none
@@ -94,7 +94,7 @@ fn the_protocol_with_most_votes_wins_and_the_leader_breaks_a_tie() {
 }
 
 #[test]
-fn an_id_that_was_given_out_is_forgotten_after_the_session_timeout() {
+fn pending_member_expires_after_session_timeout() {
     check(
         r"
         join a session=10s      => join a: MEMBER_ID_REQUIRED a1; writes g gen 0 none leader none
@@ -105,7 +105,7 @@ fn an_id_that_was_given_out_is_forgotten_after_the_session_timeout() {
 }
 
 #[test]
-fn an_id_that_was_given_out_holds_up_a_rebalance_but_not_its_group_for_ever() {
+fn pending_member_delays_rebalance_until_it_expires() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -119,7 +119,7 @@ fn an_id_that_was_given_out_holds_up_a_rebalance_but_not_its_group_for_ever() {
 }
 
 #[test]
-fn an_id_that_was_given_out_is_no_static_members() {
+fn pending_member_cannot_join_as_static() {
     check(
         r"
         join a                  => join a: MEMBER_ID_REQUIRED a1; writes g gen 0 none leader none
@@ -129,7 +129,7 @@ fn an_id_that_was_given_out_is_no_static_members() {
 }
 
 #[test]
-fn a_member_that_missed_the_answer_gets_it_again() {
+fn unchanged_rejoin_returns_current_generation() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -148,7 +148,7 @@ fn a_member_that_missed_the_answer_gets_it_again() {
 }
 
 #[test]
-fn a_changed_follower_or_the_leader_starts_a_rebalance() {
+fn rejoin_of_leader_or_changed_follower_starts_rebalance() {
     check(
         r"
         join a v3                       => writes g gen 0 none leader none
@@ -175,7 +175,7 @@ fn a_changed_follower_or_the_leader_starts_a_rebalance() {
 }
 
 #[test]
-fn a_full_group_lets_nobody_in() {
+fn full_group_rejects_new_member() {
     check(
         r"
         config size_max=2
@@ -194,7 +194,7 @@ fn a_full_group_lets_nobody_in() {
 }
 
 #[test]
-fn an_id_that_was_given_out_does_not_reserve_a_place() {
+fn pending_member_does_not_reserve_capacity() {
     check(
         r"
         config size_max=1
@@ -208,7 +208,7 @@ fn an_id_that_was_given_out_does_not_reserve_a_place() {
 }
 
 #[test]
-fn a_join_that_is_sent_again_takes_the_place_of_the_first() {
+fn repeated_join_supersedes_first() {
     check(
         r"
         join a                  => join a: MEMBER_ID_REQUIRED a1; writes g gen 0 none leader none
@@ -220,7 +220,7 @@ fn a_join_that_is_sent_again_takes_the_place_of_the_first() {
 }
 
 #[test]
-fn a_member_is_known_by_its_id_and_its_instance() {
+fn join_validates_member_id_and_instance_id() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none

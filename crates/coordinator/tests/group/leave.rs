@@ -1,9 +1,9 @@
-//! Members that leave.
+//! LeaveGroup in classic groups.
 
 use super::scenario::check;
 
 #[test]
-fn the_others_rebalance_when_one_leaves() {
+fn leave_starts_rebalance() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -19,7 +19,7 @@ fn the_others_rebalance_when_one_leaves() {
 }
 
 #[test]
-fn leaving_during_a_rebalance_completes_it() {
+fn leave_during_rebalance_completes_it() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -33,7 +33,7 @@ fn leaving_during_a_rebalance_completes_it() {
 }
 
 #[test]
-fn a_member_that_waits_and_is_sent_away_learns_it() {
+fn pending_sync_of_removed_member_fails() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -52,7 +52,7 @@ fn a_member_that_waits_and_is_sent_away_learns_it() {
 }
 
 #[test]
-fn many_members_leave_at_once_each_with_its_own_error() {
+fn batch_leave_returns_error_per_member() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -60,16 +60,16 @@ fn many_members_leave_at_once_each_with_its_own_error() {
         join b                  => join b: MEMBER_ID_REQUIRED b1
         after 6s                => join a: a1 gen 1 range leader a1 leads a1 i1
                                 => join s: i1 gen 1 range leader a1
-        leave nobody a1/i b1 /j i1/j =>
-                                => leave nobody: UNKNOWN_MEMBER_ID FENCED_INSTANCE_ID ok UNKNOWN_MEMBER_ID UNKNOWN_MEMBER_ID
-        # By its instance id alone, as an administrator does.
+        leave unknown a1/i b1 /j i1/j =>
+                                => leave unknown: UNKNOWN_MEMBER_ID FENCED_INSTANCE_ID ok UNKNOWN_MEMBER_ID UNKNOWN_MEMBER_ID
+        # Removal by instance id alone, as the admin client does it.
         leave /i a1             => writes g gen 2 none leader none; leave /i: ok ok
     ",
     );
 }
 
 #[test]
-fn an_id_that_was_given_out_can_be_given_back() {
+fn pending_member_can_leave() {
     check(
         r"
         join a                  => join a: MEMBER_ID_REQUIRED a1; writes g gen 0 none leader none
@@ -80,7 +80,7 @@ fn an_id_that_was_given_out_can_be_given_back() {
 }
 
 #[test]
-fn before_version_3_the_members_error_is_the_responses() {
+fn member_error_is_top_level_before_version_3() {
     check(
         r"
         leave x v2              => leave x: UNKNOWN_MEMBER_ID
@@ -94,7 +94,7 @@ fn before_version_3_the_members_error_is_the_responses() {
 }
 
 #[test]
-fn a_group_that_does_not_exist_is_no_error_of_the_whole() {
+fn unknown_group_gives_only_member_errors() {
     check(
         r"
         leave x y               => leave x: UNKNOWN_MEMBER_ID UNKNOWN_MEMBER_ID

@@ -1,9 +1,9 @@
-//! A new coordinator begins where the log ends.
+//! Loading the coordinator's state from the log.
 
 use super::scenario::check;
 
 #[test]
-fn a_stable_group_goes_on() {
+fn stable_group_survives_restart() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -18,7 +18,7 @@ fn a_stable_group_goes_on() {
         heartbeat a1 gen=1      => heartbeat a1: ok
         sync i1 gen=1 instance=i => sync i1: y
         join s instance=i       => writes g gen 1 range leader a1 a1:x i2:y; join s: i2 gen 1 range leader a1
-        # Sessions begin with the load.
+        # Session timers start when the load completes.
         after 9999ms            =>
         heartbeat a1 gen=1      => heartbeat a1: ok
         after 1ms               =>
@@ -28,7 +28,7 @@ fn a_stable_group_goes_on() {
 }
 
 #[test]
-fn a_rebalance_that_was_not_finished_is_forgotten() {
+fn unfinished_rebalance_is_lost_on_restart() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -42,7 +42,7 @@ fn a_rebalance_that_was_not_finished_is_forgotten() {
 }
 
 #[test]
-fn the_generation_goes_on_from_an_empty_group() {
+fn generation_of_empty_group_survives_restart() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -57,7 +57,7 @@ fn the_generation_goes_on_from_an_empty_group() {
 }
 
 #[test]
-fn a_group_over_the_limit_rebalances() {
+fn oversized_group_rebalances_after_load() {
     check(
         r"
         join a v3 group=h       => writes h gen 0 none leader none
@@ -90,7 +90,7 @@ fn deleted_groups_and_offsets_stay_deleted() {
 }
 
 #[test]
-fn while_it_loads_it_answers_so() {
+fn requests_during_load_report_load_in_progress() {
     check(
         r"
         loading                 =>
@@ -116,7 +116,7 @@ fn while_it_loads_it_answers_so() {
 }
 
 #[test]
-fn offsets_of_topics_that_were_deleted_while_nobody_coordinated_are_deleted() {
+fn offsets_of_deleted_topics_are_removed_on_load() {
     check(
         r"
         topics t=2 u=1          =>

@@ -1,4 +1,4 @@
-//! What is promised waits for the log; what the log refuses never was.
+//! Slow and failed appends: responses wait for the commit, and rejected writes are rolled back.
 
 use super::scenario::check;
 
@@ -14,7 +14,7 @@ fn check_joined(scenario: &str) {
 }
 
 #[test]
-fn a_response_waits_until_its_records_are_committed() {
+fn response_waits_until_records_are_committed() {
     check_joined(
         r"
         log slow                =>
@@ -31,7 +31,7 @@ fn a_response_waits_until_its_records_are_committed() {
 }
 
 #[test]
-fn decisions_of_one_round_share_a_batch_and_later_ones_wait_for_the_log_to_take_it() {
+fn decisions_of_one_round_share_batch_and_later_ones_wait_for_append() {
     check(
         r"
         log hold                =>
@@ -49,7 +49,7 @@ fn decisions_of_one_round_share_a_batch_and_later_ones_wait_for_the_log_to_take_
 }
 
 #[test]
-fn a_batch_is_no_larger_than_the_log_takes() {
+fn batch_size_is_limited() {
     check(
         r"
         config batch_max=150
@@ -64,7 +64,7 @@ fn a_batch_is_no_larger_than_the_log_takes() {
 }
 
 #[test]
-fn a_refused_commit_never_was() {
+fn commit_is_rolled_back_on_append_failure() {
     check(
         r"
         commit t-0=1            => writes g t-0=1; commit t-0=1: ok
@@ -74,9 +74,9 @@ fn a_refused_commit_never_was() {
         fetch t-0               => fetch t-0: t-0=1
         commit t-0=2            => writes g t-0=2
         commit t-0=3            =>
-        # What was decided on top of it goes with it, and may be tried again.
+        # Dependent writes are rolled back too, with a retriable error.
         log fails MESSAGE_TOO_LARGE => commit t-0=2: UNKNOWN_SERVER_ERROR; commit t-0=3: COORDINATOR_NOT_AVAILABLE
-        # Of several in one batch nobody knows whose fault it was.
+        # If requests share a batch, the error cannot be attributed to one of them.
         round commit t-0=2 / commit t-1=2 group=h => writes g t-0=2; writes h t-1=2
         log fails MESSAGE_TOO_LARGE => commit t-0=2: COORDINATOR_NOT_AVAILABLE; commit t-1=2: COORDINATOR_NOT_AVAILABLE
         fetch t-0               => fetch t-0: t-0=1
@@ -87,9 +87,10 @@ fn a_refused_commit_never_was() {
     );
 }
 
-/// A marker of a transaction coordinator that was deposed comes too late: that is no news for any group.
+/// A late marker from a fenced transaction coordinator is rejected. Its error must not reach any group's
+/// requests.
 #[test]
-fn a_refused_marker_fails_nobody_who_waits_behind_it() {
+fn rejected_marker_fails_queued_requests_with_retriable_error() {
     check(
         r"
         log hold                =>
@@ -101,7 +102,7 @@ fn a_refused_marker_fails_nobody_who_waits_behind_it() {
 }
 
 #[test]
-fn errors_of_the_log_are_translated_for_each_api() {
+fn log_errors_are_translated_per_api() {
     check(
         r"
         log hold                =>
@@ -120,7 +121,7 @@ fn errors_of_the_log_are_translated_for_each_api() {
 }
 
 #[test]
-fn a_refused_assignment_makes_a_rebalance() {
+fn failed_assignment_append_starts_rebalance() {
     check_joined(
         r"
         log hold                =>
@@ -137,7 +138,7 @@ fn a_refused_assignment_makes_a_rebalance() {
 }
 
 #[test]
-fn an_assignment_of_a_generation_that_is_over_changes_nothing() {
+fn assignment_of_stale_generation_is_ignored() {
     check_joined(
         r"
         log slow                =>
@@ -151,7 +152,7 @@ fn an_assignment_of_a_generation_that_is_over_changes_nothing() {
 }
 
 #[test]
-fn a_refused_group_never_was() {
+fn group_creation_is_rolled_back_on_append_failure() {
     check(
         r"
         log hold                =>
@@ -168,7 +169,7 @@ fn a_refused_group_never_was() {
 }
 
 #[test]
-fn a_refused_replacement_of_a_static_member_is_undone() {
+fn static_member_replacement_is_rolled_back_on_append_failure() {
     check(
         r"
         join s instance=i       => writes g gen 0 none leader none
@@ -182,7 +183,7 @@ fn a_refused_replacement_of_a_static_member_is_undone() {
         log fails NOT_ENOUGH_REPLICAS => join s: COORDINATOR_NOT_AVAILABLE
         heartbeat i1 gen=1 instance=i => heartbeat i1: ok
         describe g              => describe g: g Stable consumer range (b1*:- i1*:x)
-        # The session is that of before, too.
+        # The previous session timeout is restored too.
         after 9s                =>
         heartbeat b1 gen=1      => heartbeat b1: ok
         after 1s                =>
@@ -192,14 +193,14 @@ fn a_refused_replacement_of_a_static_member_is_undone() {
 }
 
 #[test]
-fn a_refused_deletion_brings_the_group_back() {
+fn group_deletion_is_rolled_back_on_append_failure() {
     check(
         r"
         commit t-0=1            => writes g t-0=1; commit t-0=1: ok
         log hold                =>
         delete g                => writes g t-0 gone; writes g gone
         describe g              => describe g: GROUP_ID_NOT_FOUND g Dead ()
-        # On top of the deletion, a new group of the name.
+        # A new group with the same id is created while the deletion is pending.
         join a v3               =>
         log fails NOT_ENOUGH_REPLICAS => delete g: COORDINATOR_NOT_AVAILABLE; join a: COORDINATOR_NOT_AVAILABLE
         fetch t-0               => fetch t-0: t-0=1
@@ -209,7 +210,7 @@ fn a_refused_deletion_brings_the_group_back() {
 }
 
 #[test]
-fn a_group_that_is_made_on_top_of_a_deletion_stays() {
+fn group_recreated_during_uncommitted_deletion_survives() {
     check(
         r"
         commit t-0=1            => writes g t-0=1; commit t-0=1: ok
@@ -229,7 +230,7 @@ fn a_group_that_is_made_on_top_of_a_deletion_stays() {
 }
 
 #[test]
-fn a_response_waits_no_longer_than_the_commit_timeout() {
+fn response_fails_after_commit_timeout() {
     check(
         r"
         log slow                =>
@@ -237,7 +238,7 @@ fn a_response_waits_no_longer_than_the_commit_timeout() {
         after 4999ms            =>
         commit t-0=2            => writes g t-0=2
         after 1ms               => commit t-0=1: COORDINATOR_NOT_AVAILABLE
-        # The record is in the log: its offset counts when it is committed.
+        # The record is in the log, so its offset becomes visible once it is committed.
         log commits             => commit t-0=2: ok
         fetch t-0               => fetch t-0: t-0=2
         log hold                =>
@@ -253,7 +254,7 @@ fn a_response_waits_no_longer_than_the_commit_timeout() {
 }
 
 #[test]
-fn an_assignment_that_takes_too_long_makes_a_rebalance() {
+fn assignment_commit_timeout_starts_rebalance() {
     check_joined(
         r"
         log slow                =>
@@ -266,7 +267,7 @@ fn an_assignment_that_takes_too_long_makes_a_rebalance() {
 }
 
 #[test]
-fn leaving_is_answered_when_the_empty_group_is_written() {
+fn leave_response_waits_for_empty_group_record() {
     check_joined(
         r"
         log hold                =>
@@ -278,7 +279,7 @@ fn leaving_is_answered_when_the_empty_group_is_written() {
 }
 
 #[test]
-fn when_the_partition_moves_away_everything_that_waits_is_answered() {
+fn unload_fails_all_pending_requests() {
     check_joined(
         r"
         sync a1 gen=1           => writes g gen 1 range leader a1 a1:-; sync a1: -

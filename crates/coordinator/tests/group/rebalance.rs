@@ -1,4 +1,4 @@
-//! When a rebalance begins, whom it waits for, and when it gives up.
+//! Triggers, delays and timeouts of classic group rebalances.
 
 use super::scenario::check;
 
@@ -18,7 +18,7 @@ fn check_two(scenario: &str) {
 }
 
 #[test]
-fn the_initial_delay_is_extended_while_members_come_and_ends_with_the_rebalance_timeout() {
+fn initial_delay_is_extended_by_joins_up_to_rebalance_timeout() {
     check(
         r"
         # 3 s, extended by 3 s, then by what is left of the 7 s.
@@ -39,7 +39,7 @@ fn the_initial_delay_is_extended_while_members_come_and_ends_with_the_rebalance_
 }
 
 #[test]
-fn the_initial_delay_is_not_extended_if_nobody_comes() {
+fn initial_delay_is_not_extended_without_new_joins() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -54,7 +54,7 @@ fn the_initial_delay_is_not_extended_if_nobody_comes() {
 }
 
 #[test]
-fn without_an_initial_delay_the_first_member_is_alone() {
+fn zero_initial_delay_completes_join_immediately() {
     check(
         r"
         config delay=0s
@@ -65,7 +65,7 @@ fn without_an_initial_delay_the_first_member_is_alone() {
 }
 
 #[test]
-fn the_initial_delay_goes_on_when_its_only_member_leaves() {
+fn initial_delay_continues_after_only_member_leaves() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -82,7 +82,7 @@ fn the_initial_delay_goes_on_when_its_only_member_leaves() {
 }
 
 #[test]
-fn a_new_member_makes_the_others_rejoin() {
+fn new_member_starts_rebalance() {
     check_two(
         r"
         join c                  => join c: MEMBER_ID_REQUIRED c1
@@ -100,7 +100,7 @@ fn a_new_member_makes_the_others_rejoin() {
 }
 
 #[test]
-fn who_does_not_rejoin_in_time_is_out_even_if_it_heartbeats() {
+fn member_is_removed_on_rebalance_timeout_despite_heartbeats() {
     check_two(
         r"
         join c v3 rebalance=12s =>
@@ -118,7 +118,7 @@ fn who_does_not_rejoin_in_time_is_out_even_if_it_heartbeats() {
         after 9s                =>
         heartbeat b1 gen=1      => heartbeat b1: REBALANCE_IN_PROGRESS
         after 8999ms            =>
-        # b's own 60 s are the longest of the three.
+        # b's rebalance timeout of 60 s is the longest of the three.
         after 1ms               => join a: a1 gen 2 range leader a1 leads a1 c1
                                 => join c: c1 gen 2 range leader a1
         heartbeat b1 gen=1      => heartbeat b1: UNKNOWN_MEMBER_ID
@@ -127,17 +127,17 @@ fn who_does_not_rejoin_in_time_is_out_even_if_it_heartbeats() {
 }
 
 #[test]
-fn the_session_that_ends_takes_the_member_out_and_the_rebalance_goes_on_without_it() {
+fn session_timeout_removes_member_and_starts_rebalance() {
     check_two(
         r"
         after 5s                =>
         heartbeat a1 gen=1      => heartbeat a1: ok
-        # b1 goes silent.
+        # b1 stops sending heartbeats.
         after 5s                =>
         heartbeat a1 gen=1      => heartbeat a1: REBALANCE_IN_PROGRESS
         join a id=a1            => join a: a1 gen 2 range leader a1 leads a1
         sync a1 gen=2 a1=z      => writes g gen 2 range leader a1 a1:z; sync a1: z
-        # And a1: nobody is left.
+        # a1 times out too, which leaves the group empty.
         after 10s               => writes g gen 3 none leader none
         describe g              => describe g: g Empty consumer ()
     ",
@@ -145,8 +145,8 @@ fn the_session_that_ends_takes_the_member_out_and_the_rebalance_goes_on_without_
 }
 
 #[test]
-fn a_member_that_joins_a_stable_group_again_is_heard_of() {
-    // Its client has lost the coordinator, perhaps, and begins with the group as it finds it.
+fn join_or_sync_in_stable_group_renews_session() {
+    // The client may have lost its connection to the coordinator, and resumes with the current generation.
     for request in ["join b id=b1 => join b: b1 gen 1 range leader a1", "sync b1 gen=1 => sync b1: y"] {
         check_two(&format!(
             r"
@@ -162,14 +162,14 @@ fn a_member_that_joins_a_stable_group_again_is_heard_of() {
 }
 
 #[test]
-fn the_session_of_a_member_that_the_coordinator_keeps_waiting_does_not_end() {
+fn session_does_not_expire_while_join_or_sync_is_pending() {
     check_two(
         r"
         join a id=a1            =>
         after 5s                =>
         heartbeat b1 gen=1      => heartbeat b1: REBALANCE_IN_PROGRESS
         after 9s                =>
-        # a1 waits in JoinGroup since 14 s; its session of 10 s starts with the answer.
+        # a1 has waited in JoinGroup for 14 s. Its session of 10 s starts with the response.
         join b id=b1            => join a: a1 gen 2 range leader a1 leads a1 b1
                                 => join b: b1 gen 2 range leader a1
         sync b1 gen=2           =>
@@ -177,7 +177,7 @@ fn the_session_of_a_member_that_the_coordinator_keeps_waiting_does_not_end() {
         after 9s                =>
         heartbeat a1 gen=2      => heartbeat a1: ok
         after 9s                =>
-        # b1 waits in SyncGroup since 18 s.
+        # b1 has waited in SyncGroup for 18 s.
         sync a1 gen=2 b1=w      => writes g gen 2 range leader a1 a1:- b1:w; sync a1: -; sync b1: w
         after 9999ms            =>
         heartbeat a1 gen=2      => heartbeat a1: ok
@@ -188,7 +188,7 @@ fn the_session_of_a_member_that_the_coordinator_keeps_waiting_does_not_end() {
 }
 
 #[test]
-fn a_new_member_waits_five_minutes_at_most() {
+fn new_member_join_times_out_after_five_minutes() {
     check(
         r"
         join a v3 rebalance=6m session=30m => writes g gen 0 none leader none
@@ -201,7 +201,7 @@ fn a_new_member_waits_five_minutes_at_most() {
 }
 
 #[test]
-fn who_never_asks_for_its_assignment_is_out() {
+fn member_is_removed_on_sync_timeout() {
     check(
         r"
         join a v3 session=30m rebalance=60s => writes g gen 0 none leader none
@@ -209,7 +209,7 @@ fn who_never_asks_for_its_assignment_is_out() {
         after 6s                => join a: a1 gen 1 range leader a1 leads a1 b1
                                 => join b: b1 gen 1 range leader a1
         sync a1 gen=1 a1=x b1=y => writes g gen 1 range leader a1 a1:x b1:y; sync a1: x
-        # Stable, but b1 has not come for it.
+        # Stable, but b1 has not sent SyncGroup.
         after 59999ms           =>
         heartbeat a1 gen=1      => heartbeat a1: ok
         after 1ms               =>
@@ -220,7 +220,7 @@ fn who_never_asks_for_its_assignment_is_out() {
 }
 
 #[test]
-fn a_leader_that_brings_no_assignment_is_out() {
+fn leader_without_assignment_is_removed() {
     check(
         r"
         join a v3 session=30m   => writes g gen 0 none leader none
@@ -235,7 +235,7 @@ fn a_leader_that_brings_no_assignment_is_out() {
 }
 
 #[test]
-fn another_member_leads_when_the_leader_does_not_rejoin() {
+fn new_leader_is_chosen_if_leader_does_not_rejoin() {
     check_two(
         r"
         join b id=b1 protocols=range:u rebalance=20s =>
@@ -277,7 +277,7 @@ fn heartbeat_is_checked_against_member_and_generation() {
         heartbeat x gen=1               => heartbeat x: UNKNOWN_MEMBER_ID
         heartbeat x gen=1 group=''      => heartbeat x: INVALID_GROUP_ID
         join a                          => join a: MEMBER_ID_REQUIRED a1; writes g gen 0 none leader none
-        # An id that was given out is no member yet.
+        # A pending member is not a member yet.
         heartbeat a1 gen=0              => heartbeat a1: UNKNOWN_MEMBER_ID
         join a id=a1                    =>
         heartbeat a1 gen=0              => heartbeat a1: REBALANCE_IN_PROGRESS
@@ -292,7 +292,7 @@ fn heartbeat_is_checked_against_member_and_generation() {
 }
 
 #[test]
-fn followers_wait_for_the_leaders_assignment_and_a_rebalance_sends_them_back() {
+fn follower_sync_waits_for_assignment_and_fails_on_rebalance() {
     check(
         r"
         join a v3                       => writes g gen 0 none leader none
@@ -315,7 +315,7 @@ fn followers_wait_for_the_leaders_assignment_and_a_rebalance_sends_them_back() {
 }
 
 #[test]
-fn a_group_of_another_type_rebalances_too() {
+fn non_consumer_group_rebalances() {
     check(
         r"
         join w v3 type=connect protocols=sessioned => writes g gen 0 none leader none

@@ -1,5 +1,5 @@
-//! Clients that join, leave, lose answers and go silent: no partition has two owners, and what is in memory is what is in
-//! the log.
+//! Property tests with clients that join, leave, lose responses and stop sending heartbeats: no partition has
+//! two owners, and the in-memory state matches the log.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -8,26 +8,26 @@ use proptest::prelude::*;
 
 use super::scenario::World;
 
-/// A consumer, as far as it knows.
+/// A consumer's own view of its membership.
 #[derive(Clone, Debug, Default)]
 struct Client {
-    /// 0 if it is no member.
+    /// Member epoch, or 0 if the client is not a member.
     epoch: i32,
-    /// `t:0` and the like.
+    /// Owned partitions, such as `t:0`.
     owned: BTreeSet<String>,
-    /// It may have missed an answer, so it says everything and wants to hear everything.
-    is_unsure: bool,
+    /// Set if a response may have been lost. The client then sends a full request to get a full response.
+    needs_full_request: bool,
     is_away: bool,
 }
 
 #[derive(Clone, Debug)]
 enum Step {
-    /// A heartbeat of a client; its answer may be lost.
+    /// A heartbeat whose response may be lost.
     Beat {
         client: usize,
         is_lost: bool,
     },
-    /// A heartbeat with another subscription.
+    /// A heartbeat that changes the subscription.
     Subscribe {
         client: usize,
         topics: &'static str,
@@ -35,7 +35,7 @@ enum Step {
     Leave {
         client: usize,
     },
-    /// Nothing is heard of a client until it rejoins.
+    /// The client drops its state without leaving, and joins again.
     Rejoin {
         client: usize,
     },
@@ -45,7 +45,7 @@ enum Step {
 
 const CLIENTS: [&str; 4] = ["a", "b", "c", "d"];
 
-/// Static clients have an instance id.
+/// Returns the `instance=` argument of a static client, or an empty string.
 fn instance(client: usize) -> &'static str {
     ["", "", " instance=i", " instance=j"][client]
 }
@@ -93,7 +93,7 @@ impl Group {
 
     fn beat(&mut self, client: usize, is_lost: bool, more: &str) {
         let name = CLIENTS[client];
-        let Client { epoch, owned, is_unsure, .. } = self.clients[client].clone();
+        let Client { epoch, owned, needs_full_request, .. } = self.clients[client].clone();
         let mut topics = BTreeMap::<&str, Vec<&str>>::new();
         for partition in &owned {
             let (topic, index) = partition.split_once(':').unwrap();
@@ -103,30 +103,31 @@ impl Group {
         let topics = topics.collect::<Vec<_>>().join("+");
         let owned = if topics.is_empty() { "none" } else { &topics };
         let owned = if epoch == 0 { String::new() } else { format!(" owned={owned}") };
-        let says_all = epoch == 0 || is_unsure;
-        let timeout = if says_all { " timeout=20s" } else { "" };
-        let more = if more.is_empty() && says_all { " topics=t+u" } else { more };
+        let is_full_request = epoch == 0 || needs_full_request;
+        let timeout = if is_full_request { " timeout=20s" } else { "" };
+        let more = if more.is_empty() && is_full_request { " topics=t+u" } else { more };
         let command = format!("beat {name} epoch={epoch}{owned}{timeout}{more}{}", instance(client));
         let out = self.run(&command);
         let label = format!("beat {name}: ");
-        let Some(answer) = out.iter().find_map(|line| line.strip_prefix(&label)).filter(|_| !is_lost) else {
-            self.clients[client].is_unsure = true;
+        let Some(response) = out.iter().find_map(|line| line.strip_prefix(&label)).filter(|_| !is_lost)
+        else {
+            self.clients[client].needs_full_request = true;
             return;
         };
         let client = &mut self.clients[client];
-        let Some(answer) = answer.strip_prefix("epoch ") else {
+        let Some(response) = response.strip_prefix("epoch ") else {
             if ["FENCED_MEMBER_EPOCH", "UNKNOWN_MEMBER_ID", "GROUP_ID_NOT_FOUND", "FENCED_INSTANCE_ID"]
-                .contains(&answer)
+                .contains(&response)
             {
                 *client = Client::default();
             }
             return;
         };
         let (epoch, has) =
-            answer.split_once(" has ").map_or((answer, None), |(epoch, has)| (epoch, Some(has)));
+            response.split_once(" has ").map_or((response, None), |(epoch, has)| (epoch, Some(has)));
         client.epoch = epoch.parse().unwrap();
         client.is_away = false;
-        client.is_unsure = false;
+        client.needs_full_request = false;
         if let Some(has) = has {
             client.owned = partitions(has);
         }
@@ -138,7 +139,7 @@ impl Group {
             Step::Subscribe { client, topics } => self.beat(client, false, &format!(" topics={topics}")),
             Step::Leave { client } if self.clients[client].epoch == 0 => {}
             Step::Leave { client } => {
-                // A client that leaves has given everything up before it says so.
+                // A client revokes all its partitions before it sends the leave heartbeat.
                 let is_static = !instance(client).is_empty();
                 let epoch = if is_static { -2 } else { -1 };
                 self.clients[client] = Client { is_away: is_static, ..Client::default() };
@@ -150,16 +151,16 @@ impl Group {
             }
             Step::Pass(time) => drop(self.run(&format!("after {time}"))),
             Step::Other("restart") => {
-                // A new leader has what is committed.
-                self.settle();
+                // A new leader has only the committed records.
+                self.commit_all();
                 self.run("restart");
             }
             Step::Other(command) => drop(self.run(command)),
         }
     }
 
-    /// Everything decided is committed.
-    fn settle(&mut self) {
+    /// Appends and commits all pending records.
+    fn commit_all(&mut self) {
         self.run("log auto");
         for _ in 0..40 {
             let before = self.world.labels.len();
@@ -171,7 +172,7 @@ impl Group {
         }
     }
 
-    /// Members by name, with what they have and are to have.
+    /// Returns the current assignment of each member, by name.
     fn members(&mut self) -> BTreeMap<String, BTreeSet<String>> {
         let shown = self.world.run("show g").join(" ");
         let Some((_, members)) = shown.split_once('(') else { return BTreeMap::new() };
@@ -183,7 +184,7 @@ impl Group {
         members.collect()
     }
 
-    /// Two clients that are both members never own the same partition.
+    /// Checks that no two members own the same partition.
     fn check_owners(&mut self, is_committed: bool) -> Result<(), TestCaseError> {
         if !is_committed {
             return Ok(());
@@ -207,7 +208,7 @@ impl Group {
     }
 }
 
-/// `t:0,1+u:2`.
+/// Parses a partition list such as `t:0,1+u:2`.
 fn partitions(text: &str) -> BTreeSet<String> {
     let topics = text.split('+').filter(|topic| *topic != "nothing");
     let partitions = topics.flat_map(|topic| {
@@ -221,7 +222,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn a_partition_has_one_owner_and_memory_is_what_the_log_says(steps in vec(any_step(), 1..120)) {
+    fn partition_has_one_owner_and_memory_matches_log(steps in vec(any_step(), 1..120)) {
         let clients = vec![Client::default(); CLIENTS.len()];
         let mut group = Group { world: World::new(), clients, transcript: String::new() };
         group.run("topics t=2 u=2");
@@ -230,17 +231,17 @@ proptest! {
             group.step(step);
             is_committed = match step {
                 Step::Other("log hold") => false,
-                Step::Other("log auto") => { group.settle(); true }
+                Step::Other("log auto") => { group.commit_all(); true }
                 Step::Other("restart") => true,
                 _ => is_committed,
             };
             group.check_owners(is_committed)?;
         }
-        group.settle();
+        group.commit_all();
         let live = [group.world.run("list"), group.world.run("show g")];
         group.run("restart");
         let loaded = [group.world.run("list"), group.world.run("show g")];
-        // A classic group that rebalances is loaded as it was before.
+        // A rebalancing classic group is loaded in its state from before the rebalance.
         if !live[0].join(" ").contains("classic") {
             prop_assert_eq!(live, loaded, "{}", group.transcript);
         }
@@ -249,15 +250,15 @@ proptest! {
     }
 
     #[test]
-    fn members_that_stay_come_to_rest(steps in vec(any_step(), 1..60)) {
+    fn remaining_members_converge(steps in vec(any_step(), 1..60)) {
         let clients = vec![Client::default(); CLIENTS.len()];
         let mut group = Group { world: World::new(), clients, transcript: String::new() };
         group.run("topics t=2 u=2");
         for step in &steps {
             group.step(step);
         }
-        group.settle();
-        // Whoever does not go on is out; the rest has come to rest a few heartbeats later.
+        group.commit_all();
+        // Members that stop sending heartbeats are removed, and the others converge within a few heartbeats.
         for _ in 0..12 {
             group.run("resolve");
             group.run("after 6s");

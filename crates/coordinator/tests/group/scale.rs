@@ -1,4 +1,4 @@
-//! What large consumer groups cost, in virtual time, records and work.
+//! Cost of large consumer groups, in virtual time, records and CPU time.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ use super::topics::Topics;
 
 const HEARTBEAT_INTERVAL_MS: i64 = 5_000;
 
-/// A consumer that does what the Java consumer does: it says at once that it has given up or taken partitions, and
-/// otherwise sends a heartbeat when the interval is over.
+/// A consumer that behaves like the Java consumer: it acknowledges an assignment change immediately, and
+/// otherwise sends one heartbeat per interval.
 struct Client {
     id: String,
     epoch: i32,
@@ -51,7 +51,7 @@ impl World {
             records: 0,
             heartbeats: 0,
         };
-        // They come one after the other, within two seconds.
+        // The members join one after the other, within two seconds.
         (0..member_count)
             .for_each(|index| world.add(1_000 + i64::try_from(index * 2_000 / member_count).unwrap()));
         world
@@ -62,7 +62,7 @@ impl World {
         self.clients.push(Client { id, epoch: 0, owned: BTreeMap::new(), next_at_ms: at_ms });
     }
 
-    fn ask(&mut self, request: GroupRequest) -> GroupResponse {
+    fn send(&mut self, request: GroupRequest) -> GroupResponse {
         let context = RequestContext {
             client_id: "client".to_owned(),
             client_host: "/127.0.0.1".to_owned(),
@@ -72,10 +72,10 @@ impl World {
         let now = Now { wall, mono: Monotonic(u64::try_from(self.now_ms).unwrap() * 1_000_000) };
         self.coordinator.handle(Input::Timer, now);
         self.coordinator.handle(Input::Request { token: RequestToken(0), context, request }, now);
-        let mut answer = None;
+        let mut result = None;
         while let Some(effect) = self.coordinator.poll_effect() {
             match effect {
-                Effect::Respond { response, .. } => answer = Some(response),
+                Effect::Respond { response, .. } => result = Some(response),
                 Effect::Append { batch, contents: BatchContents::Records(records), .. } => {
                     let base_offset = self.log_end;
                     self.log_end = base_offset.plus(i64::try_from(records.len()).unwrap());
@@ -86,7 +86,7 @@ impl World {
                 other => panic!("{other:?}"),
             }
         }
-        answer.unwrap()
+        result.unwrap()
     }
 
     fn beat(&mut self, index: usize) {
@@ -108,7 +108,7 @@ impl World {
         };
         self.heartbeats += 1;
         let GroupResponse::ConsumerGroupHeartbeat(response) =
-            self.ask(GroupRequest::ConsumerGroupHeartbeat(Box::new(request)))
+            self.send(GroupRequest::ConsumerGroupHeartbeat(Box::new(request)))
         else {
             panic!()
         };
@@ -130,62 +130,62 @@ impl World {
         }
     }
 
-    /// Runs until everybody has what it is to have; gives the virtual time that it took, in milliseconds.
-    fn settle(&mut self) -> i64 {
+    /// Runs until the group is stable. Returns the elapsed virtual time in milliseconds.
+    fn run_until_stable(&mut self) -> i64 {
         let start_ms = self.now_ms;
         let mut due: BTreeSet<(i64, usize)> =
             self.clients.iter().enumerate().map(|(index, client)| (client.next_at_ms, index)).collect();
-        let mut next_look_ms = start_ms;
+        let mut next_check_ms = start_ms;
         loop {
             let (at_ms, index) = due.pop_first().unwrap();
             self.now_ms = self.now_ms.max(at_ms);
             self.beat(index);
             due.insert((self.clients[index].next_at_ms, index));
-            if self.now_ms >= next_look_ms {
-                next_look_ms = self.now_ms + 100;
+            if self.now_ms >= next_check_ms {
+                next_check_ms = self.now_ms + 100;
                 let group = self.describe();
                 if group.group_state == "Stable" && group.members.len() == self.clients.len() {
                     return self.now_ms - start_ms;
                 }
             }
-            assert!(self.now_ms < start_ms + 120_000, "no rest after two minutes");
+            assert!(self.now_ms < start_ms + 120_000, "not stable after two minutes");
         }
     }
 
     fn describe(&mut self) -> DescribedGroup {
         let request = GroupRequest::ConsumerGroupDescribe { groups: vec!["g".to_owned()] };
-        let GroupResponse::ConsumerGroupDescribe(mut groups) = self.ask(request) else { panic!() };
+        let GroupResponse::ConsumerGroupDescribe(mut groups) = self.send(request) else { panic!() };
         groups.pop().unwrap()
     }
 }
 
 #[test]
-fn a_thousand_members_rebalance_in_seconds() {
+fn thousand_members_rebalance_in_seconds() {
     let mut world = World::new(1_000, "1000");
-    let joined_ms = world.settle();
-    println!("1,000 members joined within 2 s: at rest after {joined_ms} ms of virtual time");
+    let joined_ms = world.run_until_stable();
+    println!("1,000 members joined within 2 s: stable after {joined_ms} ms of virtual time");
     assert!(joined_ms <= 15_000, "{joined_ms} ms");
     assert!(world.clients.iter().all(|client| client.owned.values().map(Vec::len).sum::<usize>() == 1));
 
-    // A hundred come on top: those that were there give up what they must.
+    // A hundred more members join, and the existing members revoke partitions as needed.
     let (records, heartbeats) = (world.records, world.heartbeats);
     (0..100).for_each(|_| world.add(world.now_ms));
-    let grown_ms = world.settle();
+    let grown_ms = world.run_until_stable();
     println!(
-        "100 more: at rest after {grown_ms} ms, {} heartbeats, {} records",
+        "100 more: stable after {grown_ms} ms, {} heartbeats, {} records",
         world.heartbeats - heartbeats,
         world.records - records
     );
     assert!(grown_ms <= 15_000, "{grown_ms} ms");
-    // Three records of each that joins, and two of each whose target or assignment changed, twice over.
+    // Three records per new member and two per member whose target or assignment changed, times two.
     assert!(world.records - records <= 8_000, "{}", world.records - records);
 }
 
 #[test]
-fn a_heartbeat_with_nothing_new_writes_nothing() {
-    // A heartbeat that looked at all members would take this test minutes.
+fn unchanged_heartbeat_writes_nothing() {
+    // This test would take minutes if a heartbeat iterated over all members.
     let mut world = World::new(5_000, "100");
-    world.settle();
+    world.run_until_stable();
     let records = world.records;
     for index in 0..100_000 {
         world.now_ms += i64::from(index % 20 == 0);

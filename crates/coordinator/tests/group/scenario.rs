@@ -1,35 +1,39 @@
-//! A group coordinator with a log and a clock, driven by lines of text.
+//! Text-driven test harness: a group coordinator with a simulated log and clock.
 //!
-//! Each line is `command => what comes out`; `#` begins a comment, a line that begins with `=>` continues the last one.
-//! What comes out is separated by `;`. Unless a line says otherwise: group `g`, session timeout 10 s, rebalance timeout
-//! 60 s, initial delay 3 s, protocol `range` of type `consumer` for topic `t`, newest version.
+//! Each line is `command => expected output`, with outputs separated by `;`. `#` starts a comment, and a line
+//! that starts with `=>` continues the previous one. The defaults are group `g`, session timeout 10 s,
+//! rebalance timeout 60 s, initial delay 3 s, protocol `range` of type `consumer` for topic `t`, and the
+//! latest API version.
 //!
 //! ```text
-//! config size_max=2 delay=0s          before anything else
-//! join a [owned=t:0,1] [v4] [id=a1] [instance=i] [protocols=range:t,sticky:t+u] [type=connect] [session=6s] [rebalance=30s]
+//! config size_max=2 delay=0s          must be the first command
+//! join a [owned=t:0,1] [v4] [id=a1] [instance=i] [protocols=range:t,sticky:t+u]
+//!        [type=connect] [session=6s] [rebalance=30s]
 //! sync a1 gen=1 [v5] [instance=i] [type=..] [protocol=..] [a1=x] [b1=y]
 //! heartbeat a1 gen=1 [instance=i]     leave a1 b1/i ["/i"] [v2]
 //! commit t-0=5 [member=a1] [gen=1] [v8] [meta=text] [id=7] [retention=1s]
 //! fetch t-0 [id=7] | fetch all        with `stable` for stable offsets
 //! offset-delete t-0    delete g h     describe g [v5]    list [state=..] [type=..]    topic-deleted t id=7
 //! txn t-0=5 pid=1      marker pid=1 commit|abort
-//! topics t=3 u=2     topic-gone t     what topics there are, with their partitions
-//! beat a epoch=0 [v0] [topics=t+u] [regex=t.*] [owned=t:0,1+u:2] [instance=i] [rack=r] [timeout=60s] [assignor=range]
+//! topics t=3 u=2     topic-gone t     creates or grows topics, deletes a topic
+//! beat a epoch=0 [v0] [topics=t+u] [regex=t.*] [owned=t:0,1+u:2] [instance=i]
+//!        [rack=r] [timeout=60s] [assignor=range]
 //!                                     a ConsumerGroupHeartbeat of the member `a`; `full` sends everything
 //! resolve                             regular expressions are resolved
 //! stream a epoch=0 ..                 a StreamsGroupHeartbeat of the member `a`: see `streams_text`
 //! streams g                           StreamsGroupDescribe
-//! share-beat a epoch=0 [topics=t+u]   a ShareGroupHeartbeat of the member `a`      share-show g   ShareGroupDescribe
+//! share-beat a epoch=0 [topics=t+u]   a ShareGroupHeartbeat of the member `a`
+//! share-show g                        ShareGroupDescribe
 //! share-alter t-0=5    share-delete t AlterShareGroupOffsets, DeleteShareGroupOffsets
-//! states [INVALID_REQUEST]            the share coordinator has done what it was asked, or refused
+//! states [INVALID_REQUEST]            the share coordinator completes or rejects its pending jobs
 //! show g                              ConsumerGroupDescribe    group-config g session=50s
-//! after 3s                            timers run on the way, one deadline after the other
-//! log auto|hold|slow                  whether the log takes and commits at once, not at all, or takes only
+//! after 3s                            advances the clock, firing timers in deadline order
+//! log auto|hold|slow                  the log appends and commits at once, does neither, or only appends
 //! log takes | log commits | log fails NOT_ENOUGH_REPLICAS | log shows
 //! restart                             a new coordinator loads the log, with `limit 1` as the new size_max
 //! loading                             a coordinator that has not loaded yet  unload
 //! ```
-//! Member ids show as the client's name and a number: `a1` is the first id given to a client `a`.
+//! Member ids are shown as the client's name and a number: `a1` is the first id given to client `a`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -78,25 +82,25 @@ use super::show_share::{partitions_of_job, show_job};
 use super::streams_text;
 use super::topics::Topics;
 
-/// Wall-clock time at the beginning: some day of 2026.
+/// Wall-clock time at the start of a scenario, in milliseconds since the Unix epoch.
 const EPOCH_MS: i64 = 1_800_000_000_000;
 
-/// Runs the scenario, and compares everything that comes out.
+/// Runs the scenario, and compares all output with the expected output.
 #[track_caller]
 pub fn check(scenario: &str) {
     let mut world = World::new();
     let mut transcript = String::new();
     let mut is_as_expected = true;
-    for (command, wanted) in lines(scenario) {
+    for (command, expected) in lines(scenario) {
         let got = world.run(&command);
         transcript += &format!("{command}\n    => {}\n", got.join("\n    => "));
-        if got != wanted {
+        if got != expected {
             is_as_expected = false;
-            transcript += &format!("    EXPECTED\n    => {}\n", wanted.join("\n    => "));
+            transcript += &format!("    EXPECTED\n    => {}\n", expected.join("\n    => "));
         }
     }
     assert!(is_as_expected, "\n{transcript}");
-    assert!(world.labels.is_empty(), "{transcript}\nnever answered: {:?}", world.labels);
+    assert!(world.labels.is_empty(), "{transcript}\nrequests without a response: {:?}", world.labels);
 }
 
 fn lines(scenario: &str) -> Vec<(String, Vec<String>)> {
@@ -106,12 +110,12 @@ fn lines(scenario: &str) -> Vec<(String, Vec<String>)> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (command, wanted) = line.split_once("=>").unwrap_or((line, ""));
-        let wanted = wanted.split(';').map(words).filter(|wanted| !wanted.is_empty());
+        let (command, expected) = line.split_once("=>").unwrap_or((line, ""));
+        let expected = expected.split(';').map(words).filter(|expected| !expected.is_empty());
         if command.trim().is_empty() {
-            lines.last_mut().expect("the first line has a command").1.extend(wanted);
+            lines.last_mut().expect("the first line has a command").1.extend(expected);
         } else {
-            lines.push((words(command), wanted.collect()));
+            lines.push((words(command), expected.collect()));
         }
     }
     lines
@@ -133,24 +137,24 @@ pub struct World {
     config: GroupConfig,
     coordinator: Option<GroupCoordinator>,
     now_ms: i64,
-    /// How wrong the wall clock is.
+    /// Offset of the wall clock from the true time.
     error_ms: i64,
     names: Names,
-    /// The requests that wait for an answer.
+    /// Labels of the requests that have no response yet.
     pub labels: BTreeMap<RequestToken, String>,
     requests: u64,
     log_mode: Log,
     topics: Topics,
     resolving: VecDeque<RegexJob>,
-    /// What the share coordinator has yet to do.
+    /// Pending jobs for the share coordinator.
     states: VecDeque<ShareJob>,
-    asked: VecDeque<(AppendToken, BatchContents)>,
+    pending_appends: VecDeque<(AppendToken, BatchContents)>,
     log: Vec<(Offset, BatchContents)>,
     log_end: Offset,
     out: Vec<String>,
 }
 
-/// The words of a command: what is not `key=value`, and what is.
+/// The arguments of a command, split into plain words and `key=value` pairs.
 struct Words<'a> {
     plain: Vec<&'a str>,
     keyed: Vec<(&'a str, &'a str)>,
@@ -189,7 +193,7 @@ impl<'a> Words<'a> {
         self.plain.contains(&word)
     }
 
-    /// The pairs that name a partition: `t-0=5`.
+    /// Returns the pairs that give a partition's offset, such as `t-0=5`.
     fn offsets(&self) -> Vec<(String, i32, i64)> {
         let pairs = self.keyed.iter().filter_map(|(key, value)| {
             let (topic, partition) = key.rsplit_once('-')?;
@@ -198,7 +202,7 @@ impl<'a> Words<'a> {
         pairs.collect()
     }
 
-    /// The words that name a partition: `t-0`.
+    /// Returns the words that name a partition, such as `t-0`.
     fn partitions(&self) -> Vec<(String, i32)> {
         let words = self.plain.iter().filter_map(|word| {
             let (topic, partition) = word.rsplit_once('-')?;
@@ -239,25 +243,25 @@ impl World {
             topics: Topics::default(),
             resolving: VecDeque::new(),
             states: VecDeque::new(),
-            asked: VecDeque::new(),
+            pending_appends: VecDeque::new(),
             log: Vec::new(),
             log_end: Offset::ZERO,
             out: Vec::new(),
         }
     }
 
-    /// Runs one line, and gives what comes out.
+    /// Runs one command, and returns its output.
     pub fn run(&mut self, command: &str) -> Vec<String> {
         let words = Words::of(command);
         let verb = command.split(' ').next().unwrap_or_default();
         match verb {
             "config" => self.configure(&words),
-            "after" => self.pass(millis(words.plain[0])),
+            "after" => self.advance(millis(words.plain[0])),
             "clock-error" => self.error_ms = millis(words.plain[0]),
             "log" => self.log_command(&words),
             "restart" => {
                 self.coordinator = None;
-                self.asked.clear();
+                self.pending_appends.clear();
                 self.labels.clear();
                 self.start();
             }
@@ -312,9 +316,9 @@ impl World {
         self.requests += 1;
         let offset =
             words.offsets().first().map(|(topic, partition, offset)| format!("{topic}-{partition}={offset}"));
-        let who = offset.or_else(|| words.plain.first().map(|word| (*word).to_owned()));
-        let who = who.map_or_else(String::new, |who| format!(" {who}"));
-        self.labels.insert(token, format!("{verb}{who}:"));
+        let subject = offset.or_else(|| words.plain.first().map(|word| (*word).to_owned()));
+        let subject = subject.map_or_else(String::new, |subject| format!(" {subject}"));
+        self.labels.insert(token, format!("{verb}{subject}:"));
         let client = words.plain.first().copied().unwrap_or("admin");
         let context = RequestContext {
             client_id: client.trim_end_matches(char::is_numeric).to_owned(),
@@ -540,7 +544,7 @@ impl World {
         }
     }
 
-    /// A coordinator that has loaded the log.
+    /// Starts a new coordinator and loads the log.
     fn start(&mut self) {
         let mut coordinator = GroupCoordinator::new(self.config.clone(), self.requests);
         let image = self.topics.image();
@@ -598,9 +602,9 @@ impl World {
                             .iter()
                             .map(|shown| words(shown)),
                     );
-                    self.asked.push_back((batch, contents));
+                    self.pending_appends.push_back((batch, contents));
                     if self.log_mode != Log::Hold {
-                        self.take();
+                        self.complete_append();
                     }
                     if self.log_mode == Log::Auto {
                         self.handle(Input::Committed { end_offset: self.log_end });
@@ -610,8 +614,8 @@ impl World {
         }
     }
 
-    fn take(&mut self) {
-        let (batch, contents) = self.asked.pop_front().expect("an append to answer");
+    fn complete_append(&mut self) {
+        let (batch, contents) = self.pending_appends.pop_front().expect("a pending append");
         let base_offset = self.log_end;
         let count = match &contents {
             BatchContents::Records(records) | BatchContents::Transactional { records, .. } => records.len(),
@@ -627,11 +631,11 @@ impl World {
             "auto" => self.log_mode = Log::Auto,
             "hold" => self.log_mode = Log::Hold,
             "slow" => self.log_mode = Log::Slow,
-            "takes" if self.asked.is_empty() => {}
-            "takes" => self.take(),
+            "takes" if self.pending_appends.is_empty() => {}
+            "takes" => self.complete_append(),
             "commits" => self.handle(Input::Committed { end_offset: self.log_end }),
             "fails" => {
-                let Some((batch, _)) = self.asked.pop_front() else { return };
+                let Some((batch, _)) = self.pending_appends.pop_front() else { return };
                 let error = ErrorCode::all().find(|code| code.name() == words.plain[1]).expect("an error");
                 self.handle(Input::Appended { batch, result: Err(error) });
             }
@@ -644,7 +648,7 @@ impl World {
         }
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         loop {
             let deadline =
@@ -666,7 +670,7 @@ fn owned(plain: &[&str], version_letter: char) -> Vec<String> {
     plain.iter().filter(|word| !is_version(word)).map(|word| (*word).to_owned()).collect()
 }
 
-/// An assignment that the scenario makes up, or that of a consumer: `consumer:t:0,1+u:2`.
+/// Encodes an assignment: opaque text, or the consumer protocol's format for `consumer:t:0,1+u:2`.
 fn assignment_of(text: &str) -> Bytes {
     let Some(topics) = text.strip_prefix("consumer:") else { return Bytes::copy_from_slice(text.as_bytes()) };
     let assigned_partitions = topics.split('+').map(|topic| {
@@ -680,7 +684,7 @@ fn assignment_of(text: &str) -> Bytes {
     [vec![0, 1], assignment.to_vec(1)].concat().into()
 }
 
-/// `t:0,1`.
+/// Parses `t:0,1`.
 fn partitions_of(text: &str) -> (String, Vec<i32>) {
     let (topic, partitions) = text.split_once(':').unwrap();
     (topic.to_owned(), partitions.split(',').map(|index| index.parse().unwrap()).collect())

@@ -1,4 +1,4 @@
-//! Responses and records as short text.
+//! Text rendering of responses and records for scenarios.
 
 use std::collections::BTreeMap;
 
@@ -44,7 +44,7 @@ pub struct Names {
 }
 
 impl Names {
-    /// The id that a name stands for; a name that stands for none is an id.
+    /// Returns the member id for a short name, or `name` itself if it is unknown.
     pub fn id(&self, name: &str) -> String {
         let found = self.by_id.iter().find(|(_, known)| *known == name);
         found.map_or_else(|| name.to_owned(), |(id, _)| id.clone())
@@ -81,7 +81,7 @@ fn text(bytes: &Bytes) -> String {
     if bytes.is_empty() { "-".to_owned() } else { String::from_utf8_lossy(bytes).into_owned() }
 }
 
-/// One response.
+/// Renders one response.
 pub fn show_response(names: &mut Names, topics: &Topics, response: &GroupResponse) -> String {
     match response {
         GroupResponse::ConsumerGroupHeartbeat(response) if response.error_code != 0 => {
@@ -173,7 +173,7 @@ pub fn show_response(names: &mut Names, topics: &Topics, response: &GroupRespons
     }
 }
 
-/// An assignment of the classic protocol: that of a consumer, or whatever the scenario made up.
+/// Renders a classic assignment: in the consumer protocol's format, or the scenario's opaque text.
 fn assignment(bytes: &Bytes) -> String {
     if bytes.get(..2).is_none_or(|version| version[0] != 0) {
         return text(bytes);
@@ -240,7 +240,7 @@ fn show_fetch(response: &OffsetFetchResponseGroup) -> String {
     if shown.is_empty() { "nothing".to_owned() } else { shown }
 }
 
-/// The contents of a batch, a line for each record.
+/// Renders the contents of a batch, one line per record.
 pub fn show_contents(names: &mut Names, topics: &Topics, contents: &BatchContents) -> Vec<String> {
     match contents {
         BatchContents::Records(records) => {
@@ -288,7 +288,7 @@ pub fn read<M: Message>(bytes: &[u8]) -> M {
     M::from_bytes(&bytes[2..], 0).unwrap()
 }
 
-/// One record of a consumer group.
+/// Renders one record of a consumer group.
 fn show_consumer_record(names: &mut Names, topics: &Topics, record: &Record) -> String {
     let (key, value) = (&record.key[..], record.value.as_deref());
     match i16::from_be_bytes([key[0], key[1]]) {

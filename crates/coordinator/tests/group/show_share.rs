@@ -1,4 +1,4 @@
-//! Responses, records and wishes of share groups as short text.
+//! Text rendering of the responses, records and share coordinator jobs of share groups.
 
 use std::fmt::Write;
 
@@ -22,7 +22,7 @@ use ottla_protocol::types::{TopicId, Uuid};
 use super::show::{error, read};
 use super::topics::Topics;
 
-/// The partitions that a job is about.
+/// Returns the partitions that a job affects.
 pub fn partitions_of_job(job: &ShareJob) -> impl Iterator<Item = (TopicId, i32)> + use<> {
     let partitions: Vec<(TopicId, i32)> = match &job.operation {
         ShareOperation::Initialize { partitions, .. } => partitions
@@ -36,7 +36,7 @@ pub fn partitions_of_job(job: &ShareJob) -> impl Iterator<Item = (TopicId, i32)>
     partitions.into_iter()
 }
 
-/// What the share coordinator is asked.
+/// Renders a job for the share coordinator.
 pub fn show_job(topics: &Topics, job: &ShareJob) -> String {
     let mut by_topic = std::collections::BTreeMap::<Uuid, Vec<i32>>::new();
     for (topic, index) in partitions_of_job(job) {
@@ -48,13 +48,13 @@ pub fn show_job(topics: &Topics, job: &ShareJob) -> String {
             let mut starts: Vec<i64> =
                 partitions.values().flat_map(|it| it.values().map(|at| at.0)).collect();
             starts.dedup();
-            format!("asks state {state_epoch} of {shown} at {starts:?}")
+            format!("initializes state {state_epoch} of {shown} at {starts:?}")
         }
-        ShareOperation::Delete { .. } => format!("asks to forget {shown}"),
+        ShareOperation::Delete { .. } => format!("deletes state of {shown}"),
     }
 }
 
-/// One response.
+/// Renders one response.
 pub fn show_share_response(topics: &Topics, response: &GroupResponse) -> String {
     match response {
         GroupResponse::ShareGroupHeartbeat(response) if response.error_code != 0 => {
@@ -105,11 +105,11 @@ pub fn show_share_response(topics: &Topics, response: &GroupResponse) -> String 
         GroupResponse::DeleteShareGroupOffsets(response) => {
             response.responses.iter().map(|topic| error(topic.error_code)).collect::<Vec<_>>().join(" ")
         }
-        other => panic!("{other:?} is not of share groups"),
+        other => panic!("{other:?} is not a share group response"),
     }
 }
 
-/// One record.
+/// Renders one record.
 pub fn show_share_record(topics: &Topics, record: &Record) -> String {
     let (key, value) = (&record.key[..], record.value.as_deref());
     match i16::from_be_bytes([key[0], key[1]]) {

@@ -1,4 +1,4 @@
-//! Static members: they keep their place while they are away.
+//! Static membership in classic groups.
 
 use super::scenario::check;
 
@@ -28,7 +28,7 @@ fn check_after(before: &str, scenario: &str) {
 }
 
 #[test]
-fn a_member_that_comes_back_takes_over_without_a_rebalance() {
+fn rejoin_replaces_member_without_rebalance() {
     check_after(
         STABLE,
         r"
@@ -43,7 +43,7 @@ fn a_member_that_comes_back_takes_over_without_a_rebalance() {
 }
 
 #[test]
-fn other_metadata_makes_no_rebalance_as_long_as_the_protocol_stays() {
+fn rejoin_with_new_metadata_and_same_protocol_does_not_rebalance() {
     check_after(
         STABLE,
         r"
@@ -55,7 +55,7 @@ fn other_metadata_makes_no_rebalance_as_long_as_the_protocol_stays() {
 }
 
 #[test]
-fn a_leader_that_comes_back_leads_on_and_skips_the_assignment() {
+fn rejoining_leader_stays_leader_and_skips_assignment() {
     check_after(
         STATIC_LEADER,
         r"
@@ -67,7 +67,7 @@ fn a_leader_that_comes_back_leads_on_and_skips_the_assignment() {
 }
 
 #[test]
-fn before_version_9_a_leader_that_comes_back_takes_itself_for_a_follower() {
+fn rejoining_leader_is_treated_as_follower_before_version_9() {
     check_after(
         STATIC_LEADER,
         r"
@@ -77,7 +77,7 @@ fn before_version_9_a_leader_that_comes_back_takes_itself_for_a_follower() {
 }
 
 #[test]
-fn another_protocol_makes_a_rebalance() {
+fn rejoin_with_different_protocol_starts_rebalance() {
     check(
         r"
         join a v3 protocols=p,q => writes g gen 0 none leader none
@@ -92,7 +92,7 @@ fn another_protocol_makes_a_rebalance() {
 }
 
 #[test]
-fn coming_back_before_the_assignment_is_known_makes_a_rebalance() {
+fn rejoin_while_completing_rebalance_starts_rebalance() {
     check(
         r"
         join a v3               => writes g gen 0 none leader none
@@ -109,7 +109,7 @@ fn coming_back_before_the_assignment_is_known_makes_a_rebalance() {
 }
 
 #[test]
-fn coming_back_twice_during_a_rebalance_fences_the_first() {
+fn second_rejoin_during_rebalance_fences_first() {
     check(
         r"
         join s instance=i       => writes g gen 0 none leader none
@@ -120,7 +120,7 @@ fn coming_back_twice_during_a_rebalance_fences_the_first() {
 }
 
 #[test]
-fn a_static_member_that_is_away_stays_until_its_session_ends() {
+fn absent_static_member_stays_until_session_timeout() {
     check_after(
         STABLE,
         r"
@@ -133,7 +133,7 @@ fn a_static_member_that_is_away_stays_until_its_session_ends() {
 }
 
 #[test]
-fn a_static_member_stays_in_the_generation_it_missed() {
+fn static_member_stays_in_generation_it_missed() {
     check(
         r"
         join a v3 rebalance=20s => writes g gen 0 none leader none
@@ -146,7 +146,7 @@ fn a_static_member_stays_in_the_generation_it_missed() {
         after 20s               => join a: a1 gen 2 range leader a1 leads a1 i1
         heartbeat i1 gen=1 instance=i => heartbeat i1: ILLEGAL_GENERATION
         sync a1 gen=2 i1=z      => writes g gen 2 range leader a1 a1:- i1:z; sync a1: -
-        # It does not ask for its assignment within the rebalance timeout.
+        # The static member does not send SyncGroup within the rebalance timeout.
         after 9s                =>
         heartbeat a1 gen=2      => heartbeat a1: ok
         after 9s                =>
@@ -159,7 +159,7 @@ fn a_static_member_stays_in_the_generation_it_missed() {
 }
 
 #[test]
-fn a_rebalance_that_no_static_member_comes_to_begins_again() {
+fn rebalance_restarts_if_no_static_member_rejoins() {
     check(
         r"
         join s instance=i session=10m rebalance=20s => writes g gen 0 none leader none
@@ -168,7 +168,7 @@ fn a_rebalance_that_no_static_member_comes_to_begins_again() {
                                 => join s: i1 gen 1 range leader i1 leads a1 i1
         sync i1 gen=1           => writes g gen 1 range leader i1 a1:- i1:-; sync i1: -
         leave a1                => leave a1: ok
-        # Only the static leader is left, and it does not come: 20 s, again 20 s, and so on.
+        # Only the static leader is left, and it does not rejoin. The rebalance restarts every 20 s.
         after 50s               =>
         describe g              => describe g: g PreparingRebalance consumer (i1:-)
         join s instance=i       => join s: i2 gen 2 range leader i2 leads i2
@@ -177,7 +177,7 @@ fn a_rebalance_that_no_static_member_comes_to_begins_again() {
 }
 
 #[test]
-fn the_timeouts_of_the_new_member_replace_the_old_ones() {
+fn rejoin_updates_timeouts() {
     check_after(
         STABLE,
         r"
@@ -194,7 +194,7 @@ fn the_timeouts_of_the_new_member_replace_the_old_ones() {
 }
 
 #[test]
-fn a_rebalance_timeout_of_nothing_does_not_keep_the_coordinator_busy_for_ever() {
+fn zero_rebalance_timeout_does_not_cause_busy_loop() {
     check_after(
         STABLE,
         r"

@@ -1,9 +1,9 @@
-//! Rules of streams groups, stated as scenarios. How heartbeats and topologies are written: see `streams_text`.
+//! Scenario tests of streams groups. See `streams_text` for the syntax of heartbeats and topologies.
 
 use super::scenario::check;
 
 #[test]
-fn the_first_members_come_together_before_anything_is_assigned() {
+fn first_assignment_waits_for_initial_delay() {
     check(
         r"
         topics in=2                 =>
@@ -23,7 +23,7 @@ fn the_first_members_come_together_before_anything_is_assigned() {
 }
 
 #[test]
-fn a_task_moves_when_its_owner_has_given_it_up() {
+fn task_moves_after_owner_revokes_it() {
     check(
         r"
         config streams_delay=0s
@@ -39,7 +39,7 @@ fn a_task_moves_when_its_owner_has_given_it_up() {
         stream b epoch=3            => writes b @3 unreleased has nothing; stream b: epoch 3
         stream a epoch=2 owned=0:0  => writes a @3 has 0:0; stream a: epoch 3
         stream b epoch=3            => writes b @3 has 0:1; stream b: epoch 3 has 0:1
-        # The epoch before is good while the answer may be lost.
+        # The previous epoch is accepted, because the response may have been lost.
         stream a epoch=2 owned=0:0  => stream a: epoch 3
         stream a epoch=1 owned=0:0  => stream a: FENCED_MEMBER_EPOCH
         stream a epoch=9            => stream a: FENCED_MEMBER_EPOCH
@@ -50,7 +50,7 @@ fn a_task_moves_when_its_owner_has_given_it_up() {
 }
 
 #[test]
-fn a_member_that_has_missed_an_answer_is_told_its_tasks_again() {
+fn tasks_are_resent_after_lost_response() {
     check(
         r"
         config streams_delay=0s
@@ -66,7 +66,7 @@ fn a_member_that_has_missed_an_answer_is_told_its_tasks_again() {
 }
 
 #[test]
-fn members_are_told_what_their_topology_lacks_and_its_topics_are_created() {
+fn missing_topics_are_reported_and_internal_topics_created() {
     check(
         r"
         config streams_delay=0s
@@ -82,7 +82,7 @@ fn members_are_told_what_their_topology_lacks_and_its_topics_are_created() {
         topics rep=2 log=2          =>
         stream a epoch=3            => writes g epoch 4; writes a wants 0:0,1+1:0,1; writes target epoch 4
                                     => writes a @4 has 0:0,1+1:0,1; stream a: epoch 4 has 0:0,1+1:0,1
-        # The other number of partitions cannot be worked with.
+        # The partition count no longer matches the internal topics.
         after 1s                    =>
         topics in=3                 =>
         stream a epoch=4            => writes g epoch 5 not ready; writes a wants nothing; writes target epoch 5
@@ -93,24 +93,24 @@ fn members_are_told_what_their_topology_lacks_and_its_topics_are_created() {
 }
 
 #[test]
-fn repartition_topics_follow_what_is_read_and_joined() {
+fn repartition_topic_size_follows_inputs_and_copartitioning() {
     check(
         r"
         config streams_delay=0s
         topics in=2 big=5           =>
-        # The largest input of whoever writes it.
+        # The partition count is that of the largest input of the writing subtopology.
         stream a epoch=0 group=g topology=0:in+big>rep/1:<rep => writes a in a; writes topology of 2
                                     => writes g epoch 2 not ready; writes a wants nothing; writes target epoch 2
                                     => writes a @2 has nothing; stream a: epoch 2 has nothing status 3 create rep*5
-        # As many as what it is joined with.
+        # The partition count is that of the copartitioned topic.
         stream a epoch=0 group=h topology=0:big>rep/1:{in<rep} => writes a in a; writes topology of 2
                                     => writes h epoch 2 not ready; writes a wants nothing; writes target epoch 2
                                     => writes a @2 has nothing; stream a: epoch 2 has nothing status 3 create rep*2
-        # Fixed, and then in the way.
+        # A fixed partition count conflicts with the copartitioned topic.
         stream a epoch=0 group=i topology=0:big>rep/1:{in<rep*4} => writes a in a; writes topology of 2
                                     => writes i epoch 2 not ready; writes a wants nothing; writes target epoch 2
                                     => writes a @2 has nothing; stream a: epoch 2 has nothing status 2
-        # Topics of the application's own cannot be made to fit.
+        # Source topics cannot be resized to match each other.
         stream a epoch=0 group=j topology=0:{in+big} => writes a in a; writes topology of 1
                                     => writes j epoch 2 not ready; writes a wants nothing; writes target epoch 2
                                     => writes a @2 has nothing; stream a: epoch 2 has nothing status 2
@@ -119,7 +119,7 @@ fn repartition_topics_follow_what_is_read_and_joined() {
 }
 
 #[test]
-fn a_topology_that_contradicts_itself_leaves_nothing_behind() {
+fn invalid_topology_creates_no_group() {
     check(
         r"
         topics in=2                 =>
@@ -133,7 +133,7 @@ fn a_topology_that_contradicts_itself_leaves_nothing_behind() {
 }
 
 #[test]
-fn the_first_topology_stays() {
+fn topology_cannot_be_updated() {
     check(
         r"
         topics in=1 other=1         =>
@@ -141,7 +141,7 @@ fn the_first_topology_stays() {
                                     => stream a: epoch 1 has nothing status 5
         stream b epoch=0 version=1 topology=0:other => stream b: INVALID_REQUEST
         stream b epoch=0 version=2  => stream b: INVALID_REQUEST
-        # An older version of the application is told so.
+        # A member with an older topology epoch gets a stale topology status.
         stream b epoch=0 version=0 topology=0:other => writes b in b; writes g epoch 3; writes b @1 has nothing
                                     => stream b: epoch 1 has nothing status 0 status 5
     ",
@@ -149,7 +149,7 @@ fn the_first_topology_stays() {
 }
 
 #[test]
-fn who_goes_silent_or_keeps_its_tasks_is_out() {
+fn silent_and_leaving_members_are_removed() {
     check(
         r"
         config streams_delay=0s
@@ -173,7 +173,7 @@ fn who_goes_silent_or_keeps_its_tasks_is_out() {
 }
 
 #[test]
-fn copies_of_state_move_with_the_groups_config() {
+fn standby_tasks_follow_group_config() {
     check(
         r"
         config streams_delay=0s
@@ -187,7 +187,7 @@ fn copies_of_state_move_with_the_groups_config() {
                                     => writes b wants 0:1 (0:0); writes target epoch 3
                                     => writes b @3 unreleased has (0:0); stream b: epoch 3 has (0:0)
         stream a epoch=2 owned=0:0,1 => writes a @2 unrevoked has 0:0 gives up 0:1; stream a: epoch 2 has 0:0
-        # It has given the task up, and keeps a copy of its state when nobody of its process has the directory.
+        # a has revoked the task, and gets it as a standby once its process has released the state directory.
         stream a epoch=2 owned=0:0  => writes a @3 unreleased has 0:0; stream a: epoch 3
         stream a epoch=3            => writes a @3 has 0:0 (0:1); stream a: epoch 3 has 0:0 (0:1)
         stream b epoch=3            => writes b @3 has 0:1 (0:0); stream b: epoch 3 has 0:1 (0:0)
@@ -196,7 +196,7 @@ fn copies_of_state_move_with_the_groups_config() {
 }
 
 #[test]
-fn members_of_one_process_do_not_share_a_directory() {
+fn standby_task_is_not_assigned_to_process_of_active_task() {
     check(
         r"
         config streams_delay=0s
@@ -206,7 +206,7 @@ fn members_of_one_process_do_not_share_a_directory() {
                                     => stream a: epoch 2 has 0:0
         after 1s                    =>
         group-config g standby=1    =>
-        # No second process: no copy.
+        # Without a second process there is no standby task.
         stream b epoch=0 process=p topology=0:in^log => writes b in p; writes g epoch 3; writes b wants nothing
                                     => writes target epoch 3; writes b @3 has nothing; stream b: epoch 3 has nothing
     ",
@@ -214,7 +214,7 @@ fn members_of_one_process_do_not_share_a_directory() {
 }
 
 #[test]
-fn whoever_asks_for_a_shutdown_is_heard_by_all() {
+fn shutdown_request_is_reported_to_all_members() {
     check(
         r"
         topics in=1                 =>
@@ -227,7 +227,7 @@ fn whoever_asks_for_a_shutdown_is_heard_by_all() {
         stream a epoch=1            => stream a: epoch 1 status 5 status 4
         stream a epoch=-1           => writes a current gone; writes a target gone; writes a member gone
                                     => writes g epoch 5; stream a: epoch -1
-        # The group was empty: the next may begin.
+        # The group became empty, which cleared the shutdown request.
         after 3s                    =>
         stream a epoch=0            => writes a in a; writes g epoch 6; writes a @1 has nothing
                                     => stream a: epoch 1 has nothing status 5
@@ -236,7 +236,7 @@ fn whoever_asks_for_a_shutdown_is_heard_by_all() {
 }
 
 #[test]
-fn members_learn_who_has_which_partitions() {
+fn heartbeat_reports_partitions_by_endpoint() {
     check(
         r"
         config streams_delay=0s
@@ -251,7 +251,7 @@ fn members_learn_who_has_which_partitions() {
 }
 
 #[test]
-fn offsets_are_committed_by_whoever_has_the_task() {
+fn commit_is_validated_against_task_ownership() {
     check(
         r"
         config streams_delay=0s
@@ -267,7 +267,7 @@ fn offsets_are_committed_by_whoever_has_the_task() {
                                     => writes target epoch 3; writes b @3 unreleased has nothing
                                     => stream b: epoch 3 has nothing
         stream a epoch=2 owned=0:0  => writes a @3 has 0:0; stream a: epoch 3 has 0:0
-        # The answer may be lost: what it keeps may be committed in the epoch in which it got it.
+        # The response may be lost, so a retained task may commit with the epoch in which it was assigned.
         commit in-0=6 member=a gen=2 id=26990 => writes g in-0=6; commit in-0=6: ok
         commit in-1=6 member=a gen=2 id=26990 => commit in-1=6: STALE_MEMBER_EPOCH
         offset-delete in-0          => offset-delete in-0: GROUP_SUBSCRIBED_TO_TOPIC
@@ -276,7 +276,7 @@ fn offsets_are_committed_by_whoever_has_the_task() {
 }
 
 #[test]
-fn kinds_of_groups_make_way_for_each_other_when_they_are_empty() {
+fn empty_group_converts_between_classic_and_streams() {
     check(
         r"
         topics in=1 t=1             =>
@@ -299,7 +299,7 @@ fn kinds_of_groups_make_way_for_each_other_when_they_are_empty() {
 }
 
 #[test]
-fn what_the_log_refuses_has_not_happened() {
+fn failed_append_is_rolled_back() {
     check(
         r"
         config streams_delay=0s

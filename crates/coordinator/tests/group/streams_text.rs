@@ -1,8 +1,8 @@
-//! Streams groups as short text: heartbeats from it, answers and records to it.
+//! Text format of streams group scenarios: parses heartbeats, and renders responses and records.
 //!
-//! A topology is `0:in+more>rep/1:<rep^log`: for each subtopology its id, source topics, `>` the repartition topics that it
-//! writes, `<` those that it reads, `^` its changelogs; `rep*4` has a fixed number of partitions. Topics that are joined
-//! are in braces: `0:{a+b}`. Tasks are `0:0,1+1:2`, or `none`.
+//! A topology is `0:in+more>rep/1:<rep^log`: for each subtopology its id, source topics, `>` the repartition
+//! topics that it writes, `<` those that it reads, `^` its changelogs; `rep*4` has a fixed number of
+//! partitions. Topics that are joined are in braces: `0:{a+b}`. Tasks are `0:0,1+1:2`, or `none`.
 
 use ottla_coordinator::group::StreamsHeartbeat;
 use ottla_protocol::error::ErrorCode;
@@ -78,8 +78,8 @@ fn tasks(text: &str) -> Vec<TaskIds> {
     tasks.collect()
 }
 
-/// A heartbeat: `stream a epoch=0 [topology=..] [process=p] [owned=0:0] [standby=0:1] [endpoint=h] [timeout_ms=9]`, with
-/// `shutdown` if the application is to stop.
+/// Parses a heartbeat: `stream a epoch=0 [topology=..] [process=p] [owned=0:0] [standby=0:1] [endpoint=h]
+/// [timeout_ms=9]`. `shutdown` requests an application shutdown.
 pub fn heartbeat(group: &str, plain: &[&str], keyed: &[(&str, &str)]) -> StreamsGroupHeartbeatRequest {
     let get = |wanted: &str| keyed.iter().find(|(key, _)| *key == wanted).map(|(_, value)| *value);
     let epoch: i32 = get("epoch").unwrap().parse().unwrap();
@@ -127,7 +127,7 @@ fn joined(active: String, standby: &str) -> String {
     }
 }
 
-/// The answer to a heartbeat; what is told of topics to create comes last.
+/// Renders a heartbeat response, followed by the internal topics to create.
 pub fn show_heartbeat(heartbeat: &StreamsHeartbeat) -> String {
     let StreamsHeartbeat { response, missing_topics } = heartbeat;
     if response.error_code != 0 {
@@ -156,7 +156,7 @@ pub fn show_heartbeat(heartbeat: &StreamsHeartbeat) -> String {
     )
 }
 
-/// A described group.
+/// Renders a described group.
 pub fn show_group(group: &DescribedGroup) -> String {
     if group.error_code != 0 {
         let error = ErrorCode(group.error_code).name();
@@ -184,7 +184,7 @@ fn read<M: Message>(bytes: &[u8]) -> M {
     M::from_bytes(&bytes[2..], 0).unwrap()
 }
 
-/// One record of a streams group.
+/// Renders one record of a streams group.
 pub fn show_record(record_type: i16, key: &[u8], value: Option<&[u8]>) -> String {
     match record_type {
         17 => {

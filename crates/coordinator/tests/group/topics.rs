@@ -1,4 +1,5 @@
-//! The topics of a scenario, as a metadata image. A topic's id is the number of its first letter: `t` is 116.
+//! The topics of a scenario, as a metadata image. A topic's id is its name read as a big-endian number: `t`
+//! is 116.
 
 use std::sync::Arc;
 
@@ -12,7 +13,7 @@ use ottla_protocol::messages::remove_topic_record::RemoveTopicRecord;
 use ottla_protocol::messages::topic_record::TopicRecord;
 use ottla_protocol::types::Uuid;
 
-/// The topics that there are.
+/// The existing topics and group configs.
 #[derive(Default)]
 pub struct Topics {
     image: Arc<MetadataImage>,
@@ -50,7 +51,7 @@ impl Topics {
         self.replay(records)
     }
 
-    /// Creates a topic whose id is given, or does nothing if it is there.
+    /// Creates a topic with the given id, unless the topic exists.
     pub fn set_with_id(&mut self, name: &str, partitions: i32, topic_id: Uuid) {
         if self.image.topics.by_name(name).is_some() {
             return;
@@ -113,7 +114,7 @@ impl Topics {
         changes
     }
 
-    /// `t:0,1+u:2`, or `none`.
+    /// Parses `t:0,1+u:2`, or `none`.
     pub fn partitions(&self, text: &str) -> Vec<TopicPartitions> {
         let topics = text.split('+').filter(|topic| *topic != "none").map(|topic| {
             let (name, partitions) = topic.split_once(':').unwrap();
@@ -123,7 +124,7 @@ impl Topics {
         topics.collect()
     }
 
-    /// `t:0,1+u:2`, or `nothing`.
+    /// Renders partitions as `t:0,1+u:2`, or `nothing`.
     pub fn show<'a>(&self, topics: impl Iterator<Item = (Uuid, &'a [i32])>) -> String {
         let shown = topics.map(|(id, partitions)| {
             let bytes = id.as_u128().to_be_bytes();

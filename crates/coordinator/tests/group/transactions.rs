@@ -1,9 +1,9 @@
-//! Offsets that are part of a transaction.
+//! Transactional offset commits.
 
 use super::scenario::check;
 
 #[test]
-fn a_transactional_commit_counts_from_the_marker_on() {
+fn transactional_commit_is_visible_after_marker() {
     check(
         r"
         commit t-0=1                    => writes g t-0=1; commit t-0=1: ok
@@ -18,7 +18,7 @@ fn a_transactional_commit_counts_from_the_marker_on() {
 }
 
 #[test]
-fn an_aborted_commit_never_was() {
+fn aborted_commit_is_discarded() {
     check(
         r"
         commit t-0=1                    => writes g t-0=1; commit t-0=1: ok
@@ -30,7 +30,7 @@ fn an_aborted_commit_never_was() {
 }
 
 #[test]
-fn a_marker_is_of_one_producer() {
+fn marker_applies_to_one_producer() {
     check(
         r"
         txn t-0=5 pid=1                 => writes pid 1 g t-0=5; txn t-0=5: ok
@@ -38,7 +38,7 @@ fn a_marker_is_of_one_producer() {
         marker pid=2 commit             => writes pid 2 commit; marker commit: ok
         fetch t-0 stable                => fetch t-0: t-0 UNSTABLE_OFFSET_COMMIT
         fetch t-0                       => fetch t-0: t-0=6
-        # The commit that is logged first is the older one, whenever its marker comes.
+        # Commits are ordered by their position in the log, not by their markers.
         marker pid=1 commit             => writes pid 1 commit; marker commit: ok
         fetch t-0 stable                => fetch t-0: t-0=6
         marker pid=9 commit             => writes pid 9 commit; marker commit: ok
@@ -47,7 +47,7 @@ fn a_marker_is_of_one_producer() {
 }
 
 #[test]
-fn a_plain_commit_after_a_transactional_one_is_the_newer() {
+fn later_plain_commit_overrides_transactional_commit() {
     check(
         r"
         txn t-0=5 pid=1                 => writes pid 1 g t-0=5; txn t-0=5: ok
@@ -61,7 +61,7 @@ fn a_plain_commit_after_a_transactional_one_is_the_newer() {
 }
 
 #[test]
-fn open_transactions_survive_a_restart() {
+fn open_transactions_survive_restart() {
     check(
         r"
         txn t-0=5 pid=1                 => writes pid 1 g t-0=5; txn t-0=5: ok
@@ -77,7 +77,7 @@ fn open_transactions_survive_a_restart() {
 }
 
 #[test]
-fn deletion_ends_what_transactions_have_committed() {
+fn deletion_removes_pending_transactional_offsets() {
     check(
         r"
         txn t-0=5 pid=1                 => writes pid 1 g t-0=5; txn t-0=5: ok
@@ -93,7 +93,7 @@ fn deletion_ends_what_transactions_have_committed() {
 }
 
 #[test]
-fn nothing_expires_under_an_open_transaction() {
+fn offsets_do_not_expire_during_open_transaction() {
     check(
         r"
         config retention=1m check=1m
@@ -107,7 +107,7 @@ fn nothing_expires_under_an_open_transaction() {
 }
 
 #[test]
-fn batches_of_transactions_and_plain_ones_keep_their_order() {
+fn transactional_and_plain_batches_keep_their_order() {
     check(
         r"
         log hold                        =>
@@ -124,7 +124,7 @@ fn batches_of_transactions_and_plain_ones_keep_their_order() {
 }
 
 #[test]
-fn a_fetch_of_stable_offsets_waits_for_what_was_committed_before() {
+fn stable_fetch_waits_for_earlier_writes() {
     check(
         r"
         log slow                        =>

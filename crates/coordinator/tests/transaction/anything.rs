@@ -1,5 +1,5 @@
-//! Whatever happens: every request is answered once, nothing panics, no epoch is given out twice, and what is in memory
-//! is what is in the log.
+//! Property tests with random commands: every request gets exactly one response, nothing panics, no epoch is
+//! issued twice, and the in-memory state matches the log.
 
 use std::collections::BTreeSet;
 
@@ -18,7 +18,7 @@ fn any_command() -> impl Strategy<Value = String> {
     let error = || {
         prop_oneof![Just("NOT_ENOUGH_REPLICAS"), Just("NOT_LEADER_OR_FOLLOWER"), Just("MESSAGE_TOO_LARGE")]
     };
-    let outcome = prop_oneof![6 => Just("NONE"), 1 => Just("gone"), 1 => Just("unanswered"), 1 => Just("NOT_LEADER_OR_FOLLOWER")];
+    let outcome = prop_oneof![6 => Just("NONE"), 1 => Just("gone"), 1 => Just("no-response"), 1 => Just("NOT_LEADER_OR_FOLLOWER")];
     prop_oneof![
         3 => id().prop_map(|id| format!("init id={id}")),
         3 => (id(), producer()).prop_map(|(id, (pid, epoch))| format!("init id={id} as={pid}/{epoch}")),
@@ -41,18 +41,19 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 400, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn memory_is_what_the_log_says_and_no_epoch_is_given_out_twice(commands in vec(any_command(), 1..80)) {
+    fn memory_matches_log_and_no_epoch_is_issued_twice(commands in vec(any_command(), 1..80)) {
         let mut world = World::new();
         world.run("config expiration=1h");
         let mut transcript = String::new();
-        let mut given_out = BTreeSet::new();
+        let mut issued = BTreeSet::new();
         for command in &commands {
             let out = world.run(command);
             transcript += &format!("{command}\n    => {}\n", out.join("\n    => "));
-            // A retry with the epoch before may get the same again; who knows no epoch may not.
+            // A retry with the previous epoch may get the same epoch again. A request without an epoch may
+            // not.
             if command.starts_with("init") && !command.contains("as=") {
-                for answer in out.iter().filter(|answer| answer.starts_with("ok ")) {
-                    prop_assert!(given_out.insert(answer.clone()), "twice: {answer}\n{transcript}");
+                for response in out.iter().filter(|response| response.starts_with("ok ")) {
+                    prop_assert!(issued.insert(response.clone()), "epoch issued twice: {response}\n{transcript}");
                 }
             }
         }
@@ -72,7 +73,7 @@ proptest! {
     }
 
     #[test]
-    fn no_bytes_in_the_log_make_it_panic(
+    fn loading_arbitrary_bytes_does_not_panic(
         version in -1..3i16,
         key in vec(any::<u8>(), 0..40),
         value in proptest::option::of(vec(any::<u8>(), 0..120)),

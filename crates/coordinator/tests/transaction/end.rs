@@ -1,9 +1,9 @@
-//! How transactions end.
+//! EndTxn: committing and aborting transactions.
 
 use super::scenario::check;
 
 #[test]
-fn up_to_version_4_a_transaction_ends_in_its_epoch() {
+fn end_txn_keeps_epoch_up_to_version_4() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -18,7 +18,7 @@ fn up_to_version_4_a_transaction_ends_in_its_epoch() {
 }
 
 #[test]
-fn up_to_version_4_the_same_end_again_is_a_retry() {
+fn repeated_end_txn_is_retry_up_to_version_4() {
     check(
         r"
         commit 1000/0 v4        => INVALID_PRODUCER_ID_MAPPING
@@ -47,7 +47,7 @@ fn up_to_version_4_the_same_end_again_is_a_retry() {
 }
 
 #[test]
-fn from_version_5_on_the_end_begins_the_next_epoch() {
+fn end_txn_bumps_epoch_from_version_5() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -62,7 +62,7 @@ fn from_version_5_on_the_end_begins_the_next_epoch() {
 }
 
 #[test]
-fn from_version_5_on_the_epoch_before_is_that_of_a_retry() {
+fn previous_epoch_identifies_retry_from_version_5() {
     check(
         r"
         commit 1000/0           => INVALID_PRODUCER_ID_MAPPING
@@ -99,14 +99,14 @@ fn from_version_5_on_the_epoch_before_is_that_of_a_retry() {
 }
 
 #[test]
-fn the_last_epoch_of_an_id_ends_in_the_first_of_another() {
+fn end_txn_in_last_epoch_rotates_producer_id() {
     check(
         r"
         epoch 32766             =>
         add 1000/32766 t-0 tv=2 => writes x Ongoing 1000/32766 t-0; ok
         commit 1000/32766       => writes x PrepareCommit 1000/32767 t-0 next 1001; marks commit 1000/32767 t-0
                                 => ok 1001/0; writes x CompleteCommit 1001/0
-        # The answer was lost.
+        # The response was lost.
         commit 1000/32766       => ok 1001/0
         add 1001/0 t-0 tv=2     => writes x Ongoing 1001/0 t-0; ok
     ",
@@ -123,7 +123,7 @@ fn the_last_epoch_of_an_id_ends_in_the_first_of_another() {
 }
 
 #[test]
-fn an_id_that_ran_out_of_epochs_recovers_by_an_abort() {
+fn abort_recovers_from_exhausted_epoch() {
     check(
         r"
         epoch 32767             =>
@@ -135,7 +135,7 @@ fn an_id_that_ran_out_of_epochs_recovers_by_an_abort() {
 }
 
 #[test]
-fn an_end_goes_on_after_a_restart() {
+fn prepared_transaction_completes_after_restart() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -148,7 +148,7 @@ fn an_end_goes_on_after_a_restart() {
         commit 1000/0           => ok 1000/1
         restart                 =>
         commit 1000/0           => ok 1000/1
-        # After a restart the last epoch of a producer is not known.
+        # After a restart, the producer's previous epoch is unknown.
         init as=1000/0          => PRODUCER_FENCED
         init as=1000/1          => writes x Empty 1000/2; ok 1000/2
     ",

@@ -1,10 +1,10 @@
-//! The records of Apache Kafka 4.3.1, byte for byte.
+//! Byte-for-byte comparison of transaction records with Apache Kafka 4.3.1.
 //!
-//! `fixtures/transaction_state_4_3_1.log` is the only segment of `__transaction_state-0` (the topic had one partition) of a
-//! broker of Kafka 4.3.1 (`transactional.id.expiration.ms=20000`, scanned every 5 s). A Java producer with the id `two`
-//! wrote to `t-0` and `t-1` and committed, then wrote to `u-0`; another with the same id fenced it, wrote to `t-0` and
-//! aborted. Then `transaction.version` was taken down to 1, and `one` did the same; and to 0, and `nil` did. Then the ids
-//! expired.
+//! `fixtures/transaction_state_4_3_1.log` is the only segment of `__transaction_state-0` (the topic had one
+//! partition) of a broker of Kafka 4.3.1 (`transactional.id.expiration.ms=20000`, scanned every 5 s). A Java
+//! producer with the id `two` wrote to `t-0` and `t-1` and committed, then wrote to `u-0`; another with the
+//! same id fenced it, wrote to `t-0` and aborted. Then `transaction.version` was lowered to 1, and `one` did
+//! the same; and to 0, and `nil` did. Then the ids expired.
 
 use ottla_coordinator::transaction::{
     Effect, Input, MarkerOutcome, ProducerIds, Record, RequestToken, TopicPartition, TransactionConfig,
@@ -39,8 +39,8 @@ fn value_of(record: &Record) -> Option<(i16, TransactionLogValue)> {
     Some((version, TransactionLogValue::from_bytes(&value[2..], version).unwrap()))
 }
 
-/// The record with its partitions in order: Kafka's are in that of a hash map.
-fn in_order(record: Record) -> Record {
+/// Sorts the partitions of a record, which Kafka writes in hash map order.
+fn normalize(record: Record) -> Record {
     let Some((version, mut value)) = value_of(&record) else { return record };
     for topic in value.transaction_partitions.iter_mut().flatten() {
         topic.partition_ids.sort_unstable();
@@ -59,7 +59,8 @@ impl ProducerIds for FromZero {
     }
 }
 
-/// A coordinator that runs beside Kafka's log: everything happens at the time at which it happened there.
+/// A coordinator whose records are compared with Kafka's log. Its wall clock follows Kafka's record
+/// timestamps.
 struct Twin {
     coordinator: TransactionCoordinator,
     ids: FromZero,
@@ -78,12 +79,12 @@ impl Twin {
         };
         let mut coordinator = TransactionCoordinator::new(config, LeaderEpoch(0));
         coordinator.loaded(Now::default());
-        let kafkas = kafka_records().into_iter().map(in_order).collect();
+        let kafkas = kafka_records().into_iter().map(normalize).collect();
         let mono = Monotonic(0);
         Self { coordinator, ids: FromZero(0), kafkas, written: Vec::new(), mono, responses: Vec::new() }
     }
 
-    /// The time at which Kafka decided its next record.
+    /// Returns the time at which Kafka created its next record.
     fn now(&self) -> Now {
         let next = self.kafkas.get(self.written.len()).and_then(value_of);
         let wall = next.map_or(i64::MAX / 2, |(_, value)| value.transaction_last_update_timestamp_ms);
@@ -114,7 +115,7 @@ impl Twin {
         }
     }
 
-    fn ask(&mut self, request: TransactionRequest, api_version: i16) -> TransactionResponse {
+    fn send(&mut self, request: TransactionRequest, api_version: i16) -> TransactionResponse {
         self.handle(Input::Request { token: RequestToken(0), api_version, request });
         self.responses.pop().unwrap()
     }
@@ -125,7 +126,7 @@ impl Twin {
             transaction_timeout_ms: 45_000,
             ..InitProducerIdRequest::default()
         };
-        match self.ask(TransactionRequest::InitProducerId(request), 5) {
+        match self.send(TransactionRequest::InitProducerId(request), 5) {
             TransactionResponse::InitProducerId(response) => (response.producer_id, response.producer_epoch),
             other => panic!("{other:?}"),
         }
@@ -140,10 +141,10 @@ impl Twin {
         };
         let client_transaction_version = if level == 2 { 2 } else { 0 };
         let request = TransactionRequest::AddPartitions { partitions, client_transaction_version };
-        assert_eq!(self.ask(request, 3), TransactionResponse::AddPartitions(ErrorCode::NONE));
+        assert_eq!(self.send(request, 3), TransactionResponse::AddPartitions(ErrorCode::NONE));
     }
 
-    /// Ends the transaction, and gives the producer to go on with.
+    /// Ends the transaction. Returns the producer id and epoch for the next one.
     fn end(
         &mut self,
         id: &str,
@@ -154,7 +155,7 @@ impl Twin {
         let transactional_id = id.to_owned();
         let request = EndTxnRequest { transactional_id, producer_id, producer_epoch, committed };
         let api_version = if level == 2 { 5 } else { 4 };
-        match self.ask(TransactionRequest::EndTxn(request), api_version) {
+        match self.send(TransactionRequest::EndTxn(request), api_version) {
             TransactionResponse::EndTxn(response) if response.error_code == 0 && level == 2 => {
                 (response.producer_id, response.producer_epoch)
             }
@@ -165,7 +166,7 @@ impl Twin {
         }
     }
 
-    fn live(&mut self, id: &str, level: i16) {
+    fn run_producers(&mut self, id: &str, level: i16) {
         self.handle(Input::TransactionVersion(level));
         let producer = self.init(id);
         self.add(id, producer, level, "t", 0);
@@ -180,20 +181,16 @@ impl Twin {
 }
 
 #[test]
-fn transactions_are_written_as_kafka_writes_them() {
+fn transaction_records_match_kafka() {
     let mut twin = Twin::new();
-    twin.live("two", 2);
-    twin.live("one", 1);
-    twin.live("nil", 0);
+    twin.run_producers("two", 2);
+    twin.run_producers("one", 1);
+    twin.run_producers("nil", 0);
     assert_eq!(twin.written, twin.kafkas[..36]);
-    // Kafka's scan came between the expiry of the first two and that of the last.
+    // Kafka's expiration check ran after the first two ids had expired, and before the last one had.
     twin.mono = Monotonic(3_600_000_000_000);
     twin.handle(Input::Timer);
-    assert_eq!(
-        twin.written.len(),
-        36,
-        "the wall clock has jumped far ahead: nothing expires before it has stayed so"
-    );
+    assert_eq!(twin.written.len(), 36, "nothing expires in the first check after a wall clock jump");
     twin.mono = Monotonic(3_606_000_000_000);
     twin.handle(Input::Timer);
     let mut tombstones = twin.written.split_off(36);
@@ -204,7 +201,7 @@ fn transactions_are_written_as_kafka_writes_them() {
 }
 
 #[test]
-fn kafkas_log_is_loaded() {
+fn kafka_log_loads() {
     let mut coordinator = TransactionCoordinator::new(TransactionConfig::default(), LeaderEpoch(1));
     for (offset, record) in (0..36).zip(kafka_records()) {
         coordinator.load(Offset(offset), &record.key, record.value.as_deref()).unwrap();

@@ -1,9 +1,9 @@
-//! Who gets which producer id and epoch.
+//! InitProducerId: assignment of producer ids and epochs.
 
 use super::scenario::check;
 
 #[test]
-fn a_new_id_begins_in_epoch_0_and_each_producer_gets_the_next() {
+fn new_id_starts_at_epoch_0_and_each_init_bumps_it() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -15,7 +15,7 @@ fn a_new_id_begins_in_epoch_0_and_each_producer_gets_the_next() {
 }
 
 #[test]
-fn a_request_that_makes_no_sense_gets_no_further() {
+fn invalid_request_is_rejected() {
     check(
         r"
         config max=15m
@@ -34,18 +34,18 @@ fn a_request_that_makes_no_sense_gets_no_further() {
 }
 
 #[test]
-fn a_producer_that_goes_on_gets_the_next_epoch_and_a_retry_the_same() {
+fn reinit_bumps_epoch_and_retry_returns_same_epoch() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
         init as=1000/0          => writes x Empty 1000/1; ok 1000/1
-        # The answer was lost.
+        # The response was lost.
         init as=1000/0          => writes x Empty 1000/1; ok 1000/1
         init as=1000/1          => writes x Empty 1000/2; ok 1000/2
         init as=1000/0          => PRODUCER_FENCED
         init as=1000/0 v3       => INVALID_PRODUCER_EPOCH
         init as=7/2             => PRODUCER_FENCED
-        # Another producer that knows nothing fences it.
+        # A new producer without an id and epoch fences the old one.
         init                    => writes x Empty 1000/3; ok 1000/3
         init as=1000/2          => PRODUCER_FENCED
     ",
@@ -53,7 +53,7 @@ fn a_producer_that_goes_on_gets_the_next_epoch_and_a_retry_the_same() {
 }
 
 #[test]
-fn a_producer_whose_id_was_forgotten_gets_a_new_one() {
+fn expired_id_gets_new_producer_id() {
     check(
         r"
         init as=7/5             => writes x Empty 1000/0; ok 1000/0
@@ -62,7 +62,7 @@ fn a_producer_whose_id_was_forgotten_gets_a_new_one() {
 }
 
 #[test]
-fn an_open_transaction_is_aborted_first() {
+fn open_transaction_is_aborted_first() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -76,7 +76,7 @@ fn an_open_transaction_is_aborted_first() {
 }
 
 #[test]
-fn with_transaction_version_1_the_fence_is_an_epoch_too() {
+fn fencing_bumps_epoch_with_transaction_version_1() {
     check(
         r"
         config tv=1
@@ -91,7 +91,7 @@ fn with_transaction_version_1_the_fence_is_an_epoch_too() {
 }
 
 #[test]
-fn a_transaction_that_is_about_to_end_ends_first() {
+fn prepared_transaction_completes_first() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -106,7 +106,7 @@ fn a_transaction_that_is_about_to_end_ends_first() {
 }
 
 #[test]
-fn one_step_at_a_time() {
+fn pending_transition_blocks_only_its_transactional_id() {
     check(
         r"
         log hold                =>
@@ -122,13 +122,13 @@ fn one_step_at_a_time() {
 }
 
 #[test]
-fn when_the_epochs_are_used_up_there_is_a_new_id() {
+fn exhausted_epoch_rotates_producer_id() {
     check(
         r"
         epoch 32765             =>
         init as=1000/32765      => writes x Empty 1000/32766; ok 1000/32766
         init as=1000/32766      => writes x Empty 1001/0; ok 1001/0
-        # A retry: the id before, with its last epoch.
+        # A retry carries the previous producer id with its last epoch.
         init as=1000/32766      => writes x Empty 1001/0; ok 1001/0
         init as=1000/5          => PRODUCER_FENCED
     ",
@@ -143,7 +143,7 @@ fn when_the_epochs_are_used_up_there_is_a_new_id() {
 }
 
 #[test]
-fn without_a_producer_id_at_hand_the_client_tries_again() {
+fn unavailable_producer_id_gives_retriable_error() {
     check(
         r"
         no-ids                  =>
@@ -154,7 +154,7 @@ fn without_a_producer_id_at_hand_the_client_tries_again() {
 }
 
 #[test]
-fn a_two_phase_commit_never_times_out() {
+fn two_phase_commit_never_times_out() {
     check(
         r"
         config 2pc=true

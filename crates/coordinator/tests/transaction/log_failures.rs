@@ -1,9 +1,9 @@
-//! What is promised waits for the log; what the log refuses never was.
+//! Slow and failed appends: responses wait for the commit, and rejected writes are rolled back.
 
 use super::scenario::check;
 
 #[test]
-fn a_refused_step_never_was() {
+fn transition_is_rolled_back_on_append_failure() {
     check(
         r"
         log hold                =>
@@ -23,7 +23,7 @@ fn a_refused_step_never_was() {
         log fails MESSAGE_TOO_LARGE => UNKNOWN_SERVER_ERROR
         commit 1001/0           => writes x PrepareCommit 1001/1 t-0
         log fails KAFKA_STORAGE_ERROR => NOT_COORDINATOR
-        # A fence.
+        # InitProducerId tries to fence the producer.
         init                    => writes x PrepareAbort 1001/1 t-0
         log fails NOT_ENOUGH_REPLICAS_AFTER_APPEND => COORDINATOR_NOT_AVAILABLE
         verify 1001/0 t-0       => ok
@@ -35,13 +35,13 @@ fn a_refused_step_never_was() {
 }
 
 #[test]
-fn a_response_waits_no_longer_than_the_append_timeout() {
+fn response_fails_after_append_timeout() {
     check(
         r"
         log slow                =>
         init                    => writes x Empty 1000/0
         after 30s               => COORDINATOR_NOT_AVAILABLE
-        # The record is in the log, so nothing else may happen before it is committed.
+        # The record is in the log, so no other transition may start before it is committed.
         init                    => CONCURRENT_TRANSACTIONS
         log commits             =>
         log auto                =>
@@ -58,7 +58,7 @@ fn a_response_waits_no_longer_than_the_append_timeout() {
 }
 
 #[test]
-fn when_the_partition_moves_away_everything_that_waits_is_answered() {
+fn unload_fails_all_pending_requests() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0

@@ -1,4 +1,4 @@
-//! How the partitions of a transaction are told.
+//! Delivery of transaction markers to partitions.
 
 use super::scenario::check;
 
@@ -17,14 +17,14 @@ fn check_prepared(scenario: &str) {
 }
 
 #[test]
-fn a_marker_that_was_not_written_is_sent_again() {
+fn failed_marker_is_resent() {
     check_prepared(
         r"
         marked t-0=NOT_LEADER_OR_FOLLOWER u-0=UNKNOWN_TOPIC_OR_PARTITION =>
         describe x              => PrepareCommit 1000/1 t-0 u-0
         after 99ms              =>
         after 1ms               => marks commit 1000/1 t-0 u-0
-        marked u-0=unanswered   =>
+        marked u-0=no-response  =>
         describe x              => PrepareCommit 1000/1 u-0
         after 100ms             => marks commit 1000/1 u-0
         marked                  => writes x CompleteCommit 1000/1
@@ -33,9 +33,10 @@ fn a_marker_that_was_not_written_is_sent_again() {
     );
 }
 
-/// Source: Kafka `TransactionMarkerRequestCompletionHandler`, which goes by each broker's answer.
+/// Source: Kafka `TransactionMarkerRequestCompletionHandler`, which handles each broker's response
+/// separately.
 #[test]
-fn a_marker_is_sent_again_while_another_partition_keeps_its_leader_waiting() {
+fn marker_is_resent_while_another_partition_is_pending() {
     check_prepared(
         r"
         marked t-0=waits t-1=NOT_LEADER_OR_FOLLOWER =>
@@ -48,7 +49,7 @@ fn a_marker_is_sent_again_while_another_partition_keeps_its_leader_waiting() {
 }
 
 #[test]
-fn what_is_heard_late_of_an_abandoned_end_is_nobodys() {
+fn late_marker_result_after_fencing_is_ignored() {
     check_prepared(
         r"
         marked t-0=TRANSACTION_COORDINATOR_FENCED t-1=NONE u-0=waits =>
@@ -59,7 +60,7 @@ fn what_is_heard_late_of_an_abandoned_end_is_nobodys() {
 }
 
 #[test]
-fn every_error_that_may_pass_is_tried_again() {
+fn transient_errors_are_retried() {
     for error in [
         "NOT_ENOUGH_REPLICAS",
         "NOT_ENOUGH_REPLICAS_AFTER_APPEND",
@@ -78,7 +79,7 @@ fn every_error_that_may_pass_is_tried_again() {
 }
 
 #[test]
-fn a_partition_that_is_gone_or_takes_no_markers_needs_none() {
+fn deleted_or_unsupported_partition_needs_no_marker() {
     check_prepared(
         r"
         marked t-0=gone t-1=UNSUPPORTED_FOR_MESSAGE_FORMAT u-0=UNSUPPORTED_VERSION => writes x CompleteCommit 1000/1
@@ -87,7 +88,7 @@ fn a_partition_that_is_gone_or_takes_no_markers_needs_none() {
 }
 
 #[test]
-fn a_fenced_coordinator_or_producer_sends_no_more() {
+fn fencing_error_stops_markers() {
     for error in ["TRANSACTION_COORDINATOR_FENCED", "INVALID_PRODUCER_EPOCH"] {
         check_prepared(&format!(
             r"
@@ -102,7 +103,7 @@ fn a_fenced_coordinator_or_producer_sends_no_more() {
 }
 
 #[test]
-fn a_completion_that_the_log_refuses_is_written_again() {
+fn failed_completion_append_is_retried() {
     check_prepared(
         r"
         log hold                =>
@@ -119,7 +120,7 @@ fn a_completion_that_the_log_refuses_is_written_again() {
 }
 
 #[test]
-fn markers_of_another_life_are_nobodys() {
+fn marker_results_after_unload_are_ignored() {
     check_prepared(
         r"
         unload                  =>

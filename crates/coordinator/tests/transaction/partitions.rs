@@ -1,4 +1,4 @@
-//! What a transaction writes to.
+//! AddPartitionsToTxn: adding and verifying the partitions of a transaction.
 
 use super::scenario::check;
 
@@ -17,7 +17,7 @@ fn partitions_are_added_once() {
 }
 
 #[test]
-fn the_producer_has_to_be_the_current_one() {
+fn add_requires_current_producer_id_and_epoch() {
     check(
         r"
         add 1000/0 t-0          => INVALID_PRODUCER_ID_MAPPING
@@ -34,7 +34,7 @@ fn the_producer_has_to_be_the_current_one() {
 }
 
 #[test]
-fn nothing_is_added_while_a_transaction_ends() {
+fn add_is_rejected_during_transition() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -54,7 +54,7 @@ fn nothing_is_added_while_a_transaction_ends() {
 }
 
 #[test]
-fn a_broker_may_ask_whether_a_partition_is_part_of_a_transaction() {
+fn verify_reports_whether_partition_is_in_transaction() {
     check(
         r"
         verify 1000/0 t-0       => INVALID_PRODUCER_ID_MAPPING
@@ -65,7 +65,7 @@ fn a_broker_may_ask_whether_a_partition_is_part_of_a_transaction() {
         verify 1000/0 t-0 t-1   => ok TRANSACTION_ABORTABLE
         verify 1001/0 t-0 t-1   => INVALID_PRODUCER_ID_MAPPING INVALID_PRODUCER_ID_MAPPING
         verify 1000/1 t-0       => PRODUCER_FENCED
-        # What is on its way does not count, and does not disturb.
+        # A pending add is not visible to verification, and does not block it.
         log slow                =>
         add 1000/0 t-1          => writes x Ongoing 1000/0 t-0 t-1
         verify 1000/0 t-0 t-1   => ok TRANSACTION_ABORTABLE
@@ -82,7 +82,7 @@ fn a_broker_may_ask_whether_a_partition_is_part_of_a_transaction() {
 }
 
 #[test]
-fn what_brokers_add_waits_for_the_step_that_is_on_its_way_and_is_added_together() {
+fn broker_adds_wait_for_pending_transition_and_are_batched() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0
@@ -103,7 +103,7 @@ fn what_brokers_add_waits_for_the_step_that_is_on_its_way_and_is_added_together(
 }
 
 #[test]
-fn what_brokers_add_does_not_wait_for_long() {
+fn waiting_broker_add_times_out() {
     check(
         r"
         init                    => writes x Empty 1000/0; ok 1000/0

@@ -1,21 +1,21 @@
-//! A transaction coordinator with a log, a clock and partitions that take markers, driven by lines of text.
+//! Text-driven test harness: a transaction coordinator with a simulated log, clock and marker destinations.
 //!
-//! Each line is `command => what comes out`; `#` begins a comment, a line that begins with `=>` continues the last one.
-//! What comes out is separated by `;`. Unless a line says otherwise: transactional id `x`, newest version, timeout 60 s.
-//! Producer ids are given out from 1000 on. `1000/3` is producer id 1000 in epoch 3.
+//! Each line is `command => expected output`, with outputs separated by `;`. `#` starts a comment, and a line
+//! that starts with `=>` continues the previous one. The defaults are transactional id `x`, the latest API
+//! version, and a timeout of 60 s. Producer ids start at 1000. `1000/3` is producer id 1000 in epoch 3.
 //!
 //! ```text
-//! config tv=1 2pc=true max=15m expiration=7d             before anything else
+//! config tv=1 2pc=true max=15m expiration=7d             must be the first command
 //! init [id=x] [as=1000/3] [timeout=60s] [v4] [2pc] [keep] [epoch-only]
 //! add 1000/0 t-0 t-1 [id=x] [v3] [tv=2]
 //! verify 1000/0 t-0
 //! commit 1000/0 [v4]     abort 1000/0
 //! describe x y           list [state=..] [pid=..] [longer=10s]
 //! clock -3h              the wall clock jumps
-//! after 3s               timers run on the way, one deadline after the other
+//! after 3s               advances the clock, firing timers in deadline order
 //! log auto|hold|slow     log takes | log commits | log fails NOT_ENOUGH_REPLICAS
 //! markers auto|hold      whether markers are written at once
-//! marked [ERROR|gone|unanswered|waits] what becomes of the markers that are held
+//! marked [ERROR|gone|no-response|waits] reports the results of the held markers
 //! restart                loading       unload     tv 1     no-ids     epoch 32766
 //! ```
 
@@ -39,22 +39,22 @@ use ottla_protocol::types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId};
 
 const EPOCH_MS: i64 = 1_800_000_000_000;
 
-/// Runs the scenario, and compares everything that comes out.
+/// Runs the scenario, and compares all output with the expected output.
 #[track_caller]
 pub fn check(scenario: &str) {
     let mut world = World::new();
     let mut transcript = String::new();
     let mut is_as_expected = true;
-    for (command, wanted) in lines(scenario) {
+    for (command, expected) in lines(scenario) {
         let got = world.run(&command);
         transcript += &format!("{command}\n    => {}\n", got.join("\n    => "));
-        if got != wanted {
+        if got != expected {
             is_as_expected = false;
-            transcript += &format!("    EXPECTED\n    => {}\n", wanted.join("\n    => "));
+            transcript += &format!("    EXPECTED\n    => {}\n", expected.join("\n    => "));
         }
     }
     assert!(is_as_expected, "\n{transcript}");
-    assert_eq!(world.waiting, 0, "never answered\n{transcript}");
+    assert_eq!(world.waiting, 0, "requests without a response\n{transcript}");
 }
 
 fn lines(scenario: &str) -> Vec<(String, Vec<String>)> {
@@ -64,12 +64,12 @@ fn lines(scenario: &str) -> Vec<(String, Vec<String>)> {
         if line.is_empty() || line.starts_with('#') {
             continue;
         }
-        let (command, wanted) = line.split_once("=>").unwrap_or((line, ""));
-        let wanted = wanted.split(';').map(words).filter(|wanted| !wanted.is_empty());
+        let (command, expected) = line.split_once("=>").unwrap_or((line, ""));
+        let expected = expected.split(';').map(words).filter(|expected| !expected.is_empty());
         if command.trim().is_empty() {
-            lines.last_mut().expect("the first line has a command").1.extend(wanted);
+            lines.last_mut().expect("the first line has a command").1.extend(expected);
         } else {
-            lines.push((words(command), wanted.collect()));
+            lines.push((words(command), expected.collect()));
         }
     }
     lines
@@ -108,13 +108,13 @@ pub struct World {
     coordinator_epoch: i32,
     ids: Ids,
     now_ms: i64,
-    /// How wrong the wall clock is.
+    /// Offset of the wall clock from the true time.
     wall_error_ms: i64,
-    /// Number of requests without an answer.
+    /// Number of requests without a response.
     pub waiting: usize,
     log_mode: Mode,
     marker_mode: Mode,
-    asked: VecDeque<(AppendToken, Vec<Record>)>,
+    pending_appends: VecDeque<(AppendToken, Vec<Record>)>,
     held: VecDeque<(MarkerToken, Markers)>,
     log: Vec<Record>,
     log_end: Offset,
@@ -197,7 +197,7 @@ impl World {
             waiting: 0,
             log_mode: Mode::Auto,
             marker_mode: Mode::Auto,
-            asked: VecDeque::new(),
+            pending_appends: VecDeque::new(),
             held: VecDeque::new(),
             log: Vec::new(),
             log_end: Offset::ZERO,
@@ -205,18 +205,18 @@ impl World {
         }
     }
 
-    /// Runs one line, and gives what comes out.
+    /// Runs one command, and returns its output.
     pub fn run(&mut self, command: &str) -> Vec<String> {
         let words = Words::of(command);
         match command.split(' ').next().unwrap_or_default() {
             "config" => self.configure(&words),
-            "after" => self.pass(millis(words.plain[0])),
+            "after" => self.advance(millis(words.plain[0])),
             "clock" => self.wall_error_ms += millis(words.plain[0]),
             "log" => self.log_command(&words),
             "markers" => self.marker_mode = if words.has("hold") { Mode::Hold } else { Mode::Auto },
             "marked" => self.marked(&words),
             "tv" => self.handle(Input::TransactionVersion(words.plain[0].parse().unwrap())),
-            // As if producer 1000 had come this far.
+            // Seeds the log with producer 1000 at the given epoch.
             "epoch" => {
                 self.ids.next += 1;
                 let producer_epoch = words.plain[0].parse().unwrap();
@@ -238,7 +238,7 @@ impl World {
             "no-ids" => self.ids.is_empty = true,
             "restart" => {
                 self.coordinator = None;
-                self.asked.clear();
+                self.pending_appends.clear();
                 self.held.clear();
                 self.waiting = 0;
                 self.start();
@@ -338,9 +338,9 @@ impl World {
                 Effect::Append { batch, timestamp, records } => {
                     assert_eq!(timestamp, self.now().wall);
                     self.out.extend(records.iter().map(|record| words(&show_record(record))));
-                    self.asked.push_back((batch, records));
+                    self.pending_appends.push_back((batch, records));
                     if self.log_mode != Mode::Hold {
-                        self.take();
+                        self.complete_append();
                     }
                     if self.log_mode == Mode::Auto {
                         self.handle(Input::Committed { end_offset: self.log_end });
@@ -357,8 +357,8 @@ impl World {
         }
     }
 
-    fn take(&mut self) {
-        let (batch, records) = self.asked.pop_front().expect("an append to answer");
+    fn complete_append(&mut self) {
+        let (batch, records) = self.pending_appends.pop_front().expect("a pending append");
         let base_offset = self.log_end;
         self.log_end = base_offset.plus(i64::try_from(records.len()).unwrap());
         self.log.extend(records);
@@ -370,11 +370,11 @@ impl World {
             "auto" => self.log_mode = Mode::Auto,
             "hold" => self.log_mode = Mode::Hold,
             "slow" => self.log_mode = Mode::Slow,
-            "takes" if self.asked.is_empty() => {}
-            "takes" => self.take(),
+            "takes" if self.pending_appends.is_empty() => {}
+            "takes" => self.complete_append(),
             "commits" => self.handle(Input::Committed { end_offset: self.log_end }),
             "fails" => {
-                let Some((batch, _)) = self.asked.pop_front() else { return };
+                let Some((batch, _)) = self.pending_appends.pop_front() else { return };
                 let error = error_of(words.plain[1]);
                 self.handle(Input::Appended { batch, result: Err(error) });
             }
@@ -382,12 +382,12 @@ impl World {
         }
     }
 
-    /// Tells what became of the markers that are held: of all in the same way, or of `t-0=ERROR` in its own. Those that wait are told of by
-    /// the next such line.
+    /// Reports the results of the oldest held markers: one result for all partitions, or `t-0=ERROR` for a
+    /// single one. A partition marked `waits` stays held until the next `marked` command.
     fn marked(&mut self, words: &Words<'_>) {
         let outcome = |word: &str| match word {
             "gone" => MarkerOutcome::UnknownPartition,
-            "unanswered" => MarkerOutcome::NoResponse,
+            "no-response" => MarkerOutcome::NoResponse,
             error => MarkerOutcome::Response(error_of(error)),
         };
         let all = words.plain.first().copied().unwrap_or("NONE");
@@ -406,7 +406,7 @@ impl World {
         self.handle(Input::MarkersWritten { markers: token, outcomes });
     }
 
-    fn pass(&mut self, ms: i64) {
+    fn advance(&mut self, ms: i64) {
         let end_ms = self.now_ms + ms;
         loop {
             let deadline =

@@ -1,16 +1,16 @@
-//! What takes too long, and who was not heard of for long.
+//! Transaction timeouts and expiration of transactional ids.
 
 use super::scenario::check;
 
 #[test]
-fn a_transaction_that_takes_too_long_is_aborted() {
+fn timed_out_transaction_is_aborted() {
     check(
         r"
         init timeout=25s        => writes x Empty 1000/0; ok 1000/0
         after 20s               =>
         add 1000/0 t-0 tv=2     => writes x Ongoing 1000/0 t-0; ok
         after 10s               =>
-        # What is added later does not help.
+        # Adding a partition does not extend the timeout.
         add 1000/0 t-1 tv=2     => writes x Ongoing 1000/0 t-0 t-1; ok
         after 19s               =>
         after 1s                => writes x PrepareAbort 1000/1 t-0 t-1; marks abort 1000/1 t-0 t-1
@@ -22,9 +22,9 @@ fn a_transaction_that_takes_too_long_is_aborted() {
     );
 }
 
-/// Reliability.md, fault 18: timeouts go by a clock that does not jump.
+/// Reliability.md, fault 18: timeouts use the monotonic clock.
 #[test]
-fn the_wall_clock_neither_ends_a_transaction_nor_keeps_it_open() {
+fn wall_clock_jump_does_not_affect_timeout() {
     for jump in ["clock -3h", "clock 3h"] {
         let scenario = r"
         init timeout=25s        => writes x Empty 1000/0; ok 1000/0
@@ -38,7 +38,7 @@ fn the_wall_clock_neither_ends_a_transaction_nor_keeps_it_open() {
 }
 
 #[test]
-fn with_transaction_version_1_it_is_fenced() {
+fn timeout_fences_producer_with_transaction_version_1() {
     check(
         r"
         config tv=1
@@ -53,7 +53,7 @@ fn with_transaction_version_1_it_is_fenced() {
 }
 
 #[test]
-fn a_step_on_its_way_is_not_disturbed() {
+fn timeout_does_not_interrupt_pending_transition() {
     check(
         r"
         init timeout=5s         => writes x Empty 1000/0; ok 1000/0
@@ -68,7 +68,7 @@ fn a_step_on_its_way_is_not_disturbed() {
 }
 
 #[test]
-fn an_id_that_nobody_uses_is_forgotten() {
+fn unused_transactional_id_expires() {
     check(
         r"
         config expiration=2h
@@ -94,7 +94,7 @@ fn an_id_that_nobody_uses_is_forgotten() {
 }
 
 #[test]
-fn an_id_that_could_not_be_forgotten_stays() {
+fn transactional_id_survives_failed_tombstone_append() {
     check(
         r"
         config expiration=1h
