@@ -1,7 +1,5 @@
 //! Scenario tests of the group coordinator, and byte-for-byte comparisons with Apache Kafka 4.3.1.
 
-#[path = "group/anything.rs"]
-mod anything;
 #[path = "group/commits.rs"]
 mod commits;
 #[path = "group/consumer.rs"]
@@ -24,6 +22,8 @@ mod limits;
 mod load;
 #[path = "group/log_failures.rs"]
 mod log_failures;
+#[path = "group/properties.rs"]
+mod properties;
 #[path = "group/rebalance.rs"]
 mod rebalance;
 #[path = "group/reconciliation.rs"]

@@ -1,7 +1,5 @@
 //! Scenario tests of the transaction coordinator, and byte-for-byte comparisons with Apache Kafka 4.3.1.
 
-#[path = "transaction/anything.rs"]
-mod anything;
 #[path = "transaction/end.rs"]
 mod end;
 #[path = "transaction/golden.rs"]
@@ -14,7 +12,9 @@ mod log_failures;
 mod markers;
 #[path = "transaction/partitions.rs"]
 mod partitions;
+#[path = "transaction/properties.rs"]
+mod properties;
 #[path = "transaction/scenario.rs"]
 mod scenario;
-#[path = "transaction/time.rs"]
-mod time;
+#[path = "transaction/timeouts.rs"]
+mod timeouts;
