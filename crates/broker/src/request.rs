@@ -1,4 +1,5 @@
-//! The parts of request handling that both planes share: context, connection state, ordering and responses.
+//! The parts of request handling that both planes share: context, connection state, routes, ordering and
+//! responses.
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -16,51 +17,52 @@ pub mod response;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ShardId(pub u16);
 
-/// One connection on one shard, of which the upper 16 bits are the id: a response finds its way from any shard. Never used
-/// again after the connection has closed.
+/// The id of a connection, which is never reused. Its upper 16 bits are the id of the connection's shard, so
+/// that any shard can route a response to it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ConnectionId(pub u64);
 
 impl ConnectionId {
     const NUMBER_BITS: u32 = 48;
-    /// The number of what a shard asks on its own account.
-    const OWN: u64 = (1 << Self::NUMBER_BITS) - 1;
+    /// The connection number of internal requests.
+    const INTERNAL: u64 = (1 << Self::NUMBER_BITS) - 1;
 
-    /// The connection of this number, counted from 0, on a shard.
+    /// Creates the id of a shard's connection. `number` counts from 0.
     #[must_use]
     pub fn new(shard: ShardId, number: u64) -> Self {
-        Self((u64::from(shard.0) << Self::NUMBER_BITS) | (number & Self::OWN))
+        Self((u64::from(shard.0) << Self::NUMBER_BITS) | (number & Self::INTERNAL))
     }
 
-    /// Under this id a shard asks the control plane and the other shards on its own account.
+    /// Returns the id under which a shard sends internal requests to the control plane and to other shards.
     #[must_use]
-    pub fn own(shard: ShardId) -> Self {
-        Self::new(shard, Self::OWN)
+    pub fn internal(shard: ShardId) -> Self {
+        Self::new(shard, Self::INTERNAL)
     }
 
-    /// The shard that serves the connection.
+    /// Returns the shard that serves the connection.
     #[must_use]
     pub fn shard(self) -> ShardId {
         ShardId((self.0 >> Self::NUMBER_BITS) as u16)
     }
 
-    /// Whether no client is at the other end.
+    /// Returns `true` for the id of internal requests, which has no client connection.
     #[must_use]
-    pub fn is_own(self) -> bool {
-        self.0 & Self::OWN == Self::OWN
+    pub fn is_internal(self) -> bool {
+        self.0 & Self::INTERNAL == Self::INTERNAL
     }
 }
 
-/// One request of one connection, until its response has left.
+/// The id of a request on its connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId {
-    /// The connection that the request came on.
+    /// The connection on which the request arrived.
     pub connection: ConnectionId,
-    /// Counts the connection's requests from 0: responses leave in this order.
+    /// The position among the connection's requests, from 0. Responses are sent in this order.
     pub sequence: u64,
 }
 
-/// Who asks, in which words: what a handler needs to know of a request beside its body.
+/// The header fields of a request and the identity of its connection: everything a handler needs besides the
+/// body.
 #[derive(Clone, Debug)]
 pub struct RequestContext {
     /// The API that the request calls.
@@ -69,15 +71,15 @@ pub struct RequestContext {
     pub api_version: i16,
     /// Echoed in the response.
     pub correlation_id: i32,
-    /// The client's own name for itself, or `None` if the header has null.
+    /// The client id from the header, or `None` if it is null.
     pub client_id: Option<Arc<str>>,
-    /// The peer's address.
+    /// The client's IP address.
     pub client_address: IpAddr,
-    /// Name of the listener that the request came through.
+    /// Name of the listener on which the request arrived; empty for an internal request.
     pub listener: Arc<str>,
 }
 
-/// Whom to answer, and in which words.
+/// The id and the context of a request: everything needed to encode and deliver its response.
 #[derive(Clone, Debug)]
 pub(crate) struct RequestOrigin {
     pub request: RequestId,

@@ -1,46 +1,47 @@
-//! What a shard remembers of one client connection.
+//! The state that a shard keeps for one client connection.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::request::ConnectionId;
 
-/// A connection as its shard knows it: who is at the other end, and what the client said of itself.
+/// The identity of a connection: its id, remote address, listener and principal.
 #[derive(Clone, Debug)]
 pub struct ConnectionState {
     id: ConnectionId,
-    peer: SocketAddr,
+    remote_addr: SocketAddr,
     listener: Arc<str>,
-    /// The last client id of a request, kept so that equal ones share one allocation.
+    /// The client id of the last request, kept so that equal ones share one allocation.
     client_id: Option<Arc<str>>,
 }
 
 impl ConnectionState {
-    /// A connection that `peer` has just opened through the listener of this name.
+    /// Creates the state of a connection that was just accepted on `listener`.
     #[must_use]
-    pub fn new(id: ConnectionId, peer: SocketAddr, listener: Arc<str>) -> Self {
-        Self { id, peer, listener, client_id: None }
+    pub fn new(id: ConnectionId, remote_addr: SocketAddr, listener: Arc<str>) -> Self {
+        Self { id, remote_addr, listener, client_id: None }
     }
 
-    /// The connection's id.
+    /// Returns the connection's id.
     #[must_use]
     pub fn id(&self) -> ConnectionId {
         self.id
     }
 
-    /// Address and port of the other end.
+    /// Returns the client's address and port.
     #[must_use]
-    pub fn peer(&self) -> SocketAddr {
-        self.peer
+    pub fn remote_addr(&self) -> SocketAddr {
+        self.remote_addr
     }
 
-    /// Name of the listener that the connection came through.
+    /// Returns the name of the listener that accepted the connection.
     #[must_use]
     pub fn listener(&self) -> &Arc<str> {
         &self.listener
     }
 
-    /// `client_id` as a shared text: allocated only when it differs from that of the request before.
+    /// Returns `client_id` as a shared string, which is allocated only if it differs from that of the
+    /// previous request.
     pub fn share_client_id(&mut self, client_id: Option<&str>) -> Option<Arc<str>> {
         if self.client_id.as_deref() != client_id {
             self.client_id = client_id.map(Arc::from);

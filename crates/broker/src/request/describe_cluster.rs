@@ -23,7 +23,7 @@ pub(crate) fn brokers(
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if request.endpoint_type != BROKERS {
-        return refused(request.endpoint_type, "BROKER");
+        return rejected(request.endpoint_type, "BROKER");
     }
     let brokers = image.cluster.brokers.values();
     let brokers =
@@ -46,7 +46,8 @@ pub(crate) fn brokers(
     }
 }
 
-/// The registered controllers by their own listeners, as any of them tells them; `active` leads the quorum, if anybody does.
+/// Describes the registered controllers, each by its first listener. `active` is the quorum's leader, if
+/// there is one.
 pub(crate) fn controllers(
     cluster_id: &str,
     image: &MetadataImage,
@@ -54,7 +55,7 @@ pub(crate) fn controllers(
     request: &DescribeClusterRequest,
 ) -> DescribeClusterResponse {
     if request.endpoint_type != CONTROLLERS {
-        return refused(request.endpoint_type, "CONTROLLER");
+        return rejected(request.endpoint_type, "CONTROLLER");
     }
     let controllers = image.cluster.controllers.values().filter_map(|controller| {
         controller.endpoints.first().map(|endpoint| DescribeClusterBroker {
@@ -83,7 +84,7 @@ fn operations(request: &DescribeClusterRequest) -> i32 {
     }
 }
 
-fn refused(endpoint_type: i8, here: &str) -> DescribeClusterResponse {
+fn rejected(endpoint_type: i8, here: &str) -> DescribeClusterResponse {
     let wanted = match endpoint_type {
         BROKERS => Some("BROKER"),
         CONTROLLERS => Some("CONTROLLER"),

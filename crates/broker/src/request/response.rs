@@ -1,4 +1,4 @@
-//! Responses on their way out: bytes from memory, with record bytes spliced in from log files.
+//! Encoded responses: bytes in memory, with records spliced in from log files.
 
 use std::sync::Arc;
 
@@ -10,53 +10,55 @@ use ottla_storage::io::DiskFile;
 
 use crate::request::RequestContext;
 
-/// Bytes that are enough for most responses to Produce and Fetch, without the records.
+/// Initial buffer capacity in bytes, enough for most Produce and Fetch responses without their records.
 const USUAL_SIZE: usize = 192;
 
-/// A stretch of a log file that leaves as part of a response, without passing through the broker's memory.
+/// A region of a log file that is sent as part of a response, without being copied into the broker's memory.
 #[derive(Clone)]
 pub struct Splice {
-    /// Where in [`ResponseSink::bytes`] the stretch goes: before the byte with this index.
+    /// The index in [`ResponseSink::bytes`] before which the region is inserted.
     pub at: usize,
     /// The file to read.
     pub file: Arc<dyn DiskFile>,
-    /// First byte of the stretch in the file.
+    /// Position of the region in the file, in bytes.
     pub position: u64,
-    /// Size of the stretch in bytes.
+    /// Size of the region in bytes.
     pub size: u64,
 }
 
-/// One or more whole responses, in the order in which they leave.
+/// One or more complete response frames, in sending order.
 #[derive(Default)]
 pub struct ResponseSink {
     /// The bytes from memory.
     pub bytes: Vec<u8>,
-    /// The stretches from files, ascending by `at`.
+    /// The file regions, sorted by `at`.
     pub splices: Vec<Splice>,
-    /// A response was too large for a frame and is left out: its connection must be closed.
+    /// Set if a response was dropped because it was too large for a frame. The connection must then be
+    /// closed.
     pub is_broken: bool,
 }
 
 impl ResponseSink {
-    /// Whether nothing is to be sent.
+    /// Returns `true` if there is nothing to send.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.bytes.is_empty() && self.splices.is_empty()
     }
 
-    /// Everything that is to be sent, in bytes.
+    /// Returns the number of bytes to send, including file regions.
     #[must_use]
     pub fn size(&self) -> u64 {
         self.bytes.len() as u64 + self.splices.iter().map(|splice| splice.size).sum::<u64>()
     }
 
-    /// Bytes held in memory, including records that were copied because their files could not stay open.
+    /// Returns the bytes held in memory, including records that were copied because their files could not
+    /// stay open.
     #[must_use]
     pub fn memory_size(&self) -> usize {
         self.bytes.len() + self.splices.iter().map(|splice| splice.file.memory_size()).sum::<usize>()
     }
 
-    /// Puts `later` behind what is here.
+    /// Appends the responses in `later`.
     pub fn append(&mut self, mut later: Self) {
         later.is_broken |= self.is_broken;
         if self.is_empty() {
@@ -70,27 +72,27 @@ impl ResponseSink {
     }
 }
 
-/// What became of a request that a shard was handed.
+/// The result of passing a request to a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Answer {
-    /// Its response stands in the sink.
-    Ready,
-    /// It has no response (a Produce with acks=0).
-    Nothing,
-    /// Its response comes later, as [`ShardEffect::Respond`](crate::shard::ShardEffect::Respond).
-    Later,
-    /// The connection must be closed: what came cannot be answered.
+pub enum Dispatch {
+    /// The response is in the sink.
+    Done,
+    /// The request has no response (a Produce with acks=0).
+    NoResponse,
+    /// The response follows as [`ShardEffect::Respond`](crate::shard::ShardEffect::Respond).
+    Deferred,
+    /// The request cannot get a response, and the connection must be closed.
     Close,
 }
 
-/// Puts the response to a request behind what is in the sink: size, header, body.
+/// Appends a response frame to the sink: size, header and body.
 pub(crate) fn encode<M: Response>(sink: &mut ResponseSink, context: &RequestContext, message: &M) {
     let mut frame = FrameWriter::begin(sink, context);
     message.encode(&mut frame.writer, context.api_version);
     frame.end();
 }
 
-/// A response frame as it is written into a sink.
+/// Writer of one response frame into a sink.
 pub(crate) struct FrameWriter<'a> {
     sink: &'a mut ResponseSink,
     start: FrameStart,
@@ -105,7 +107,7 @@ impl<'a> FrameWriter<'a> {
         Self::begin_in(sink, context.api_key, context.api_version, context.correlation_id)
     }
 
-    /// Begins a frame in a version of its own.
+    /// Begins a frame in `version`, which may differ from the request's.
     pub fn begin_in(sink: &'a mut ResponseSink, api: ApiKey, version: i16, correlation_id: i32) -> Self {
         sink.bytes.reserve(USUAL_SIZE);
         let mut writer = Writer::from(std::mem::take(&mut sink.bytes));
@@ -113,13 +115,13 @@ impl<'a> FrameWriter<'a> {
         Self { sink, start, spliced: 0, writer }
     }
 
-    /// Puts a stretch of a file into the frame, before the byte at `at` of the writer's bytes.
+    /// Inserts a file region into the frame, before index `at` of the writer's bytes.
     pub fn splice(&mut self, at: usize, file: Arc<dyn DiskFile>, position: u64, size: usize) {
         self.sink.splices.push(Splice { at, file, position, size: size as u64 });
         self.spliced += size;
     }
 
-    /// Ends the frame: its size is known.
+    /// Ends the frame, and fills in its size.
     pub fn end(mut self) {
         let framed = frame::end_frame(&mut self.writer, self.start, self.spliced);
         self.sink.bytes = self.writer.into_vec();

@@ -20,7 +20,7 @@ use crate::log_throttle::LogThrottle;
 use crate::message::{NodeMessage, NodeRequest};
 use crate::node::Node;
 use crate::request::connection::ConnectionState;
-use crate::request::response::{self, Answer, ResponseSink};
+use crate::request::response::{self, Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestContext, RequestId, RequestOrigin, describe_cluster};
 use crate::shard::context::ShardContext;
 use crate::shard::coordinator::CoordinatorRuntime;
@@ -29,14 +29,14 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 use crate::shard::rpc::share::Member;
 use crate::shard::share::SharePartitionManager;
-use api_versions::KnownAnswers;
-use coordinators::Coordinated;
-use delayed::Waiting;
+use api_versions::ApiVersionsCache;
+use coordinators::CoordinatorFanOut;
+use delayed::DelayedOperation;
 use fetch_session::FetchSessions;
 use produce::ValidationQueue;
 use request_memory::RequestMemory;
 use share::sessions::ShareSessions;
-use verification::HeldWrites;
+use verification::PendingVerifications;
 
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
@@ -63,7 +63,7 @@ mod offset_for_leader_epoch;
 pub(crate) mod produce;
 pub(crate) mod request_memory;
 mod sasl;
-pub(crate) mod scatter;
+pub(crate) mod split;
 pub(crate) mod share;
 mod telemetry;
 pub(crate) mod transactions;
@@ -71,16 +71,16 @@ pub(crate) mod verification;
 
 /// The state of the API layer on one shard: sessions, caches, and the requests that have no response yet.
 pub(crate) struct ApiState {
-    purgatory: Purgatory<Waiting>,
+    purgatory: Purgatory<DelayedOperation>,
     /// Requests that wait for coordinators, by the id of their fan-out.
-    coordinated: BTreeMap<u64, Coordinated>,
+    coordinator_fan_outs: BTreeMap<u64, CoordinatorFanOut>,
     request_memory: RequestMemory,
     validation_queue: ValidationQueue,
     /// Transactional writes that wait for verification.
-    held_writes: HeldWrites,
+    pending_verifications: PendingVerifications,
     sessions: FetchSessions,
     share_sessions: ShareSessions,
-    api_versions: KnownAnswers,
+    api_versions: ApiVersionsCache,
     /// Connections on which other brokers send heartbeats to this node's controller.
     heartbeat_connections: BTreeSet<ConnectionId>,
     rejection_log: LogThrottle,
@@ -103,13 +103,13 @@ impl ApiState {
         let session_bytes_max = cx.budgets.process_memory.for_sessions(&cx.config);
         Self {
             purgatory: Purgatory::default(),
-            coordinated: BTreeMap::new(),
+            coordinator_fan_outs: BTreeMap::new(),
             request_memory: RequestMemory::default(),
             validation_queue: ValidationQueue::default(),
-            held_writes: HeldWrites::default(),
+            pending_verifications: PendingVerifications::default(),
             sessions: FetchSessions::new(slots, session_bytes_max, &cx.budgets, seed),
             share_sessions: ShareSessions::new(session_bytes_max, &cx.budgets),
-            api_versions: KnownAnswers::default(),
+            api_versions: ApiVersionsCache::default(),
             heartbeat_connections: BTreeSet::new(),
             rejection_log: LogThrottle::default(),
         }
@@ -275,7 +275,7 @@ fn kind_of(cx: &ShardContext, listener: &str) -> Listener {
     if is_controller { Listener::Controller } else { Listener::Broker }
 }
 
-/// Handles one frame. `Answer::Close` for whatever Kafka closes the connection on: a frame that cannot be read, an API or
+/// Handles one frame. `Dispatch::Close` for whatever Kafka closes the connection on: a frame that cannot be read, an API or
 /// version that is not served.
 pub(crate) fn dispatch(
     apis: &mut Apis<'_>,
@@ -284,7 +284,7 @@ pub(crate) fn dispatch(
     frame: &[u8],
     sink: &mut ResponseSink,
     now: Now,
-) -> Answer {
+) -> Dispatch {
     match try_dispatch(apis, connection, request, frame, sink, now) {
         Ok(answer) => answer,
         Err(error) => {
@@ -292,7 +292,7 @@ pub(crate) fn dispatch(
                 let peer = connection.peer();
                 tracing::warn!(%peer, %error, suppressed, "request rejected; closing the connection");
             }
-            Answer::Close
+            Dispatch::Close
         }
     }
 }
@@ -317,7 +317,7 @@ fn try_dispatch(
     frame: &[u8],
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, Refused> {
+) -> Result<Dispatch, Refused> {
     let head = frame::decode_request_head(frame)?;
     let api = head.api_key;
     let kind = kind_of(apis.cx, connection.listener());
@@ -326,7 +326,7 @@ fn try_dispatch(
     }
     if !head.is_version_known() {
         api_versions::refuse_version(sink, head.correlation_id);
-        return Ok(Answer::Ready);
+        return Ok(Dispatch::Done);
     }
     let context = RequestContext {
         api_key: api,
@@ -346,11 +346,11 @@ fn route(
     body: &[u8],
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, Refused> {
+) -> Result<Dispatch, Refused> {
     match origin.context.api_key {
         api if Node::serves(api, kind_of(apis.cx, &origin.context.listener)) => {
             forward_to_node(apis, origin, body);
-            Ok(Answer::Later)
+            Ok(Dispatch::Deferred)
         }
         ApiKey::Produce => Ok(produce::handle(apis, origin, body, 0, sink, now)?),
         ApiKey::Fetch => Ok(fetch::handle(apis, origin, body, 0, sink, now)?),
@@ -369,16 +369,16 @@ fn dispatch_owned(
     body: &[u8],
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, Refused> {
+) -> Result<Dispatch, Refused> {
     if origin.context.api_key == ApiKey::WriteTxnMarkers
         && let Err(error) = cluster_action::authorize(apis.cx, &origin.context)
     {
         let request = decode(body, origin.context.api_version)?;
         response::encode(sink, &origin.context, &cluster_action::refuse_markers(request, error));
-        return Ok(Answer::Ready);
+        return Ok(Dispatch::Done);
     }
-    if scatter::begin(apis, &origin, body, now)? {
-        return Ok(Answer::Later);
+    if split::begin(apis, &origin, body, now)? {
+        return Ok(Dispatch::Deferred);
     }
     let context = origin.context.clone();
     let version = context.api_version;
@@ -387,14 +387,14 @@ fn dispatch_owned(
         ($request:ty, |$name:ident| $answer:expr) => {{
             let $name: $request = decode(body, version)?;
             response::encode(sink, &context, &$answer);
-            Ok(Answer::Ready)
+            Ok(Dispatch::Done)
         }};
     }
     match context.api_key {
         ApiKey::ApiVersions => {
             let request: api_versions_request::ApiVersionsRequest = decode(body, version)?;
             api_versions::answer(apis, &context, &request, sink);
-            Ok(Answer::Ready)
+            Ok(Dispatch::Done)
         }
         ApiKey::SaslHandshake => {
             reply!(sasl_handshake_request::SaslHandshakeRequest, |_request| sasl::refuse_handshake())
@@ -486,12 +486,12 @@ fn ready_or_later<M: ottla_protocol::message::Response>(
     sink: &mut ResponseSink,
     context: &RequestContext,
     response: Option<M>,
-) -> Answer {
+) -> Dispatch {
     match response {
         Some(message) => {
             response::encode(sink, context, &message);
-            Answer::Ready
+            Dispatch::Done
         }
-        None => Answer::Later,
+        None => Dispatch::Deferred,
     }
 }

@@ -1,4 +1,4 @@
-//! AlterReplicaLogDirs: replicas of this broker shall lie in other log directories.
+//! AlterReplicaLogDirs: moves replicas of this broker to other log directories.
 //!
 //! Source: KIP-113; Kafka `ReplicaManager.alterReplicaLogDirs`.
 
@@ -17,36 +17,36 @@ use ottla_storage::layout::{ReplicaDirKind, ReplicaDirName, TopicPartition};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 
-/// The longest name that a folder may have, in bytes.
-const FOLDER_NAME_MAX: usize = 255;
+/// Maximum length of a directory name, in bytes.
+const DIR_NAME_MAX: usize = 255;
 
-/// The verdict on each partition.
-pub(super) type Verdicts = BTreeMap<(String, i32), ErrorCode>;
+/// The result for each partition.
+pub(super) type PartitionResults = BTreeMap<(String, i32), ErrorCode>;
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     request: &AlterReplicaLogDirsRequest,
     now: Now,
 ) -> AlterReplicaLogDirsResponse {
-    let mut wishes = BTreeMap::new();
+    let mut destinations = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
-            // Of a partition that is named twice the last directory counts.
-            wishes.extend(topic.partitions.iter().map(|index| ((topic.name.clone(), *index), &*dir.path)));
+            // If a partition is listed twice, the last directory wins.
+            destinations.extend(topic.partitions.iter().map(|index| ((topic.name.clone(), *index), &*dir.path)));
         }
     }
-    let verdicts = wishes.into_iter().map(|((topic, partition), path)| {
+    let results = destinations.into_iter().map(|((topic, partition), path)| {
         let error = alter(cx, replicas, &topic, partition, path, now).err().unwrap_or(ErrorCode::NONE);
         ((topic, partition), error)
     });
-    response(verdicts.collect())
+    response(results.collect())
 }
 
-/// The response with each topic once, by name, and its partitions by index.
-pub(super) fn response(verdicts: Verdicts) -> AlterReplicaLogDirsResponse {
+/// Builds the response, with topics sorted by name and partitions by index.
+pub(super) fn response(results: PartitionResults) -> AlterReplicaLogDirsResponse {
     let mut topics = BTreeMap::<String, Vec<AlterReplicaLogDirPartitionResult>>::new();
-    for ((topic, partition_index), error) in verdicts {
+    for ((topic, partition_index), error) in results {
         let result = AlterReplicaLogDirPartitionResult { partition_index, error_code: error.into() };
         topics.entry(topic).or_default().push(result);
     }
@@ -68,7 +68,7 @@ fn alter(
 ) -> Result<(), ErrorCode> {
     let name = TopicPartition::new(topic, partition);
     let copy = ReplicaDirName::suffixed(name, ReplicaDirKind::Future, Uuid::from_u128(u128::MAX));
-    if copy.as_str().len() > FOLDER_NAME_MAX {
+    if copy.as_str().len() > DIR_NAME_MAX {
         return Err(ErrorCode::INVALID_TOPIC_EXCEPTION);
     }
     let at = replicas.log_dirs().iter().position(|dir| dir.path == Path::new(path));
@@ -85,14 +85,14 @@ fn alter(
     };
     let id = PartitionId { topic_id, partition };
     let Some(replica) = replicas.partition(id) else {
-        // It will lie there if it ever comes.
+        // The replica is created in this directory if it is assigned to this broker later.
         replicas.prefer_log_dir(topic, partition, at);
         return Err(match cx.missing_partition_error(id) {
             ErrorCode::NOT_LEADER_OR_FOLLOWER => ErrorCode::REPLICA_NOT_AVAILABLE,
             error => error,
         });
     };
-    // With a directory offline nobody knows whether a copy lies there already.
+    // An offline directory may already contain a future replica.
     let has_offline = replicas.log_dirs().iter().any(|dir| dir.is_offline);
     if !replica.is_online() || (has_offline && replica.log_dir != at) {
         return Err(ErrorCode::KAFKA_STORAGE_ERROR);

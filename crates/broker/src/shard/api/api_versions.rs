@@ -1,4 +1,4 @@
-//! ApiVersions: which APIs, versions and features this broker has.
+//! ApiVersions: the APIs, versions and features that this broker supports.
 //!
 //! Source: KIP-511, KIP-584; Kafka `ApiVersionsResponse`, `SimpleApiVersionManager`.
 
@@ -18,28 +18,28 @@ use crate::request::RequestContext;
 use crate::request::response::{self, FrameWriter, ResponseSink};
 use crate::shard::context::ShardContext;
 
-/// APIs that are answered but not advertised: clients would push metrics that nobody collects.
+/// APIs that are served but not advertised: clients would push metrics that no plugin collects.
 const NOT_ADVERTISED: &[ApiKey] = &[ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry];
 
-/// Answers as they were encoded before: every client asks the same, and the answer changes only with the cluster's state.
+/// Cache of encoded response bodies. All clients get the same response until the metadata image changes.
 #[derive(Default)]
-pub(crate) struct KnownAnswers(Vec<KnownAnswer>);
+pub(crate) struct ApiVersionsCache(Vec<CachedResponse>);
 
-struct KnownAnswer {
+struct CachedResponse {
     listener: Listener,
     version: i16,
     kraft_version: i16,
     body: Vec<u8>,
 }
 
-impl KnownAnswers {
-    /// The cluster's state has changed.
-    pub fn forget(&mut self) {
+impl ApiVersionsCache {
+    /// Clears the cache, because the metadata image has changed.
+    pub fn invalidate(&mut self) {
         self.0.clear();
     }
 }
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     apis: &mut Apis<'_>,
     context: &RequestContext,
     request: &ApiVersionsRequest,
@@ -52,14 +52,14 @@ pub(crate) fn answer(
     }
     let (listener, kraft_version) =
         (kind_of(apis.cx, &context.listener), apis.cx.identity.kraft_version.get());
-    let is_it = |known: &KnownAnswer| {
-        (known.listener, known.version, known.kraft_version) == (listener, version, kraft_version)
+    let is_match = |cached: &CachedResponse| {
+        (cached.listener, cached.version, cached.kraft_version) == (listener, version, kraft_version)
     };
-    let index = apis.state.api_versions.0.iter().position(is_it).unwrap_or_else(|| {
+    let index = apis.state.api_versions.0.iter().position(is_match).unwrap_or_else(|| {
         let mut body = Writer::new();
         describe(&apis.cx.image, listener, version, kraft_version).encode(&mut body, version);
-        let known = KnownAnswer { listener, version, kraft_version, body: body.into_vec() };
-        apis.state.api_versions.0.push(known);
+        let cached = CachedResponse { listener, version, kraft_version, body: body.into_vec() };
+        apis.state.api_versions.0.push(cached);
         apis.state.api_versions.0.len() - 1
     });
     let mut frame = FrameWriter::begin(sink, context);
@@ -69,7 +69,7 @@ pub(crate) fn answer(
 
 fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     if version >= 3
-        && !(is_software(&request.client_software_name) && is_software(&request.client_software_version))
+        && !(is_valid_software(&request.client_software_name) && is_valid_software(&request.client_software_version))
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }
@@ -115,8 +115,9 @@ fn describe(
     }
 }
 
-/// Answers a version that does not exist: in version 0, which everybody reads, with the range of this one API.
-pub(crate) fn refuse_version(sink: &mut ResponseSink, correlation_id: i32) {
+/// Rejects a request of an unsupported version. The response has version 0, which every client can decode,
+/// and lists the version range of ApiVersions only.
+pub(crate) fn reject_version(sink: &mut ResponseSink, correlation_id: i32) {
     let response = ApiVersionsResponse {
         error_code: ErrorCode::UNSUPPORTED_VERSION.into(),
         api_keys: vec![advertised(ApiKey::ApiVersions)],
@@ -135,9 +136,9 @@ fn advertised(api: ApiKey) -> ApiVersion {
     }
 }
 
-/// Whether a client's software name or version has the form that metrics can show: letters and digits, with dots and
+/// Returns `true` if `text` is a valid client software name or version: letters and digits, with dots and
 /// dashes inside. Source: Kafka `ApiVersionsRequest.isValid`.
-fn is_software(text: &str) -> bool {
+fn is_valid_software(text: &str) -> bool {
     let bytes = text.as_bytes();
     let is_edge = |byte: &u8| byte.is_ascii_alphanumeric();
     let is_inner = |byte: &u8| is_edge(byte) || matches!(byte, b'.' | b'-');
@@ -149,12 +150,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn software_names_are_words_with_dots_and_dashes_inside() {
+    fn software_name_allows_dots_and_dashes_only_inside() {
         for good in ["a", "apache-kafka-java", "4.3.1", "v1-beta.2"] {
-            assert!(is_software(good), "{good}");
+            assert!(is_valid_software(good), "{good}");
         }
         for bad in ["", "-a", "a.", "a b", "ä", "a_b"] {
-            assert!(!is_software(bad), "{bad}");
+            assert!(!is_valid_software(bad), "{bad}");
         }
     }
 }

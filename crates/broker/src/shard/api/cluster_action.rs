@@ -24,7 +24,7 @@ pub(super) fn authorize(cx: &ShardContext, context: &RequestContext) -> Result<(
 }
 
 /// The response to a Fetch in a follower's name.
-pub(super) fn refuse_fetch(request: FetchRequest) -> FetchResponse {
+pub(super) fn reject_fetch(request: FetchRequest) -> FetchResponse {
     let topics = request.topics.into_iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|asked| PartitionData {
             partition_index: asked.partition,

@@ -12,58 +12,58 @@ use crate::request::{RequestContext, RequestOrigin};
 use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, SubRequest, SubResponse};
 
 /// A request that waits for coordinators. It has no deadline: a coordinator always responds, also when it is unloaded.
-pub(crate) struct Coordinated {
+pub(crate) struct CoordinatorFanOut {
     origin: RequestOrigin,
     merge: Merge,
 }
 
-/// The way in which the coordinators' responses become the client's.
+/// The state needed to merge the coordinators' responses into the client's response.
 enum Merge {
-    Group(groups::Gathered),
-    Transaction(transactions::Gathered),
-    ShareState(share::state::Asked),
+    Group(groups::MergeState),
+    Transaction(transactions::MergeState),
+    ShareState(share::state::Layout),
 }
 
-/// Sub-requests, each with its partition of the internal topic, or with the error of having none.
+/// Sub-requests, each with its partition of the internal topic, or with the error from looking it up.
 type Parts<R> = Vec<(Result<i32, ErrorCode>, R)>;
 
 /// Sends `parts` to the group coordinators. [`groups::finish`] gets their responses.
 pub(super) fn send_to_groups(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    kind: groups::Gathered,
+    kind: groups::MergeState,
     parts: Parts<GroupRequest>,
     now: Now,
 ) {
     let context = group_context(&origin.context);
     let wrap = |request| CoordinatorRequest::Group(context.clone(), request);
-    send(apis, Coordinated { origin, merge: Merge::Group(kind) }, parts, wrap, now);
+    send(apis, CoordinatorFanOut { origin, merge: Merge::Group(kind) }, parts, wrap, now);
 }
 
 /// Sends `parts` to the transaction coordinators. [`transactions::finish`] gets their responses.
 pub(super) fn send_to_transactions(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    kind: transactions::Gathered,
+    kind: transactions::MergeState,
     parts: Parts<TransactionRequest>,
     now: Now,
 ) {
     let version = origin.context.api_version;
     let wrap = |request| CoordinatorRequest::Transaction(version, request);
-    send(apis, Coordinated { origin, merge: Merge::Transaction(kind) }, parts, wrap, now);
+    send(apis, CoordinatorFanOut { origin, merge: Merge::Transaction(kind) }, parts, wrap, now);
 }
 
 /// Sends `parts` to the share coordinators. [`share::state::respond`] gets their responses.
 pub(super) fn send_to_share_states(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    layout: share::state::Asked,
+    layout: share::state::Layout,
     parts: Parts<ShareStateRequest>,
     now: Now,
 ) {
     send(
         apis,
-        Coordinated { origin, merge: Merge::ShareState(layout) },
+        CoordinatorFanOut { origin, merge: Merge::ShareState(layout) },
         parts,
         CoordinatorRequest::ShareState,
         now,
@@ -72,13 +72,13 @@ pub(super) fn send_to_share_states(
 
 fn send<R>(
     apis: &mut Apis<'_>,
-    coordinated: Coordinated,
+    pending: CoordinatorFanOut,
     parts: Parts<R>,
     wrap: impl Fn(R) -> CoordinatorRequest,
     now: Now,
 ) {
     let (fan_out, ids) = apis.cx.rpc.begin_fan_out(FanOutPurpose::Coordinators, parts.len());
-    apis.state.coordinated.insert(fan_out, coordinated);
+    apis.state.coordinator_fan_outs.insert(fan_out, pending);
     for (id, (partition, request)) in ids.zip(parts) {
         let request = wrap(request);
         let owner = apis.cx.coordinator_shard(&request, partition);
@@ -93,7 +93,7 @@ fn send<R>(
 
 /// Builds the response to the request of a completed fan-out, and sends it.
 pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubResponse>) {
-    let Some(Coordinated { origin, merge }) = apis.state.coordinated.remove(&fan_out) else { return };
+    let Some(CoordinatorFanOut { origin, merge }) = apis.state.coordinator_fan_outs.remove(&fan_out) else { return };
     let responses = responses.into_iter();
     match merge {
         Merge::Group(kind) => {

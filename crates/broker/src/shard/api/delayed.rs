@@ -10,7 +10,7 @@ use ottla_protocol::types::{PartitionId, ProducerId};
 use ottla_storage::StorageError;
 
 use super::{
-    Apis, delete_records, fetch, init_producer_id, list_offsets, produce, scatter, share, transactions,
+    Apis, delete_records, fetch, init_producer_id, list_offsets, produce, split, share, transactions,
     verification,
 };
 use crate::request::{ConnectionId, RequestOrigin};
@@ -23,31 +23,31 @@ use crate::shard::rpc::fetch::ReaderKind;
 const HALF_CLOSED_WAIT: Duration = Duration::from_secs(2);
 
 /// An entry of the purgatory.
-pub(crate) enum Waiting {
+pub(crate) enum DelayedOperation {
     /// A Produce, until its batches are as durable as its `acks` require.
-    Produce(Box<produce::Parked>),
+    Produce(Box<produce::DelayedProduce>),
     /// A Fetch, until `min_bytes` are available.
-    Fetch(Box<fetch::Parked>),
+    Fetch(Box<fetch::DelayedFetch>),
     /// A ListOffsets, until its searches by timestamp have ended.
-    ListOffsets(Box<list_offsets::Parked>),
+    ListOffsets(Box<list_offsets::DelayedListOffsets>),
     /// A DeleteRecords, until the followers have raised their log start offsets.
-    DeleteRecords(Box<delete_records::Parked>),
+    DeleteRecords(Box<delete_records::DelayedDeleteRecords>),
     /// An InitProducerId, until the controller has allocated a block of ids.
     ProducerId(Box<RequestOrigin>),
     /// A request whose partitions belong to several shards, until all have responded.
-    Scattered(Box<scatter::Scattered>),
-    /// Another shard's Fetch, until one of this shard's partitions changes.
+    Split(Box<split::DelayedSplit>),
+    /// A watch for another shard's Fetch, until one of this shard's partitions changes.
     Watch(fetch::Watch),
     /// A WriteTxnMarkers, until its markers are durable.
-    Markers(Box<transactions::markers::Parked>),
+    Markers(Box<transactions::markers::DelayedWriteTxnMarkers>),
     /// A producer's transactional writes, until their verification is retried.
     Verification(ProducerId),
     /// A ShareFetch or ShareAcknowledge, until its share partitions have responded.
-    Share(Box<share::fetch::Parked>),
+    Share(Box<share::fetch::DelayedShareFetch>),
     /// A ShareFetch that exceeds the session limit, until its maximum wait has elapsed.
-    ShareTurnedAway(Box<share::fetch::TurnedAway>),
+    ShareSessionLimit(Box<share::fetch::SessionLimitRejection>),
     /// A DescribeShareGroupOffsets, until coordinators and leaders have responded.
-    ShareOffsets(Box<share::offsets::Parked>),
+    ShareOffsets(Box<share::offsets::DelayedShareOffsets>),
 }
 
 /// Handles the operations whose deadline has passed.
@@ -69,18 +69,18 @@ fn expire(apis: &mut Apis<'_>, id: ParkedId, now: Now) {
         return;
     }
     match apis.state.purgatory.take(id) {
-        Some(Waiting::Produce(parked)) => produce::expire(apis.cx, *parked),
-        Some(Waiting::Fetch(parked)) => fetch::finish(apis, *parked, now),
-        Some(Waiting::Scattered(scattered)) => scatter::expire(apis.cx, &scattered),
-        Some(Waiting::Watch(watch)) => fetch::tell_watcher(apis.cx, watch),
-        Some(Waiting::ListOffsets(parked)) => list_offsets::expire(apis.cx, *parked),
-        Some(Waiting::DeleteRecords(parked)) => delete_records::expire(apis.cx, &parked),
-        Some(Waiting::ProducerId(origin)) => init_producer_id::answer_waiting(apis, &origin),
-        Some(Waiting::Markers(parked)) => transactions::markers::expire(apis.cx, *parked),
-        Some(Waiting::Verification(producer_id)) => verification::retry(apis, producer_id, now),
-        Some(Waiting::Share(parked)) => share::fetch::expire(apis.cx, *parked),
-        Some(Waiting::ShareTurnedAway(request)) => share::fetch::turn_away(apis.cx, &request),
-        Some(Waiting::ShareOffsets(parked)) => share::offsets::expire(apis.cx, *parked),
+        Some(DelayedOperation::Produce(delayed)) => produce::expire(apis.cx, *delayed),
+        Some(DelayedOperation::Fetch(delayed)) => fetch::finish(apis, *delayed, now),
+        Some(DelayedOperation::Split(delayed)) => split::expire(apis.cx, &delayed),
+        Some(DelayedOperation::Watch(watch)) => fetch::notify_watcher(apis.cx, watch),
+        Some(DelayedOperation::ListOffsets(delayed)) => list_offsets::expire(apis.cx, *delayed),
+        Some(DelayedOperation::DeleteRecords(delayed)) => delete_records::expire(apis.cx, &delayed),
+        Some(DelayedOperation::ProducerId(origin)) => init_producer_id::complete_delayed(apis, &origin),
+        Some(DelayedOperation::Markers(delayed)) => transactions::markers::expire(apis.cx, *delayed),
+        Some(DelayedOperation::Verification(producer_id)) => verification::retry(apis, producer_id, now),
+        Some(DelayedOperation::Share(delayed)) => share::fetch::expire(apis.cx, *delayed),
+        Some(DelayedOperation::ShareSessionLimit(request)) => share::fetch::reject_session(apis.cx, &request),
+        Some(DelayedOperation::ShareOffsets(delayed)) => share::offsets::expire(apis.cx, *delayed),
         None => {}
     }
 }
@@ -89,10 +89,10 @@ fn expire(apis: &mut Apis<'_>, id: ParkedId, now: Now) {
 pub(crate) fn shorten_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     for waiter in apis.state.purgatory.ids_of(connection) {
         match apis.state.purgatory.get_mut(waiter) {
-            Some(Waiting::Fetch(_)) => fetch::limit_wait(apis, waiter, now.mono + HALF_CLOSED_WAIT, now),
+            Some(DelayedOperation::Fetch(_)) => fetch::limit_wait(apis, waiter, now.mono + HALF_CLOSED_WAIT, now),
             // A member that is gone must not acquire the records that arrive later.
-            Some(Waiting::Share(_)) => share::fetch::end_wait(apis, waiter, now),
-            Some(Waiting::ShareTurnedAway(_)) => expire(apis, waiter, now),
+            Some(DelayedOperation::Share(_)) => share::fetch::end_wait(apis, waiter, now),
+            Some(DelayedOperation::ShareSessionLimit(_)) => expire(apis, waiter, now),
             _ => {}
         }
     }
@@ -100,9 +100,9 @@ pub(crate) fn shorten_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, 
 
 /// Completes the InitProducerId requests that waited for a block of ids.
 pub(crate) fn complete_producer_ids(apis: &mut Apis<'_>) {
-    for id in apis.state.purgatory.ids_where(|waiting| matches!(waiting, Waiting::ProducerId(_))) {
-        if let Some(Waiting::ProducerId(origin)) = apis.state.purgatory.take(id) {
-            init_producer_id::answer_waiting(apis, &origin);
+    for id in apis.state.purgatory.ids_where(|operation| matches!(operation, DelayedOperation::ProducerId(_))) {
+        if let Some(DelayedOperation::ProducerId(origin)) = apis.state.purgatory.take(id) {
+            init_producer_id::complete_delayed(apis, &origin);
         }
     }
 }
@@ -111,8 +111,8 @@ pub(crate) fn complete_producer_ids(apis: &mut Apis<'_>) {
 pub(crate) fn on_warmed(apis: &mut Apis<'_>, waiter: ParkedId, result: Result<(), StorageError>, now: Now) {
     let Err(error) = result else { return fetch::warmed(apis, waiter, now) };
     tracing::error!(%error, "read failed");
-    if let Some(Waiting::Fetch(parked)) = apis.state.purgatory.take(waiter) {
-        fetch::warming_failed(apis, *parked, now);
+    if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.take(waiter) {
+        fetch::warming_failed(apis, *delayed, now);
     }
 }
 
@@ -127,7 +127,7 @@ pub(crate) fn on_fan_out_completed(
     for response in responses {
         match response {
             SubResponse::Api(frame) => frames.push(frame),
-            SubResponse::ShareRead(given) => share::fetch::given(apis, waiter, given, now),
+            SubResponse::ShareRead(results) => share::fetch::on_read(apis, waiter, results, now),
             SubResponse::ShareAcknowledge { partition, error } => {
                 share::fetch::acknowledged(apis, waiter, partition, error, now);
             }
@@ -135,7 +135,7 @@ pub(crate) fn on_fan_out_completed(
         }
     }
     if !frames.is_empty() {
-        scatter::finish(apis, waiter, &frames);
+        split::finish(apis, waiter, &frames);
     }
 }
 
@@ -154,7 +154,7 @@ pub(crate) fn check_and_complete(apis: &mut Apis<'_>, id: PartitionId, now: Now)
     delete_records::advance(apis, id);
 }
 
-/// Whoever waits for a partition that is gone, offline or led elsewhere gets the answer now.
+/// Completes the operations that wait for a partition that was deleted, is offline or has another leader.
 pub(crate) fn release_waiters(
     apis: &mut Apis<'_>,
     id: PartitionId,
@@ -168,7 +168,7 @@ pub(crate) fn release_waiters(
         delete_records::fail(apis, waiter, id, error);
     }
     for waiter in waiters.fetches {
-        fetch::conclude(apis, waiter, now);
+        fetch::force_complete(apis, waiter, now);
     }
 }
 
@@ -203,7 +203,7 @@ fn wake_fetches(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     }
 }
 
-/// The same for followers, which read to the end of the log.
+/// Retries the delayed fetches of followers, which read up to the log end offset.
 fn wake_followers(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     let Some(partition) = apis.replicas.partition_mut(id) else { return };
     let end = partition.readable_end(ReaderKind::Follower);

@@ -16,29 +16,30 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::{Offset, PartitionId};
 
 use super::Apis;
-use super::delayed::Waiting;
+use super::delayed::DelayedOperation;
 use crate::config::internal_topics;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
 use crate::shard::replica::partition::{LogState, Partition};
 
-/// "Everything below the high watermark".
+/// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
 /// Minimum wait for the sync of a partition without followers, which Kafka acknowledges whatever the timeout is.
 const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request that waits until every replica that is alive has deleted the same.
-pub(crate) struct Parked {
+/// A DeleteRecords that waits until every live replica has raised its log start offset.
+pub(crate) struct DelayedDeleteRecords {
     origin: RequestOrigin,
     response: DeleteRecordsResponse,
-    /// By partition, the indexes of its topic and of itself in the response.
+    /// The pending partitions, each with its topic index and partition index in the response.
     waiting: BTreeMap<PartitionId, (usize, usize)>,
 }
 
-/// Answers now, or parks the request: followers hear of it with their next fetch.
-pub(crate) fn answer(
+/// Handles a DeleteRecords. Returns `None` if it is delayed: followers learn the new log start offset from
+/// their next fetch.
+pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: DeleteRecordsRequest,
@@ -50,11 +51,11 @@ pub(crate) fn answer(
     let mut timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
     for topic in request.topics {
         let topic_id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
-        // Of a partition that is named twice the last offset counts.
-        let asked: BTreeMap<i32, i64> =
+        // If a partition is listed twice, the last offset wins.
+        let requested: BTreeMap<i32, i64> =
             topic.partitions.iter().map(|p| (p.partition_index, p.offset)).collect();
-        let mut partitions = Vec::with_capacity(asked.len());
-        for (partition, offset) in asked {
+        let mut partitions = Vec::with_capacity(requested.len());
+        for (partition, offset) in requested {
             let id = PartitionId { topic_id: topic_id.unwrap_or_default(), partition };
             let result = topic_id
                 .ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)
@@ -86,11 +87,11 @@ pub(crate) fn answer(
         timeout = timeout.max(LOCAL_SYNC_TIMEOUT);
     }
     let (connection, deadline) = (origin.request.connection, now.mono + timeout);
-    let parked = Box::new(Parked { origin, response, waiting });
-    let waiter = apis.state.purgatory.park(Waiting::DeleteRecords(parked), deadline, Some(connection));
+    let delayed = Box::new(DelayedDeleteRecords { origin, response, waiting });
+    let waiter = apis.state.purgatory.park(DelayedOperation::DeleteRecords(delayed), deadline, Some(connection));
     for (id, log_start) in needs {
         if let Some(partition) = apis.replicas.partition_mut(id) {
-            // Requests that have timed out must not pile up while a replica is away.
+            // Requests that have timed out must not accumulate while a replica is down.
             partition.delete_waiters.retain(|(_, waiter)| apis.state.purgatory.contains(*waiter));
             partition.delete_waiters.push((log_start, waiter));
         }
@@ -98,14 +99,14 @@ pub(crate) fn answer(
     None
 }
 
-/// The offset below which records are deleted for good, whichever replica leads next.
+/// Returns the offset below which records are permanently deleted, whichever replica leads next.
 fn low_watermark_of(partition: &Partition) -> Offset {
     let LogState::Open(log) = partition.log_state() else { return Offset::UNKNOWN };
     let durable = log.log_start_checkpoint();
     let Some(replicas) = &partition.replicas else { return durable };
     // Below `min.insync.replicas`, a replica that is down stays eligible to lead.
-    let reign = replicas.leading().filter(|reign| reign.has_enough_replicas());
-    reign.map_or(Offset::ZERO, |reign| reign.low_watermark(durable))
+    let leader = replicas.leading().filter(|leader| leader.has_enough_replicas());
+    leader.map_or(Offset::ZERO, |leader| leader.low_watermark(durable))
 }
 
 /// Completes the requests whose offsets the low watermark has reached.
@@ -116,33 +117,33 @@ pub(crate) fn advance(apis: &mut Apis<'_>, id: PartitionId) {
     let reached = low_watermark_of(partition);
     let done: Vec<_> = partition.delete_waiters.extract_if(.., |(needed, _)| *needed <= reached).collect();
     for (log_start, waiter) in done {
-        settle(apis, waiter, id, log_start.0, ErrorCode::NONE);
+        complete_partition(apis, waiter, id, log_start.0, ErrorCode::NONE);
     }
 }
 
-/// The partition is led elsewhere, or gone.
+/// Fails a partition that was deleted or has another leader.
 pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
-    settle(apis, waiter, id, -1, error);
+    complete_partition(apis, waiter, id, -1, error);
 }
 
-fn settle(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, low_watermark: i64, error: ErrorCode) {
-    let Some(Waiting::DeleteRecords(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Some((topic, partition)) = parked.waiting.remove(&id) else { return };
-    let slot = &mut parked.response.topics[topic].partitions[partition];
+fn complete_partition(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, low_watermark: i64, error: ErrorCode) {
+    let Some(DelayedOperation::DeleteRecords(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some((topic, partition)) = delayed.waiting.remove(&id) else { return };
+    let slot = &mut delayed.response.topics[topic].partitions[partition];
     (slot.low_watermark, slot.error_code) = (low_watermark, error.into());
-    if parked.waiting.is_empty()
-        && let Some(Waiting::DeleteRecords(parked)) = apis.state.purgatory.take(waiter)
+    if delayed.waiting.is_empty()
+        && let Some(DelayedOperation::DeleteRecords(delayed)) = apis.state.purgatory.take(waiter)
     {
-        expire(apis.cx, &parked);
+        expire(apis.cx, &delayed);
     }
 }
 
-/// Answers with what is known. Of those that still wait the response says that their time is up.
-pub(crate) fn expire(cx: &mut ShardContext, parked: &Parked) {
-    cx.respond_with(&parked.origin, &parked.response);
+/// Sends the response. Partitions that are still pending have `REQUEST_TIMED_OUT`.
+pub(crate) fn expire(cx: &mut ShardContext, delayed: &DelayedDeleteRecords) {
+    cx.respond_with(&delayed.origin, &delayed.response);
 }
 
-/// Returns the new log start offset.
+/// Raises the log start offset of one partition, and returns it.
 fn delete(
     apis: &mut Apis<'_>,
     topic: &str,
@@ -163,7 +164,7 @@ fn delete(
     if policy.compact && !policy.delete {
         return Err(ErrorCode::POLICY_VIOLATION);
     }
-    // Opening the log settles the high watermark.
+    // Opening the log initializes the high watermark.
     partition.log(&disk, now)?;
     let high_watermark = partition.high_watermark;
     let log = partition.log(&disk, now)?;
@@ -172,7 +173,7 @@ fn delete(
         let retriable = apis.cx.beyond_log_end_error(now).filter(|_| offset > high_watermark);
         return Err(retriable.unwrap_or(ErrorCode::OFFSET_OUT_OF_RANGE));
     }
-    // What is deleted already is no error: the answer says where the log begins.
+    // An offset below the log start offset is not an error: the response reports the current one.
     let log_start = offset.max(log.log_start_offset());
     let is_raised = log_start > log.log_start_offset();
     log.delete_records_before(log_start);
@@ -187,6 +188,6 @@ fn delete(
 fn notify_followers(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     let replicas = apis.replicas.partition(id).and_then(|partition| partition.replicas.as_ref());
     for waiter in replicas.map(|replicas| replicas.waiters.clone()).unwrap_or_default() {
-        super::fetch::conclude(apis, waiter, now);
+        super::fetch::force_complete(apis, waiter, now);
     }
 }

@@ -6,7 +6,7 @@ use ottla_protocol::messages::describe_configs_request::DescribeConfigsRequest;
 
 use super::Apis;
 use crate::request::RequestOrigin;
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::shard::job::Job;
 use crate::shard::job::describe_configs::{DescribeConfigsJob, RESPONSE_BYTES_MAX};
 use crate::shard::rpc::ShardEffect;
@@ -23,7 +23,7 @@ pub(crate) fn handle(
     origin: RequestOrigin,
     request: DescribeConfigsRequest,
     sink: &mut ResponseSink,
-) -> Answer {
+) -> Dispatch {
     let keys = request.resources.iter().filter_map(|resource| resource.configuration_keys.as_ref());
     let elements = request.resources.len() + keys.map(Vec::len).sum::<usize>();
     let job = DescribeConfigsJob {
@@ -36,13 +36,13 @@ pub(crate) fn handle(
     };
     if elements <= INLINE_ELEMENTS_MAX {
         job.encode(sink, RESPONSE_BYTES_MAX);
-        return Answer::Ready;
+        return Dispatch::Done;
     }
     apis.cx.rpc.push(ShardEffect::Run(Job::DescribeConfigs(Box::new(job))));
-    Answer::Later
+    Dispatch::Deferred
 }
 
-/// Estimated bytes of memory for the response to a request of at most this many resources.
+/// Estimates the memory for the response to a request with up to `resources` resources, in bytes.
 pub(super) fn response_estimate(resources: usize) -> usize {
     (resources * BYTES_PER_RESOURCE).min(RESPONSE_BYTES_MAX + RESPONSE_BYTES_MAX / 2)
 }

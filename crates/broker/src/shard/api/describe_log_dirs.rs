@@ -1,4 +1,4 @@
-//! DescribeLogDirs: the log directories, what lies in them, and how full they are.
+//! DescribeLogDirs: the log directories, their replicas and their disk usage.
 //!
 //! Source: KIP-113, KIP-827; Kafka `ReplicaManager.describeLogDirs`.
 
@@ -17,36 +17,36 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::future_replicas::CopyState;
 use crate::shard::replica::partition::{LogState, Partition};
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     request: DescribeLogDirsRequest,
     now: Now,
 ) -> DescribeLogDirsResponse {
-    let asked = request.topics.map(|topics| {
+    let requested = request.topics.map(|topics| {
         let mut by_name = BTreeMap::<String, BTreeSet<i32>>::new();
         for topic in topics {
             by_name.entry(topic.topic).or_default().extend(topic.partitions);
         }
         by_name
     });
-    let is_asked = |partition: &Partition| match &asked {
+    let is_requested = |partition: &Partition| match &requested {
         None => true,
         Some(topics) => {
             topics.get(&*partition.topic).is_some_and(|indexes| indexes.contains(&partition.id.partition))
         }
     };
-    // A log that nobody has used yet does not know its size. A failure takes it offline, which the answer shows.
+    // The size of a log is unknown until it is opened. A failure takes it offline, which the response shows.
     let disk = Arc::clone(&cx.disk);
-    for partition in replicas.partitions_mut().filter(|partition| is_asked(partition)) {
+    for partition in replicas.partitions_mut().filter(|partition| is_requested(partition)) {
         let _ = partition.log(&disk, now);
     }
     let mut topics = BTreeMap::<(usize, &str), Vec<DescribeLogDirsPartition>>::new();
-    for partition in replicas.partitions().filter(|partition| is_asked(partition)) {
+    for partition in replicas.partitions().filter(|partition| is_requested(partition)) {
         topics.entry((partition.log_dir, &*partition.topic)).or_default().push(describe(partition));
     }
     for (id, at, copy) in replicas.copies() {
-        let Some(partition) = replicas.partition(id).filter(|partition| is_asked(partition)) else {
+        let Some(partition) = replicas.partition(id).filter(|partition| is_requested(partition)) else {
             continue;
         };
         topics.entry((at, &*partition.topic)).or_default().push(describe_copy(partition, &copy));
@@ -82,7 +82,7 @@ fn sorted(mut partitions: Vec<DescribeLogDirsPartition>) -> Vec<DescribeLogDirsP
     partitions
 }
 
-/// The copy of a replica that moves here from another directory. Its lag is what it has yet to get.
+/// Describes a future replica. Its lag is the number of offsets that remain to be copied.
 fn describe_copy(partition: &Partition, copy: &CopyState) -> DescribeLogDirsPartition {
     let end = match partition.log_state() {
         LogState::Open(log) => log.log_end_offset(),

@@ -1,4 +1,4 @@
-//! DescribeProducers: the producers that a partition remembers.
+//! DescribeProducers: the active producers of partitions.
 //!
 //! Source: KIP-664; Kafka `ReplicaManager.activeProducerState`.
 
@@ -17,13 +17,13 @@ use ottla_protocol::types::PartitionId;
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     request: DescribeProducersRequest,
     now: Now,
 ) -> DescribeProducersResponse {
-    // A partition that is named many times is answered once.
+    // A partition that is listed more than once is described once.
     let mut seen = BTreeMap::<String, BTreeSet<i32>>::new();
     let topics = request.topics.into_iter().map(|topic| {
         let topic_id = cx.image.topics.by_name(&topic.name).map(|topic| topic.id);

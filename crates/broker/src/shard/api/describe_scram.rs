@@ -1,4 +1,4 @@
-//! DescribeUserScramCredentials: which users have SCRAM passwords, and how they are hashed.
+//! DescribeUserScramCredentials: the users that have SCRAM credentials, with mechanisms and iteration counts.
 //!
 //! Source: KIP-554; Kafka `ScramImage.describe`.
 
@@ -11,7 +11,7 @@ use ottla_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResponse, DescribeUserScramCredentialsResult,
 };
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     scram: &ScramImage,
     request: DescribeUserScramCredentialsRequest,
 ) -> DescribeUserScramCredentialsResponse {
@@ -20,17 +20,17 @@ pub(crate) fn answer(
         let info = CredentialInfo { mechanism: mechanism.0, iterations: credential.iterations };
         known.entry(user).or_default().push(info);
     }
-    let (mut asked, mut twice) = (BTreeSet::new(), BTreeSet::new());
+    let (mut requested, mut duplicates) = (BTreeSet::new(), BTreeSet::new());
     for user in request.users.into_iter().flatten() {
-        if let Some(again) = asked.replace(user.name) {
-            twice.insert(again);
+        if let Some(again) = requested.replace(user.name) {
+            duplicates.insert(again);
         }
     }
-    if asked.is_empty() {
-        asked.extend(known.keys().map(|user| (*user).to_owned()));
+    if requested.is_empty() {
+        requested.extend(known.keys().map(|user| (*user).to_owned()));
     }
-    let results = asked.into_iter().map(|user| {
-        let problem = if twice.contains(&user) {
+    let results = requested.into_iter().map(|user| {
+        let problem = if duplicates.contains(&user) {
             let text = "Cannot describe SCRAM credentials for the same user twice in a single request: ";
             Err((ErrorCode::DUPLICATE_RESOURCE, text))
         } else {
@@ -61,7 +61,7 @@ mod tests {
 
     use super::*;
 
-    /// Each user of the answer with its error, and with the mechanism and the iterations of each credential.
+    /// Formats each user of the response with its error, and the mechanism and iterations of each credential.
     fn described(users: Option<&[&str]>) -> Vec<String> {
         let mut scram = ScramImage::default();
         for (mechanism, user, iterations) in [
@@ -79,17 +79,17 @@ mod tests {
         }
         let name = |name: &&str| UserName { name: (*name).to_owned() };
         let users = users.map(|users| users.iter().map(name).collect());
-        let response = answer(&scram, DescribeUserScramCredentialsRequest { users });
-        let told = response.results.iter().map(|result| {
+        let response = handle(&scram, DescribeUserScramCredentialsRequest { users });
+        let lines = response.results.iter().map(|result| {
             let infos =
                 result.credential_infos.iter().map(|it| format!(" {}:{}", it.mechanism, it.iterations));
             format!("{} {}{}", result.user, result.error_code, infos.collect::<String>())
         });
-        told.collect()
+        lines.collect()
     }
 
     #[test]
-    fn all_users_are_told_or_those_that_are_asked_for() {
+    fn response_lists_requested_users_or_all() {
         assert_eq!(described(None), ["alice 0 1:4096 2:8192", "bob 0 2:4096"]);
         assert_eq!(described(Some(&[])), described(None));
         assert_eq!(described(Some(&["bob", "eve"])), ["bob 0 2:4096", "eve 91"]);

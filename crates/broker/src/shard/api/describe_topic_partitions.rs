@@ -20,19 +20,19 @@ use crate::request::RequestContext;
 use crate::security::operations;
 use crate::shard::context::ShardContext;
 
-/// Answers with one page; a request that makes no sense has its error on every topic.
-pub(crate) fn answer(
+/// Returns one page. An invalid request gets its error on every topic.
+pub(crate) fn handle(
     cx: &ShardContext,
     context: &RequestContext,
     request: &DescribeTopicPartitionsRequest,
 ) -> DescribeTopicPartitionsResponse {
     page(cx, context, request).unwrap_or_else(|error| DescribeTopicPartitionsResponse {
-        topics: distinct(request).into_iter().map(|name| refused(name, error)).collect(),
+        topics: distinct(request).into_iter().map(|name| rejected(name, error)).collect(),
         ..DescribeTopicPartitionsResponse::default()
     })
 }
 
-/// The topics that a request names, each once.
+/// Returns the distinct topic names of a request.
 fn distinct(request: &DescribeTopicPartitionsRequest) -> BTreeSet<&str> {
     request.topics.iter().map(|topic| topic.name.as_str()).collect()
 }
@@ -55,7 +55,7 @@ fn page(
     let mut page = Page {
         image: &cx.image,
         listener: &context.listener,
-        room: usize::try_from(limit).unwrap_or(1),
+        remaining: usize::try_from(limit).unwrap_or(1),
         response: DescribeTopicPartitionsResponse::default(),
     };
     if named.is_empty() {
@@ -72,8 +72,8 @@ fn page(
 struct Page<'a> {
     image: &'a MetadataImage,
     listener: &'a str,
-    /// Partitions that the page still takes.
-    room: usize,
+    /// Number of partitions that still fit into the page.
+    remaining: usize,
     response: DescribeTopicPartitionsResponse,
 }
 
@@ -86,7 +86,7 @@ impl Page<'_> {
     ) {
         for (name, topic) in topics {
             let from = if name == first_topic { first_partition } else { 0 };
-            if self.room == 0 {
+            if self.remaining == 0 {
                 self.stop_at(name, from);
                 return;
             }
@@ -102,7 +102,7 @@ impl Page<'_> {
         }
     }
 
-    /// Adds a topic's partitions as far as there is room. Returns the first that had none.
+    /// Adds a topic's partitions until the page is full. Returns the first partition that did not fit.
     fn add(&mut self, topic: &TopicImage, from: i32) -> Option<i32> {
         let mut entry = DescribeTopicPartitionsResponseTopic {
             error_code: ErrorCode::NONE.into(),
@@ -114,11 +114,11 @@ impl Page<'_> {
         };
         let mut next = None;
         for (index, partition) in topic.partitions.range(from..) {
-            if self.room == 0 {
+            if self.remaining == 0 {
                 next = Some(*index);
                 break;
             }
-            self.room -= 1;
+            self.remaining -= 1;
             let leader =
                 self.image.cluster.broker(partition.leader).map_or(BrokerId::NONE, |leader| leader.id);
             entry.partitions.push(DescribeTopicPartitionsResponsePartition {
@@ -150,11 +150,11 @@ fn unknown(name: &str) -> DescribeTopicPartitionsResponseTopic {
     };
     DescribeTopicPartitionsResponseTopic {
         topic_authorized_operations: operations::TOPIC,
-        ..refused(name, error)
+        ..rejected(name, error)
     }
 }
 
-fn refused(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
+fn rejected(name: &str, error: ErrorCode) -> DescribeTopicPartitionsResponseTopic {
     DescribeTopicPartitionsResponseTopic {
         error_code: error.into(),
         name: Some(name.to_owned()),

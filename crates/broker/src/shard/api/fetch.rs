@@ -1,7 +1,8 @@
-//! Fetch: stretches of logs to consumers.
+//! Fetch: sends records to consumers and followers.
 //!
-//! A request is answered at once if there is enough to send, or something is wrong; else it waits in the purgatory until
-//! its partitions have more, or its time is up. Records leave as regions of log files.
+//! A request completes at once if `min_bytes` are available or a partition has an error. Otherwise it waits
+//! in the purgatory until its partitions have more records, or until `max_wait_ms` elapses. Records are sent
+//! as regions of log files, without copying.
 //! Source: Kafka `KafkaApis.handleFetchRequest`, `ReplicaManager.fetchMessages`, `DelayedFetch`.
 
 use std::time::Duration;
@@ -12,10 +13,10 @@ use ottla_protocol::types::PartitionId;
 use ottla_protocol::wire::DecodeError;
 use ottla_storage::log::ColdRead;
 
-use super::delayed::Waiting;
+use super::delayed::DelayedOperation;
 use super::fetch_session::{FetchContext, entry_bytes};
 use super::{Apis, cluster_action, decode, fetch_request, fetch_response, request_memory};
-use crate::request::response::{self, Answer, ResponseSink};
+use crate::request::response::{self, Dispatch, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
@@ -23,59 +24,59 @@ use crate::shard::purgatory::ParkedId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, ReaderKind};
 use crate::shard::rpc::{InterShardMessage, ShardEffect};
-use peers::{PeerPart, ask_again};
+use inter_shard::{ShardPart, read_again};
 use read::{Access, Read, Reader, failed, read_one};
 
-mod peers;
+mod inter_shard;
 mod read;
 
-pub(crate) use peers::{Watch, changed, read_by_peer, read_for_peer, tell_watcher, watch_for_peer};
+pub(crate) use inter_shard::{Watch, changed, on_read_done, read_for_shard, notify_watcher, watch_for_shard};
 pub(crate) use read::resolve;
 
-/// A Fetch that waits, or what another shard's Fetch wants of this one.
-pub(crate) struct Parked {
-    asker: Asker,
+/// A delayed Fetch, or this shard's part of another shard's Fetch.
+pub(crate) struct DelayedFetch {
+    requester: Requester,
     params: FetchParams,
     targets: Vec<FetchTarget>,
-    /// What other shards have of it.
-    peers: Vec<PeerPart>,
-    /// From then on anything is enough.
+    /// The parts that other shards read.
+    shard_parts: Vec<ShardPart>,
+    /// The time after which the request completes regardless of `min_bytes`.
     deadline: Monotonic,
-    /// When throttled replicas may be sent more.
+    /// The time at which the replication quota allows more records for throttled replicas.
     refilled_at: Monotonic,
-    /// A read from the disk is under way for it: it is looked at when that has ended.
+    /// Set while a job reads records into the page cache. The request is retried when the job ends.
     is_warming: bool,
 }
 
-/// Who waits for what is read.
-enum Asker {
+/// The receiver of a fetch's results.
+enum Requester {
     Client(RequestOrigin, FetchContext),
     Shard(ShardId, ParkedId),
 }
 
 /// Maximum bytes that one shard copies into memory for a response while file descriptors are scarce.
 const COPIED_BYTES_MAX: u64 = 1 << 20;
-/// How long a fetch waits for the disk at most, whatever its client wants.
+/// Maximum time that a fetch waits for the disk, regardless of `max_wait_ms`.
 const DISK_WAIT: Duration = Duration::from_secs(30);
-/// How long it waits for another shard, which waits for the disk.
-const PEER_WAIT: Duration = Duration::from_secs(35);
-/// Most record bytes of one response, whatever the config says: its size must fit a frame.
+/// Maximum time that a fetch waits for another shard, which may itself wait for the disk.
+const SHARD_WAIT: Duration = Duration::from_secs(35);
+/// Maximum record bytes in one response, regardless of the config: the response must fit into a frame.
 const RESPONSE_BYTES_MAX: i32 = 1 << 30;
 
 /// Maximum number of unknown partitions in a fetch that waits. Every append to one of its partitions visits all of them.
 const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
-/// Reads of several partitions.
+/// The result of reading all partitions of a fetch.
 struct ReadAll {
     fetched: Vec<Fetched>,
     bytes: u64,
-    /// Something other than records must be said at once, or there is no room for more.
+    /// Set if the response must be sent at once: it has an error or a divergence, or it is full.
     is_urgent: bool,
-    /// A read that waits for the disk, and where.
+    /// The first read that missed the page cache.
     cold: Option<ColdRead>,
 }
 
-/// Handles a request. Errors: its body cannot be read.
+/// Handles a Fetch. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -83,15 +84,15 @@ pub(crate) fn handle(
     body_start: usize,
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, DecodeError> {
+) -> Result<Dispatch, DecodeError> {
     let connection = origin.request.connection;
     let (mut params, session) =
         fetch_request::read(frame, body_start, origin.context.api_version, connection)?;
     if params.reader() == ReaderKind::Follower {
         if cluster_action::authorize(apis.cx, &origin.context).is_err() {
             let request = decode(&frame[body_start..], params.version)?;
-            response::encode(sink, &origin.context, &cluster_action::refuse_fetch(request));
-            return Ok(Answer::Ready);
+            response::encode(sink, &origin.context, &cluster_action::reject_fetch(request));
+            return Ok(Dispatch::Done);
         }
         apis.replicas.note_follower(connection);
     }
@@ -104,59 +105,59 @@ pub(crate) fn handle(
         Ok(begun) => begun,
         Err(error) => {
             fetch_response::encode_error(&origin, error, sink);
-            return Ok(Answer::Ready);
+            return Ok(Dispatch::Done);
         }
     };
     // An incremental request is small, but it holds all partitions of its session while it waits.
-    let parked_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
-    if !request_memory::reserve(apis, &origin, parked_bytes, now) {
+    let delayed_bytes = targets.iter().map(|target| entry_bytes(&target.topic)).sum();
+    if !request_memory::reserve(apis, &origin, delayed_bytes, now) {
         params.wait_ms_max = 0;
     }
     let deadline = now.mono + Duration::from_millis(u64::try_from(params.wait_ms_max).unwrap_or(0));
-    let peers = peers::parts(apis.cx, apis.replicas, &targets);
-    let asker = Asker::Client(origin, context);
+    let shard_parts = inter_shard::parts(apis.cx, apis.replicas, &targets);
+    let requester = Requester::Client(origin, context);
     let (refilled_at, is_warming) = (Monotonic::NEVER, false);
-    let mut parked = Parked { asker, params, targets, peers, deadline, refilled_at, is_warming };
-    if !parked.peers.is_empty() {
-        let waiter = park(apis, parked, None, now);
-        peers::ask_all(apis, waiter);
-        return Ok(Answer::Later);
+    let mut delayed = DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming };
+    if !delayed.shard_parts.is_empty() {
+        let waiter = park(apis, delayed, None, now);
+        inter_shard::send_reads(apis, waiter);
+        return Ok(Dispatch::Deferred);
     }
-    let read = read_all(apis.cx, apis.replicas, &mut parked, Access::Cached, now);
+    let read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if read.cold.is_none()
-        && is_enough(&parked, &read, now)
-        && let Asker::Client(origin, context) = &parked.asker
+        && is_satisfied(&delayed, &read, now)
+        && let Requester::Client(origin, context) = &delayed.requester
     {
-        note_sent(apis.cx, &read, now);
-        fetch_response::encode(apis, origin, context, &parked.targets, read.fetched, sink);
-        return Ok(Answer::Ready);
+        record_throttled_bytes(apis.cx, &read, now);
+        fetch_response::encode(apis, origin, context, &delayed.targets, read.fetched, sink);
+        return Ok(Dispatch::Done);
     }
-    park(apis, parked, read.cold, now);
-    Ok(Answer::Later)
+    park(apis, delayed, read.cold, now);
+    Ok(Dispatch::Deferred)
 }
 
-/// Whether it is time to answer.
-fn is_enough(parked: &Parked, read: &ReadAll, now: Now) -> bool {
-    let bytes_min = u64::try_from(parked.params.bytes_min).unwrap_or(0);
+/// Returns `true` if the fetch can complete with `read`.
+fn is_satisfied(delayed: &DelayedFetch, read: &ReadAll, now: Now) -> bool {
+    let bytes_min = u64::try_from(delayed.params.bytes_min).unwrap_or(0);
     let omitted: u64 = read.fetched.iter().map(|fetched| fetched.omitted_bytes).sum();
-    parked.deadline <= now.mono || read.is_urgent || read.bytes + omitted >= bytes_min
+    delayed.deadline <= now.mono || read.is_urgent || read.bytes + omitted >= bytes_min
 }
 
-impl Parked {
-    /// Whether another shard still reads for it.
-    fn awaits_peer(&self) -> bool {
-        self.peers.iter().any(|part| part.fetched.is_none())
+impl DelayedFetch {
+    /// Returns `true` if a read on another shard is in flight.
+    fn awaits_shard(&self) -> bool {
+        self.shard_parts.iter().any(|part| part.fetched.is_none())
     }
 
-    /// Whether something that is under way must end before anything else can be decided.
+    /// Returns `true` if a read is in flight that must end before the fetch can complete.
     fn is_blocked(&self) -> bool {
-        self.is_warming || self.awaits_peer()
+        self.is_warming || self.awaits_shard()
     }
 
-    /// When to look again at the latest.
-    fn look_again_at(&self, now: Now) -> Monotonic {
-        let wait = match (self.awaits_peer(), self.is_warming) {
-            (true, _) => PEER_WAIT,
+    /// Returns the latest time at which the fetch must be checked again.
+    fn next_check(&self, now: Now) -> Monotonic {
+        let wait = match (self.awaits_shard(), self.is_warming) {
+            (true, _) => SHARD_WAIT,
             (false, true) => DISK_WAIT,
             (false, false) => return self.deadline.min(self.refilled_at),
         };
@@ -164,17 +165,17 @@ impl Parked {
     }
 }
 
-fn park(apis: &mut Apis<'_>, mut parked: Parked, cold: Option<ColdRead>, now: Now) -> ParkedId {
-    parked.is_warming = cold.is_some();
-    let (deadline, reader) = (parked.look_again_at(now), parked.params.reader());
-    let (connection, ids) = match &parked.asker {
-        Asker::Client(origin, _) => {
-            (Some(origin.request.connection), own_partitions(apis.cx, apis.replicas, &parked.targets))
+fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<ColdRead>, now: Now) -> ParkedId {
+    delayed.is_warming = cold.is_some();
+    let (deadline, reader) = (delayed.next_check(now), delayed.params.reader());
+    let (connection, ids) = match &delayed.requester {
+        Requester::Client(origin, _) => {
+            (Some(origin.request.connection), local_partitions(apis.cx, apis.replicas, &delayed.targets))
         }
-        // Whoever asks for another shard waits for no records.
-        Asker::Shard(..) => (None, Vec::new()),
+        // A read for another shard never waits for new records.
+        Requester::Shard(..) => (None, Vec::new()),
     };
-    let waiter = apis.state.purgatory.park(Waiting::Fetch(Box::new(parked)), deadline, connection);
+    let waiter = apis.state.purgatory.park(DelayedOperation::Fetch(Box::new(delayed)), deadline, connection);
     if let Some(read) = cold {
         apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read }));
     }
@@ -186,72 +187,73 @@ fn park(apis: &mut Apis<'_>, mut parked: Parked, cold: Option<ColdRead>, now: No
     waiter
 }
 
-fn own_partitions(cx: &ShardContext, replicas: &ReplicaManager, targets: &[FetchTarget]) -> Vec<PartitionId> {
+fn local_partitions(cx: &ShardContext, replicas: &ReplicaManager, targets: &[FetchTarget]) -> Vec<PartitionId> {
     let ids = targets.iter().filter_map(|target| resolve(cx, replicas, target).ok());
     ids.filter(|id| cx.is_owner(*id)).collect()
 }
 
-/// What a request needs is in the page cache by now.
+/// Retries a fetch whose records are now in the page cache.
 pub(crate) fn warmed(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
-    if let Some(Waiting::Fetch(parked)) = apis.state.purgatory.get_mut(waiter) {
-        parked.is_warming = false;
+    if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) {
+        delayed.is_warming = false;
         retry(apis, waiter, now);
     }
 }
 
-/// Looks whether a waiting request has enough by now, and answers it then. Returns whether it still waits.
+/// Completes a delayed fetch if it is satisfied, or triggers a watch. Returns `true` if it still waits.
 pub(crate) fn retry(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
-    let place = match apis.state.purgatory.get_mut(waiter) {
-        Some(Waiting::Fetch(place)) => place,
-        Some(Waiting::Watch(_)) => {
-            if let Some(Waiting::Watch(watch)) = apis.state.purgatory.take(waiter) {
-                tell_watcher(apis.cx, watch);
+    let index = match apis.state.purgatory.get_mut(waiter) {
+        Some(DelayedOperation::Fetch(entry)) => entry,
+        Some(DelayedOperation::Watch(_)) => {
+            if let Some(DelayedOperation::Watch(watch)) = apis.state.purgatory.take(waiter) {
+                notify_watcher(apis.cx, watch);
             }
             return false;
         }
         _ => return false,
     };
-    if place.is_blocked() {
+    if entry.is_blocked() {
         return true;
     }
-    // The request is put back below if it still waits; meanwhile its place stands for it.
-    let stand_in = Parked {
-        asker: Asker::Shard(apis.cx.id, waiter),
-        params: place.params.clone(),
+    // A placeholder keeps the purgatory entry. The fetch is put back below if it still waits.
+    let placeholder = DelayedFetch {
+        requester: Requester::Shard(apis.cx.id, waiter),
+        params: entry.params.clone(),
         targets: Vec::new(),
-        peers: Vec::new(),
-        deadline: place.deadline,
+        shard_parts: Vec::new(),
+        deadline: entry.deadline,
         refilled_at: Monotonic::NEVER,
         is_warming: false,
     };
-    let mut parked = std::mem::replace(&mut **place, stand_in);
-    let mut read = read_all(apis.cx, apis.replicas, &mut parked, Access::Cached, now);
+    let mut delayed = std::mem::replace(&mut **entry, placeholder);
+    let mut read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if let Some(read) = read.cold.take() {
-        parked.is_warming = true;
+        delayed.is_warming = true;
         apis.cx.rpc.push(ShardEffect::Run(Job::Warm { waiter, read }));
-    } else if is_enough(&parked, &read, now) {
+    } else if is_satisfied(&delayed, &read, now) {
         apis.state.purgatory.take(waiter);
-        respond(apis, parked, read, now);
+        respond(apis, delayed, read, now);
         return false;
     }
-    peers::keep(apis.cx, apis.replicas, waiter, &mut parked, read.fetched, now);
-    let deadline = parked.look_again_at(now);
-    if let Some(Waiting::Fetch(place)) = apis.state.purgatory.get_mut(waiter) {
-        **place = parked;
+    inter_shard::keep(apis.cx, apis.replicas, waiter, &mut delayed, read.fetched, now);
+    let deadline = delayed.next_check(now);
+    if let Some(DelayedOperation::Fetch(entry)) = apis.state.purgatory.get_mut(waiter) {
+        **entry = delayed;
     }
     apis.state.purgatory.set_deadline(waiter, deadline);
     true
 }
 
-/// It is time to look at a request again. Returns false if its own time is up.
+/// Retries a fetch whose purgatory deadline has passed. Returns `false` if `waiter` is not a Fetch, or if it
+/// must expire.
 pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
     match apis.state.purgatory.get_mut(waiter) {
-        Some(Waiting::Fetch(parked)) if parked.deadline > now.mono && !is_stopping => {
-            let held_back = parked.held_back(now.mono);
-            // Other shards must be asked again, and this one then looks at what they have.
-            held_back.iter().for_each(|peer| ask_again(apis, waiter, *peer, now));
-            if held_back.is_empty() {
+        Some(DelayedOperation::Fetch(delayed)) if delayed.deadline > now.mono && !is_stopping => {
+            let throttled_shards = delayed.throttled_shards(now.mono);
+            // Throttled shards must read again. Their results trigger the retry.
+            throttled_shards.iter().for_each(|shard| read_again(apis, waiter, *shard, now));
+            if throttled_shards.is_empty() {
                 retry(apis, waiter, now);
             }
             true
@@ -260,25 +262,25 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
     }
 }
 
-/// Moves the deadline of a parked Fetch forward to `deadline`, unless it is earlier already.
+/// Moves the deadline of a delayed Fetch forward to `deadline`, unless it is earlier already.
 pub(crate) fn limit_wait(apis: &mut Apis<'_>, waiter: ParkedId, deadline: Monotonic, now: Now) {
-    if let Some(Waiting::Fetch(parked)) = apis.state.purgatory.get_mut(waiter)
-        && deadline < parked.deadline
+    if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && deadline < delayed.deadline
     {
-        parked.deadline = deadline;
-        let due = parked.look_again_at(now);
+        delayed.deadline = deadline;
+        let due = delayed.next_check(now);
         apis.state.purgatory.set_deadline(waiter, due);
     }
 }
 
-/// Answers with what there is: a partition that the request waits for is gone, or led elsewhere. What is under way ends
-/// first.
-pub(crate) fn conclude(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+/// Completes a fetch with the available records, for example because one of its partitions was deleted or has
+/// another leader. Reads in flight end first.
+pub(crate) fn force_complete(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
     match apis.state.purgatory.get_mut(waiter) {
-        Some(Waiting::Fetch(parked)) if parked.is_blocked() => parked.deadline = now.mono,
-        Some(Waiting::Fetch(_)) => {
-            if let Some(Waiting::Fetch(parked)) = apis.state.purgatory.take(waiter) {
-                finish(apis, *parked, now);
+        Some(DelayedOperation::Fetch(delayed)) if delayed.is_blocked() => delayed.deadline = now.mono,
+        Some(DelayedOperation::Fetch(_)) => {
+            if let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.take(waiter) {
+                finish(apis, *delayed, now);
             }
         }
         _ => {
@@ -287,36 +289,36 @@ pub(crate) fn conclude(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
     }
 }
 
-/// Answers with what there is: the time is up. Waits for the disk if need be.
-pub(crate) fn finish(apis: &mut Apis<'_>, mut parked: Parked, now: Now) {
+/// Completes a fetch with the available records, and blocks on the disk if necessary.
+pub(crate) fn finish(apis: &mut Apis<'_>, mut delayed: DelayedFetch, now: Now) {
     // A read that hangs on a disk thread would hang here too, and with it all other log directories.
-    let access = if parked.is_warming { Access::Overdue } else { Access::Wait };
-    let read = read_all(apis.cx, apis.replicas, &mut parked, access, now);
-    respond(apis, parked, read, now);
+    let access = if delayed.is_warming { Access::Overdue } else { Access::Wait };
+    let read = read_all(apis.cx, apis.replicas, &mut delayed, access, now);
+    respond(apis, delayed, read, now);
 }
 
 /// Responds after a failed read. The read is repeated here, so that its partition gets the error.
-pub(crate) fn warming_failed(apis: &mut Apis<'_>, mut parked: Parked, now: Now) {
-    parked.is_warming = false;
-    finish(apis, parked, now);
+pub(crate) fn warming_failed(apis: &mut Apis<'_>, mut delayed: DelayedFetch, now: Now) {
+    delayed.is_warming = false;
+    finish(apis, delayed, now);
 }
 
-fn respond(apis: &mut Apis<'_>, parked: Parked, read: ReadAll, now: Now) {
-    match parked.asker {
-        Asker::Client(origin, context) => {
-            note_sent(apis.cx, &read, now);
+fn respond(apis: &mut Apis<'_>, delayed: DelayedFetch, read: ReadAll, now: Now) {
+    match delayed.requester {
+        Requester::Client(origin, context) => {
+            record_throttled_bytes(apis.cx, &read, now);
             let mut sink = ResponseSink::default();
-            fetch_response::encode(apis, &origin, &context, &parked.targets, read.fetched, &mut sink);
+            fetch_response::encode(apis, &origin, &context, &delayed.targets, read.fetched, &mut sink);
             apis.cx.respond(origin.request, sink);
         }
-        Asker::Shard(other, waiter) => {
+        Requester::Shard(other, waiter) => {
             apis.cx.rpc.send_to_shard(other, InterShardMessage::ReadDone { waiter, fetched: read.fetched })
         }
     }
 }
 
 /// Charges the records of throttled replicas to the replication quota.
-fn note_sent(cx: &mut ShardContext, read: &ReadAll, now: Now) {
+fn record_throttled_bytes(cx: &mut ShardContext, read: &ReadAll, now: Now) {
     let throttled = read.fetched.iter().filter(|fetched| fetched.is_throttled);
     let bytes: u64 = throttled.filter_map(|it| it.region.as_ref()).map(|region| u64::from(region.size)).sum();
     if bytes > 0 {
@@ -325,26 +327,26 @@ fn note_sent(cx: &mut ShardContext, read: &ReadAll, now: Now) {
     }
 }
 
-/// Reads this shard's partitions, and puts what other shards have read in its places.
+/// Reads this shard's partitions, and merges in the results of other shards in request order.
 fn read_all(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
-    parked: &mut Parked,
+    delayed: &mut DelayedFetch,
     access: Access,
     now: Now,
 ) -> ReadAll {
-    let mut room = u64::try_from(parked.params.bytes_max).unwrap_or(0);
-    let count = parked.targets.len();
+    let mut remaining = u64::try_from(delayed.params.bytes_max).unwrap_or(0);
+    let count = delayed.targets.len();
     let mut all = ReadAll { fetched: Vec::with_capacity(count), bytes: 0, is_urgent: false, cold: None };
-    let mut by_peers = peers::take_fetched(cx, replicas, parked);
-    // Partitions that do not exist end nobody's wait for those that do: the client would ask again at once.
+    let mut by_shards = inter_shard::take_fetched(cx, replicas, delayed);
+    // Unknown partitions do not end the wait for known ones: the client would fetch again at once.
     let mut unknown = 0;
     let mut copied = 0;
-    for (place, target) in parked.targets.iter().enumerate() {
+    for (index, target) in delayed.targets.iter().enumerate() {
         let is_first = all.bytes == 0;
-        let fetched = if let Some(mut fetched) = by_peers.get_mut(place).and_then(Option::take) {
+        let fetched = if let Some(mut fetched) = by_shards.get_mut(index).and_then(Option::take) {
             let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
-            if size > room && !is_first {
+            if size > remaining && !is_first {
                 fetched.region = None;
                 fetched.omitted_bytes = size;
                 all.is_urgent = true;
@@ -353,8 +355,8 @@ fn read_all(
             fetched
         } else {
             let copy_max = COPIED_BYTES_MAX.saturating_sub(copied);
-            let room = if cx.disk.files().is_scarce() { room.min(copy_max) } else { room };
-            let reader = Reader { params: &parked.params, room, is_first, access, now };
+            let remaining = if cx.disk.files().is_scarce() { remaining.min(copy_max) } else { remaining };
+            let reader = Reader { params: &delayed.params, remaining, is_first, access, now };
             let id = resolve(cx, replicas, target);
             unknown += usize::from(id.is_err());
             let read = id.and_then(|id| read_one(cx, replicas, id, target, &reader));
@@ -364,7 +366,7 @@ fn read_all(
                     all.cold = all.cold.or(Some(cold));
                     Fetched::default()
                 }
-                Err(error) => failed(cx, replicas, parked.params.version, target, error),
+                Err(error) => failed(cx, replicas, delayed.params.version, target, error),
             };
             copied += fetched.region.as_ref().map_or(0, |region| region.file.memory_size() as u64);
             // Waiting for `min_bytes` would bring no more.
@@ -373,18 +375,18 @@ fn read_all(
             fetched
         };
         let size = fetched.region.as_ref().map_or(0, |region| u64::from(region.size));
-        room = room.saturating_sub(size);
+        remaining = remaining.saturating_sub(size);
         all.bytes += size;
         all.fetched.push(fetched);
     }
     all.is_urgent |= unknown == count || unknown > UNKNOWN_PARTITIONS_MAX;
     let held = all.fetched.iter().filter_map(|fetched| fetched.held_until);
-    parked.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
-    parked.params.is_new = false;
+    delayed.refilled_at = held.min().unwrap_or(Monotonic::NEVER);
+    delayed.params.is_new = false;
     all
 }
 
-/// What is said of a partition whose shard does not answer: the client asks again.
-fn unanswered(cx: &ShardContext, replicas: &ReplicaManager, version: i16, target: &FetchTarget) -> Fetched {
+/// Returns the result for a partition whose shard did not respond. The error is retriable.
+fn missing_result(cx: &ShardContext, replicas: &ReplicaManager, version: i16, target: &FetchTarget) -> Fetched {
     failed(cx, replicas, version, target, ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }

@@ -1,4 +1,4 @@
-//! A Fetch request, read into the targets that sessions and logs work with.
+//! Conversion of a Fetch request into fetch parameters and a session request.
 
 use std::sync::Arc;
 
@@ -14,7 +14,7 @@ use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Isolation, TopicKey};
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// Reads a request. Errors: its body cannot be read.
+/// Converts a decoded request.
 pub(super) fn read(
     frame: &[u8],
     body_start: usize,

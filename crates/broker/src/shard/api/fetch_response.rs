@@ -1,4 +1,4 @@
-//! A Fetch response as it is written: the head from memory, records from the log files.
+//! Encoding of a Fetch response: headers from memory, with records spliced in from log files.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -14,7 +14,7 @@ use crate::request::RequestOrigin;
 use crate::request::response::{FrameWriter, ResponseSink};
 use crate::shard::rpc::fetch::{FetchTarget, Fetched};
 
-/// Writes the answer to a request as a whole that failed: no partitions.
+/// Encodes a response with a top-level error and no partitions.
 pub(super) fn encode_error(origin: &RequestOrigin, error: ErrorCode, sink: &mut ResponseSink) {
     let head = FetchResponseHead { error_code: error.into(), ..FetchResponseHead::default() };
     let mut frame = FrameWriter::begin(sink, &origin.context);
@@ -24,7 +24,7 @@ pub(super) fn encode_error(origin: &RequestOrigin, error: ErrorCode, sink: &mut 
     frame.end();
 }
 
-/// Writes the answer, and notes in the session what it says.
+/// Encodes the response, and records the reported offsets in the session.
 pub(super) fn encode(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,

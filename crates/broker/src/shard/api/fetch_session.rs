@@ -1,7 +1,7 @@
-//! Incremental fetch sessions (KIP-227): a client names its partitions once, and later only what changed.
+//! Incremental fetch sessions (KIP-227): a client lists its partitions once, and afterwards only changes.
 //!
-//! A session holds the partitions in fetch order. An incremental response leaves out partitions that have nothing new;
-//! those that returned data go to the end, so that all get their turn when a response is full.
+//! A session holds the partitions in fetch order. An incremental response omits unchanged partitions.
+//! Partitions that returned records move to the end, so that none starves when responses are full.
 //! Source: Kafka `FetchSession`, `FetchSessionCache`.
 
 use std::collections::BTreeMap;
@@ -17,27 +17,27 @@ use crate::shard::rpc::fetch::{FetchTarget, TopicKey};
 
 /// `SessionId` of a request or response without a session.
 pub const NO_SESSION: i32 = 0;
-/// `SessionEpoch` of a request that asks for a session.
+/// `SessionEpoch` of a request that creates a session.
 pub const INITIAL_EPOCH: i32 = 0;
-/// `SessionEpoch` of a full request that wants none.
+/// `SessionEpoch` of a full request without a session.
 pub const FINAL_EPOCH: i32 = -1;
 /// A session that has not been used for this long may be evicted (`FetchSessionCache`'s 2 minutes).
 const EVICTABLE_AFTER: Duration = Duration::from_secs(120);
-/// Most partitions of one session. Who reads more names them all in every request.
+/// Maximum number of partitions in a session. A client with more must send full requests.
 const PARTITIONS_MAX: usize = 100_000;
 /// Bytes of a session's two maps for one partition, without the topic name.
 const BYTES_PER_PARTITION: usize = 256;
 
-/// What a partition's last answer in a session said.
+/// The state of a partition as last reported in its session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Reported {
     /// The high watermark.
     pub high_watermark: Offset,
     /// The log start offset.
     pub log_start_offset: Offset,
-    /// Whether there were records.
+    /// Set if the response had records.
     pub has_records: bool,
-    /// Whether it carried an error, a divergence or a preferred replica, and so is always listed.
+    /// Set if the response had an error, a divergence or a preferred replica, which are always listed.
     pub is_special: bool,
 }
 
@@ -48,9 +48,9 @@ pub struct SessionRequest {
     pub session_id: i32,
     /// `SessionEpoch`.
     pub epoch: i32,
-    /// Whether topics come by id (version 13 and later).
+    /// Set if topics are identified by id (version 13 and later).
     pub uses_topic_ids: bool,
-    /// Whether a broker asks: its session is worth more than a consumer's.
+    /// Set for a follower, whose session may evict a consumer's.
     pub is_follower: bool,
     /// Partitions of the request, in its order.
     pub targets: Vec<FetchTarget>,
@@ -58,14 +58,14 @@ pub struct SessionRequest {
     pub forgotten: Vec<(TopicKey, i32)>,
 }
 
-/// How a request's response is to be made.
+/// The kind of a fetch, which determines the partitions that its response lists.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FetchContext {
     /// All partitions of the request, no session.
     Sessionless,
-    /// All partitions of the request, and this new session (or [`NO_SESSION`] if there was no room).
+    /// All partitions of the request, and this new session (or [`NO_SESSION`] if the cache is full).
     Full(i32),
-    /// The session's partitions that have news.
+    /// The session's partitions that have changed.
     Incremental(i32),
 }
 
@@ -92,10 +92,10 @@ struct Session {
     is_follower: bool,
     created: Monotonic,
     last_used: Monotonic,
-    /// Partitions by place in the fetch order.
+    /// Partitions by position in the fetch order.
     order: BTreeMap<u64, SessionPartition>,
-    places: BTreeMap<(TopicKey, i32), u64>,
-    next_place: u64,
+    positions: BTreeMap<(TopicKey, i32), u64>,
+    next_position: u64,
     /// Sum of [`entry_bytes`] over the partitions.
     bytes: usize,
     /// Covers `bytes` between requests.
@@ -114,8 +114,9 @@ pub struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// An empty cache. The broker keeps at most `slots_max` sessions (`max.incremental.fetch.session.cache.slots`) of
-    /// `bytes_max` bytes in total. Ids are drawn from `seed`.
+    /// Creates an empty cache. The broker keeps at most `slots_max` sessions
+    /// (`max.incremental.fetch.session.cache.slots`) of `bytes_max` bytes in total. Ids are drawn from
+    /// `seed`.
     #[must_use]
     pub fn new(slots_max: usize, bytes_max: usize, budgets: &BrokerBudgets, seed: u64) -> Self {
         let (slots, bytes) = (budgets.fetch_sessions.clone(), budgets.session_bytes.clone());
@@ -130,7 +131,7 @@ impl FetchSessions {
         }
     }
 
-    /// Settles what a request means, and brings its session up to date. Returns the partitions to read, in order.
+    /// Creates, updates or closes the request's session. Returns the partitions to read, in order.
     ///
     /// Errors: `FETCH_SESSION_ID_NOT_FOUND`, `INVALID_FETCH_SESSION_EPOCH`, `FETCH_SESSION_TOPIC_ID_ERROR`.
     pub fn begin(
@@ -176,7 +177,7 @@ impl FetchSessions {
         Ok((FetchContext::Incremental(id), targets))
     }
 
-    /// Notes what a response says of a partition. Returns whether the response must list it at all.
+    /// Records a partition's state in the session. Returns `true` if the response must list the partition.
     pub fn report(
         &mut self,
         context: &FetchContext,
@@ -186,11 +187,11 @@ impl FetchSessions {
     ) -> bool {
         let is_full = !matches!(context, FetchContext::Incremental(_));
         let Some(session) = self.sessions.get_mut(&context.session_id()) else { return true };
-        // A session serves one client and small strings: the key is copied for the look-up only by reference count.
+        // Cloning the key for the lookup only increments a reference count.
         session.report(&(topic.clone(), partition), report, is_full) || is_full
     }
 
-    /// How many sessions there are.
+    /// Returns the number of sessions.
     #[cfg(test)]
     fn count(&self) -> usize {
         self.sessions.len()
@@ -215,8 +216,8 @@ impl FetchSessions {
             created: now,
             last_used: now,
             order: BTreeMap::new(),
-            places: BTreeMap::new(),
-            next_place: 0,
+            positions: BTreeMap::new(),
+            next_position: 0,
             bytes: 0,
             memory,
             _slot: slot,
@@ -228,7 +229,8 @@ impl FetchSessions {
         id
     }
 
-    /// Makes room for a new session, if one is idle or worth less. Source: Kafka `FetchSessionCacheShard.tryEvict`.
+    /// Evicts a session that is idle, or of lower priority than the new one. Returns `false` if there is
+    /// none. Source: Kafka `FetchSessionCacheShard.tryEvict`.
     fn evict_for(&mut self, request: &SessionRequest, now: Monotonic) -> bool {
         let idlest = self.sessions.iter().min_by_key(|(_, session)| session.last_used);
         let Some((&idlest, session)) = idlest else { return false };
@@ -250,7 +252,7 @@ impl FetchSessions {
         true
     }
 
-    /// A random id that is neither in use nor [`NO_SESSION`].
+    /// Returns a random id that is neither in use nor [`NO_SESSION`].
     fn draw_id(&mut self) -> i32 {
         loop {
             let id = (self.random.next_u64() as i32) & i32::MAX;
@@ -264,28 +266,29 @@ impl FetchSessions {
 impl Session {
     fn update(&mut self, target: FetchTarget) {
         let key = (target.topic.clone(), target.partition);
-        if let Some(partition) = self.places.get(&key).and_then(|place| self.order.get_mut(place)) {
+        if let Some(partition) = self.positions.get(&key).and_then(|position| self.order.get_mut(position)) {
             partition.target = target;
             return;
         }
         self.bytes += entry_bytes(&target.topic);
-        self.places.insert(key, self.next_place);
-        self.order.insert(self.next_place, SessionPartition { target, reported: None });
-        self.next_place += 1;
+        self.positions.insert(key, self.next_position);
+        self.order.insert(self.next_position, SessionPartition { target, reported: None });
+        self.next_position += 1;
     }
 
     fn forget(&mut self, key: &(TopicKey, i32)) {
-        if let Some(place) = self.places.remove(key) {
-            self.order.remove(&place);
+        if let Some(position) = self.positions.remove(key) {
+            self.order.remove(&position);
             self.bytes -= entry_bytes(&key.0);
         }
     }
 
-    /// Notes a report. Returns whether it has news. The order of the first answer is the request's: nobody moves.
+    /// Records a partition's state. Returns `true` if it has changed. The first response of a session does
+    /// not change the fetch order.
     fn report(&mut self, key: &(TopicKey, i32), report: Reported, is_first: bool) -> bool {
-        let Some(place) = self.places.get_mut(key) else { return true };
-        let Some(partition) = self.order.get_mut(place) else { return true };
-        let had_news = partition.reported.is_none_or(|last| {
+        let Some(position) = self.positions.get_mut(key) else { return true };
+        let Some(partition) = self.order.get_mut(position) else { return true };
+        let has_changed = partition.reported.is_none_or(|last| {
             last.is_special
                 || last.high_watermark != report.high_watermark
                 || last.log_start_offset != report.log_start_offset
@@ -293,13 +296,13 @@ impl Session {
         partition.reported = Some(report);
         if report.has_records
             && !is_first
-            && let Some(partition) = self.order.remove(place)
+            && let Some(partition) = self.order.remove(position)
         {
-            *place = self.next_place;
-            self.order.insert(self.next_place, partition);
-            self.next_place += 1;
+            *position = self.next_position;
+            self.order.insert(self.next_position, partition);
+            self.next_position += 1;
         }
-        had_news || report.has_records || report.is_special
+        has_changed || report.has_records || report.is_special
     }
 }
 
@@ -309,18 +312,19 @@ pub(crate) fn entry_bytes(topic: &TopicKey) -> usize {
     BYTES_PER_PARTITION + topic.name().len()
 }
 
-/// Every partition once: of one that is named twice, the first has the place and the last the offset.
+/// Removes duplicate partitions. A duplicate keeps the position of its first entry and the offset of its
+/// last.
 fn distinct(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     let mut keys: Vec<_> = targets.iter().map(|target| (&target.topic, target.partition)).collect();
     keys.sort_unstable();
     if keys.windows(2).all(|pair| pair[0] != pair[1]) {
         return targets;
     }
-    let mut places = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     let mut distinct = Vec::<FetchTarget>::with_capacity(targets.len());
     for target in targets {
-        let place = *places.entry((target.topic.clone(), target.partition)).or_insert(distinct.len());
-        match distinct.get_mut(place) {
+        let position = *positions.entry((target.topic.clone(), target.partition)).or_insert(distinct.len());
+        match distinct.get_mut(position) {
             Some(named_before) => *named_before = target,
             None => distinct.push(target),
         }
@@ -328,7 +332,7 @@ fn distinct(targets: Vec<FetchTarget>) -> Vec<FetchTarget> {
     distinct
 }
 
-/// The epoch after `epoch`: 1 follows the largest.
+/// Returns the epoch after `epoch`, which wraps around to 1.
 fn next_epoch(epoch: i32) -> i32 {
     epoch.checked_add(1).unwrap_or(1)
 }
@@ -383,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_its_partitions_and_takes_changes() {
+    fn incremental_request_updates_session_partitions() {
         let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5), target(1, 6)]);
         assert_ne!(id, NO_SESSION);
@@ -397,7 +401,7 @@ mod tests {
     }
 
     #[test]
-    fn epochs_count_from_1_and_a_wrong_one_is_refused() {
+    fn wrong_epoch_id_or_topic_format_is_rejected() {
         let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5)]);
         let wrong = sessions.begin(request(id, 2, vec![]), AT).unwrap_err();
@@ -411,13 +415,13 @@ mod tests {
     }
 
     #[test]
-    fn only_partitions_with_news_are_listed() {
+    fn incremental_response_lists_only_changed_partitions() {
         let mut sessions = cache(10);
         let key = TopicKey::Name("t".into());
         let id = open(&mut sessions, vec![target(0, 5)]);
         assert!(
             sessions.report(&FetchContext::Full(id), &key, 0, report(5, false)),
-            "a full answer lists all"
+            "a full response lists all"
         );
         let context = FetchContext::Incremental(id);
         assert!(!sessions.report(&context, &key, 0, report(5, false)), "nothing new");
@@ -430,20 +434,20 @@ mod tests {
     }
 
     #[test]
-    fn a_partition_that_returned_data_goes_to_the_end() {
+    fn partition_with_records_moves_to_end() {
         let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5), target(1, 6)]);
         let key = TopicKey::Name("t".into());
         sessions.report(&FetchContext::Full(id), &key, 0, report(9, true));
         let (context, targets) = sessions.begin(request(id, 1, vec![]), AT).unwrap();
-        assert_eq!(targets, [target(0, 5), target(1, 6)], "not in the answer that opens the session");
+        assert_eq!(targets, [target(0, 5), target(1, 6)], "the first response keeps the order");
         sessions.report(&context, &key, 0, report(9, true));
         let (_, targets) = sessions.begin(request(id, 2, vec![]), AT).unwrap();
         assert_eq!(targets, [target(1, 6), target(0, 5)]);
     }
 
     #[test]
-    fn a_partition_that_is_named_twice_is_read_once_at_its_last_offset() {
+    fn duplicate_partition_is_read_once_at_last_offset() {
         let mut sessions = cache(10);
         let twice = vec![target(0, 5), target(1, 6), target(0, 7)];
         let (_, targets) = sessions.begin(request(0, FINAL_EPOCH, twice), AT).unwrap();
@@ -451,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn who_reads_too_many_partitions_has_no_session() {
+    fn fetch_with_too_many_partitions_gets_no_session() {
         let mut sessions = cache(10);
         let many = |from: i32, count: usize| (from..).take(count).map(|at| target(at, 0)).collect::<Vec<_>>();
         assert_eq!(open(&mut sessions, many(0, PARTITIONS_MAX + 1)), NO_SESSION);
@@ -461,7 +465,7 @@ mod tests {
     }
 
     #[test]
-    fn an_emptied_or_finally_closed_session_is_gone() {
+    fn empty_or_closed_session_is_removed() {
         let mut sessions = cache(10);
         let id = open(&mut sessions, vec![target(0, 5)]);
         let mut forget = request(id, 1, vec![]);
@@ -473,14 +477,14 @@ mod tests {
     }
 
     #[test]
-    fn without_room_there_is_no_session_until_one_is_idle_or_worth_less() {
+    fn full_cache_evicts_only_idle_or_lower_priority_session() {
         let mut sessions = cache(1);
         let first = open(&mut sessions, vec![target(0, 5)]);
         assert_eq!(open(&mut sessions, vec![target(0, 5), target(1, 5)]), NO_SESSION);
         let mut follower = request(0, INITIAL_EPOCH, vec![target(0, 5)]);
         follower.is_follower = true;
         let (context, _) = sessions.begin(follower, AT).unwrap();
-        assert_ne!(context.session_id(), NO_SESSION, "a follower's session is worth more");
+        assert_ne!(context.session_id(), NO_SESSION, "a follower's session has priority");
         assert_ne!(context.session_id(), first);
         let later = AT + EVICTABLE_AFTER + Duration::from_nanos(1);
         let (context, _) = sessions.begin(request(0, INITIAL_EPOCH, vec![target(3, 5)]), later).unwrap();
@@ -488,7 +492,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_share_the_slots_and_idle_sessions_release_them() {
+    fn idle_session_releases_slot_for_other_shard() {
         let budgets = BrokerBudgets::default();
         let [mut first, mut second] = [1, 2].map(|seed| FetchSessions::new(1, 1 << 20, &budgets, seed));
         assert_ne!(open(&mut first, vec![target(0, 5)]), NO_SESSION);
@@ -499,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn sessions_of_all_shards_stay_within_the_byte_limit() {
+    fn sessions_of_all_shards_stay_within_byte_limit() {
         let budgets = BrokerBudgets::default();
         let limit = 3 * entry_bytes(&target(0, 0).topic);
         let [mut first, mut second] = [1, 2].map(|seed| FetchSessions::new(10, limit, &budgets, seed));

@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker coordinates a group or transactional id.
+//! FindCoordinator: the broker that coordinates a group, a transactional id or a share partition.
 //!
 //! Source: KIP-699; Kafka `KafkaApis.handleFindCoordinatorRequest`.
 
@@ -18,10 +18,10 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// `KeyType` of share partitions.
 const SHARE: i8 = 2;
-/// First version that knows of share partitions.
+/// First version that supports share partitions.
 const SHARE_FROM: i16 = 6;
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     cx: &mut ShardContext,
     context: &RequestContext,
     request: FindCoordinatorRequest,
@@ -36,7 +36,7 @@ pub(crate) fn answer(
     let found = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: found.error_code,
-        // Later versions have no text at all.
+        // Batched versions have no error message.
         error_message: Some(match ErrorCode::from(found.error_code) {
             ErrorCode::NONE => "NONE".to_owned(),
             error => error.message().to_owned(),
@@ -69,7 +69,8 @@ fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: Stri
     }
 }
 
-/// The broker that leads the partition of an internal topic that `key` belongs to. A missing topic is created.
+/// Returns the leader of the partition of an internal topic that `key` belongs to. Creates the topic if it is
+/// missing.
 fn leader_of(
     cx: &mut ShardContext,
     context: &RequestContext,

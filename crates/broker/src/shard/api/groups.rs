@@ -1,7 +1,8 @@
-//! The APIs of groups and committed offsets: from requests to coordinators and back.
+//! The group and offset APIs: conversion between client requests and group coordinator requests.
 //!
-//! What needs the metadata image is done here: topics get both their name and their id, and partitions that do not exist
-//! are taken out and answered beside. Source: Kafka `KafkaApis`, `GroupCoordinatorService`.
+//! The steps that need the metadata image happen here: topic names and ids are resolved, and unknown
+//! partitions are removed from the request and added to the response with an error. Source: Kafka
+//! `KafkaApis`, `GroupCoordinatorService`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -22,33 +23,33 @@ use ottla_protocol::time::Now;
 use ottla_protocol::wire::DecodeError;
 
 use super::share::offsets as share_offsets;
-use super::transactions::offsets::RefusedTxnCommits;
+use super::transactions::offsets::RejectedTxnCommits;
 use super::transactions::{markers, offsets as txn_offsets};
 use super::{Apis, coordinators, decode};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::security::operations;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
-use offsets::{RefusedCommits, RefusedDeletes, UnknownTopics};
+use offsets::{RejectedCommits, RejectedDeletes, UnknownTopics};
 
 mod consumer;
-mod describing;
+mod describe;
 mod offsets;
 mod share;
 mod streams;
 
-/// How the parts of an answer become the response.
-pub(crate) enum Gathered {
+/// The state needed to merge the group coordinators' responses (the parts) into the client's response.
+pub(crate) enum MergeState {
     /// There is one part, and it is the response.
     Single,
-    /// OffsetCommit: these partitions were taken out of the request.
-    OffsetCommit(RefusedCommits),
-    /// OffsetFetch: one part per group; topics of these ids do not exist.
+    /// OffsetCommit, with the partitions that were removed from the request.
+    OffsetCommit(RejectedCommits),
+    /// OffsetFetch: one part per group, with each group's unknown topic ids.
     OffsetFetch(Vec<UnknownTopics>),
-    /// OffsetDelete: these partitions were taken out of the request.
-    OffsetDelete(RefusedDeletes),
+    /// OffsetDelete, with the partitions that were removed from the request.
+    OffsetDelete(RejectedDeletes),
     /// DescribeGroups: one part per partition; the order of the ids in the request.
     Describe { order: Vec<String>, include_operations: bool },
     /// ConsumerGroupDescribe: one part per partition; the order of the ids in the request.
@@ -59,40 +60,40 @@ pub(crate) enum Gathered {
     List,
     /// DeleteGroups: one part per partition; the order of the ids in the request.
     Delete(Vec<String>),
-    /// TxnOffsetCommit: these partitions were taken out of the request.
-    TxnOffsetCommit(RefusedTxnCommits),
+    /// TxnOffsetCommit, with the partitions that were removed from the request.
+    TxnOffsetCommit(RejectedTxnCommits),
     /// ShareGroupDescribe: one part per partition; the order of the ids in the request.
     ShareDescribe { order: Vec<String>, include_operations: bool },
-    /// DescribeShareGroupOffsets: one part for each of these groups of a request that waits.
+    /// DescribeShareGroupOffsets: one part for each of these groups of a delayed request.
     ShareOffsets { waiter: ParkedId, slots: Vec<usize> },
-    /// WriteTxnMarkers: one part for each of these slots of a request that waits.
+    /// WriteTxnMarkers: one part for each of these slots of a delayed request.
     Markers { waiter: ParkedId, slots: Vec<usize> },
 }
 
-/// Handles a request. Errors: its body cannot be read.
+/// Handles a request for group coordinators. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     body: &[u8],
     _sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, DecodeError> {
+) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
     match origin.context.api_key {
         ApiKey::JoinGroup => {
             let request: JoinGroupRequest = decode(body, version)?;
             let group = request.group_id.clone();
-            ask_one(apis, origin, &group, GroupRequest::JoinGroup(request), now);
+            send_to_group(apis, origin, &group, GroupRequest::JoinGroup(request), now);
         }
         ApiKey::SyncGroup => {
             let request: SyncGroupRequest = decode(body, version)?;
             let group = request.group_id.clone();
-            ask_one(apis, origin, &group, GroupRequest::SyncGroup(request), now);
+            send_to_group(apis, origin, &group, GroupRequest::SyncGroup(request), now);
         }
         ApiKey::Heartbeat => {
             let request: HeartbeatRequest = decode(body, version)?;
             let group = request.group_id.clone();
-            ask_one(apis, origin, &group, GroupRequest::Heartbeat(request), now);
+            send_to_group(apis, origin, &group, GroupRequest::Heartbeat(request), now);
         }
         ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(apis, origin, decode(body, version)?, now),
         ApiKey::ConsumerGroupDescribe => consumer::describe(apis, origin, decode(body, version)?, now),
@@ -105,7 +106,7 @@ pub(crate) fn handle(
         ApiKey::LeaveGroup => {
             let request: LeaveGroupRequest = decode(body, version)?;
             let group = request.group_id.clone();
-            ask_one(apis, origin, &group, GroupRequest::LeaveGroup(request), now);
+            send_to_group(apis, origin, &group, GroupRequest::LeaveGroup(request), now);
         }
         ApiKey::OffsetDelete => offsets::delete(apis, origin, decode(body, version)?, now),
         ApiKey::OffsetCommit => offsets::commit(apis, origin, decode(body, version)?, now),
@@ -115,22 +116,22 @@ pub(crate) fn handle(
         ApiKey::DeleteGroups => delete(apis, origin, decode(body, version)?, now),
         other => unreachable!("{other} is not an API of groups"),
     }
-    Ok(Answer::Later)
+    Ok(Dispatch::Deferred)
 }
 
-fn ask_one(apis: &mut Apis<'_>, origin: RequestOrigin, group: &str, request: GroupRequest, now: Now) {
+fn send_to_group(apis: &mut Apis<'_>, origin: RequestOrigin, group: &str, request: GroupRequest, now: Now) {
     let partition = apis.cx.group_partition(group);
-    coordinators::send_to_groups(apis, origin, Gathered::Single, vec![(partition, request)], now);
+    coordinators::send_to_groups(apis, origin, MergeState::Single, vec![(partition, request)], now);
 }
 
-/// Every id once, in the order in which they came: a client that names one many times is answered once.
+/// Removes duplicate ids, and keeps the order of first occurrence.
 pub(super) fn distinct(groups: Vec<String>) -> Vec<String> {
     let mut seen = BTreeSet::new();
     let is_first: Vec<bool> = groups.iter().map(|group| seen.insert(group.as_str())).collect();
     groups.into_iter().zip(is_first).filter_map(|(group, is_first)| is_first.then_some(group)).collect()
 }
 
-/// Takes ids apart by the partition of their group.
+/// Groups ids by their partition of `__consumer_offsets`.
 fn by_partition(cx: &ShardContext, groups: &[String]) -> BTreeMap<Result<i32, ErrorCode>, Vec<String>> {
     let mut parts = BTreeMap::<Result<i32, ErrorCode>, Vec<String>>::new();
     for group in groups {
@@ -144,7 +145,7 @@ fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeGroupsR
     let parts = by_partition(apis.cx, &order).into_iter();
     let requests =
         parts.map(|(partition, groups)| (partition, GroupRequest::DescribeGroups { groups })).collect();
-    let kind = Gathered::Describe { order, include_operations: request.include_authorized_operations };
+    let kind = MergeState::Describe { order, include_operations: request.include_authorized_operations };
     coordinators::send_to_groups(apis, origin, kind, requests, now);
 }
 
@@ -152,7 +153,7 @@ fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: &ListGroupsRequest,
     let request = reduce_list_filters(request);
     let partitions = apis.cx.led_partitions(CONSUMER_OFFSETS).into_iter();
     let requests = partitions.map(|index| (Ok(index), GroupRequest::ListGroups(request.clone()))).collect();
-    coordinators::send_to_groups(apis, origin, Gathered::List, requests, now);
+    coordinators::send_to_groups(apis, origin, MergeState::List, requests, now);
 }
 
 fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, request: DeleteGroupsRequest, now: Now) {
@@ -160,34 +161,34 @@ fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, request: DeleteGroupsReque
     let parts = by_partition(apis.cx, &order).into_iter();
     let requests =
         parts.map(|(partition, groups)| (partition, GroupRequest::DeleteGroups { groups })).collect();
-    coordinators::send_to_groups(apis, origin, Gathered::Delete(order), requests, now);
+    coordinators::send_to_groups(apis, origin, MergeState::Delete(order), requests, now);
 }
 
-/// Makes the response of its parts and sends it.
-pub(crate) fn finish(apis: &mut Apis<'_>, origin: &RequestOrigin, kind: Gathered, parts: Vec<GroupResponse>) {
+/// Merges the parts into the response, and sends it.
+pub(crate) fn finish(apis: &mut Apis<'_>, origin: &RequestOrigin, kind: MergeState, parts: Vec<GroupResponse>) {
     match kind {
-        Gathered::Single => finish_single(apis.cx, origin, parts),
-        Gathered::OffsetCommit(refused) => offsets::finish_commit(apis.cx, origin, refused, parts),
-        Gathered::OffsetFetch(unknown) => offsets::finish_fetch(apis.cx, origin, &unknown, parts),
-        Gathered::OffsetDelete(refused) => offsets::finish_delete(apis.cx, origin, refused, parts),
-        Gathered::Describe { order, include_operations } => {
+        MergeState::Single => finish_single(apis.cx, origin, parts),
+        MergeState::OffsetCommit(rejected) => offsets::finish_commit(apis.cx, origin, rejected, parts),
+        MergeState::OffsetFetch(unknown) => offsets::finish_fetch(apis.cx, origin, &unknown, parts),
+        MergeState::OffsetDelete(rejected) => offsets::finish_delete(apis.cx, origin, rejected, parts),
+        MergeState::Describe { order, include_operations } => {
             finish_describe(apis.cx, origin, &order, include_operations, parts);
         }
-        Gathered::TxnOffsetCommit(refused) => txn_offsets::finish(apis.cx, origin, refused, parts),
-        Gathered::Markers { waiter, slots } => markers::written_by_groups(apis, waiter, &slots, parts),
-        Gathered::ConsumerDescribe { order, include_operations } => {
-            consumer::respond(apis.cx, origin, describing::groups(&order, include_operations, parts));
+        MergeState::TxnOffsetCommit(rejected) => txn_offsets::finish(apis.cx, origin, rejected, parts),
+        MergeState::Markers { waiter, slots } => markers::written_by_groups(apis, waiter, &slots, parts),
+        MergeState::ConsumerDescribe { order, include_operations } => {
+            consumer::respond(apis.cx, origin, describe::groups(&order, include_operations, parts));
         }
-        Gathered::StreamsDescribe { order, include_operations, include_description } => {
-            let groups = describing::groups(&order, include_operations, parts);
+        MergeState::StreamsDescribe { order, include_operations, include_description } => {
+            let groups = describe::groups(&order, include_operations, parts);
             streams::respond(apis.cx, origin, groups, include_description);
         }
-        Gathered::ShareDescribe { order, include_operations } => {
-            share::respond(apis.cx, origin, describing::groups(&order, include_operations, parts));
+        MergeState::ShareDescribe { order, include_operations } => {
+            share::respond(apis.cx, origin, describe::groups(&order, include_operations, parts));
         }
-        Gathered::ShareOffsets { waiter, slots } => share_offsets::listed(apis, waiter, &slots, parts),
-        Gathered::List => apis.cx.respond_with(origin, &list_response(parts)),
-        Gathered::Delete(order) => {
+        MergeState::ShareOffsets { waiter, slots } => share_offsets::listed(apis, waiter, &slots, parts),
+        MergeState::List => apis.cx.respond_with(origin, &list_response(parts)),
+        MergeState::Delete(order) => {
             let mut results = BTreeMap::new();
             for part in parts {
                 if let GroupResponse::DeleteGroups(deleted) = part {
@@ -243,7 +244,8 @@ fn finish_describe(
     cx.respond_with(origin, &response);
 }
 
-/// A partition that is led elsewhere by now lists nothing; any other error is the error of the whole.
+/// Merges the coordinators' lists. A partition that has moved to another broker lists nothing; any other
+/// error fails the whole response.
 fn list_response(parts: Vec<GroupResponse>) -> ListGroupsResponse {
     let mut response = ListGroupsResponse::default();
     for part in parts {

@@ -1,4 +1,5 @@
-//! InitProducerId. An idempotent producer gets an id, and epoch 0; one with a transactional id goes to its coordinator.
+//! InitProducerId. An idempotent producer gets a new id with epoch 0; a request with a transactional id goes
+//! to the transaction coordinator.
 //!
 //! Source: KIP-98; Kafka `TransactionCoordinator.handleInitProducerId` with a null transactional id.
 
@@ -10,21 +11,21 @@ use ottla_protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
-use super::delayed::Waiting;
+use super::delayed::DelayedOperation;
 use super::{Apis, transactions};
 use crate::request::RequestOrigin;
 
 /// Maximum time that a request waits for a block of producer ids.
 const PRODUCER_ID_WAIT: Duration = Duration::from_secs(5);
 
-/// Answers now, or parks the request until the control plane has given a block of ids.
-pub(crate) fn answer(
+/// Handles an InitProducerId. Returns `None` if it waits for a coordinator or for a block of ids.
+pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: &InitProducerIdRequest,
     now: Now,
 ) -> Option<InitProducerIdResponse> {
-    // Both or neither: half an identity is none.
+    // The producer id and the epoch must be given together or not at all.
     if (request.producer_id == ProducerId::NONE.0) != (request.producer_epoch == ProducerEpoch::NONE.0) {
         return Some(failed(ErrorCode::INVALID_REQUEST));
     }
@@ -42,13 +43,13 @@ pub(crate) fn answer(
     apis.coordinators.request_producer_ids(apis.cx);
     let connection = origin.request.connection;
     let deadline = now.mono + PRODUCER_ID_WAIT;
-    apis.state.purgatory.park(Waiting::ProducerId(Box::new(origin)), deadline, Some(connection));
+    apis.state.purgatory.park(DelayedOperation::ProducerId(Box::new(origin)), deadline, Some(connection));
     None
 }
 
-/// Answers a request that waited: with an id, or that the client must ask again. Whatever the reason is, older clients take every other
-/// error for the end. Source: Kafka `RPCProducerIdManager`.
-pub(crate) fn answer_waiting(apis: &mut Apis<'_>, origin: &RequestOrigin) {
+/// Completes a delayed request with an id, or with `COORDINATOR_LOAD_IN_PROGRESS` whatever the cause: older
+/// clients treat every other error as fatal. Source: Kafka `RPCProducerIdManager`.
+pub(crate) fn complete_delayed(apis: &mut Apis<'_>, origin: &RequestOrigin) {
     let id = apis.coordinators.next_producer_id();
     let response = id.map_or_else(|| failed(ErrorCode::COORDINATOR_LOAD_IN_PROGRESS), granted);
     apis.cx.respond_with(origin, &response);

@@ -1,4 +1,4 @@
-//! ListConfigResources: what configs can be asked for.
+//! ListConfigResources: the resources that have configs.
 //!
 //! Source: KIP-1000, KIP-1142; Kafka `KafkaApis.handleListConfigResources`.
 
@@ -19,14 +19,14 @@ const ALL: [ConfigResourceType; 5] = [
     ConfigResourceType::Group,
 ];
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     cx: &ShardContext,
     version: i16,
     request: &ListConfigResourcesRequest,
 ) -> ListConfigResourcesResponse {
-    let asked: Result<BTreeSet<_>, ()> =
+    let requested: Result<BTreeSet<_>, ()> =
         request.resource_types.iter().map(|id| ConfigResourceType::from_id(*id).ok_or(())).collect();
-    let types = match asked {
+    let types = match requested {
         Err(()) => {
             let error_code = ErrorCode::UNSUPPORTED_VERSION.into();
             return ListConfigResourcesResponse { error_code, ..ListConfigResourcesResponse::default() };

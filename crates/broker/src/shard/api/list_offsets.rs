@@ -1,6 +1,6 @@
-//! ListOffsets: offsets by time, and the special ones.
+//! ListOffsets: offsets by timestamp, and the earliest and latest offsets.
 //!
-//! A search by timestamp reads batches, so it runs on another thread; the request waits for the last of its searches.
+//! A search by timestamp reads batches, so it runs as a job. The request waits for all its searches.
 //! Source: Kafka `KafkaApis.handleListOffsetRequest`, `ReplicaManager.fetchOffset`, `Partition.fetchOffsetForTimestamp`.
 
 use std::collections::BTreeSet;
@@ -18,7 +18,7 @@ use ottla_storage::io::StorageError;
 use ottla_storage::log::{Log, TimestampLookup, TimestampedOffset};
 
 use super::Apis;
-use super::delayed::Waiting;
+use super::delayed::DelayedOperation;
 use crate::request::RequestOrigin;
 use crate::shard::context::ShardContext;
 use crate::shard::job::{Job, Place};
@@ -26,9 +26,9 @@ use crate::shard::purgatory::ParkedId;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::ShardEffect;
 
-/// First version whose clients know OFFSET_NOT_AVAILABLE.
+/// First version that supports `OFFSET_NOT_AVAILABLE`.
 const NOT_AVAILABLE_FROM: i16 = 5;
-/// The end of what the reader may see.
+/// The end of the range that the client may read.
 const LATEST: i64 = -1;
 /// The log start offset.
 const EARLIEST: i64 = -2;
@@ -40,24 +40,24 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 /// The first offset that is not in tiered storage yet: without tiering none.
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
-/// How long a search may take.
+/// Maximum duration of a search.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// A request that waits for searches.
-pub(crate) struct Parked {
+/// A ListOffsets that waits for searches by timestamp.
+pub(crate) struct DelayedListOffsets {
     pub origin: RequestOrigin,
     response: ListOffsetsResponse,
-    /// What counts of each search that is under way, by place in the response.
+    /// The bound of each search in flight, by its index in the response.
     waiting: std::collections::BTreeMap<Place, Bound>,
 }
 
-/// What a reader may see.
+/// The range of a log that the client may read.
 #[derive(Clone, Copy)]
 struct Bound {
-    /// From there on a hit does not count.
+    /// Matches at or above this offset are ignored.
     end: Offset,
-    /// Why it is not known that nothing is to be found, if so.
-    doubt: Option<ErrorCode>,
+    /// The error to return instead of an empty result, if the high watermark may be stale.
+    stale_error: Option<ErrorCode>,
 }
 
 enum Found {
@@ -66,8 +66,8 @@ enum Found {
     Search(TimestampLookup, Bound),
 }
 
-/// Answers now, or parks the request.
-pub(crate) fn answer(
+/// Handles a ListOffsets. Returns `None` if it is delayed.
+pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: &ListOffsetsRequest,
@@ -76,22 +76,22 @@ pub(crate) fn answer(
     let mut response = ListOffsetsResponse::default();
     let mut searches = Vec::new();
     let duplicates = duplicates(request);
-    let mut refused = BTreeSet::new();
+    let mut rejected = BTreeSet::new();
     for (topic_at, topic) in request.topics.iter().enumerate() {
         let id = apis.cx.image.topics.by_name(&topic.name).map(|topic| topic.id);
         let mut partitions = Vec::with_capacity(topic.partitions.len());
-        for asked in &topic.partitions {
-            let key = (topic.name.as_str(), asked.partition_index);
+        for requested in &topic.partitions {
+            let key = (topic.name.as_str(), requested.partition_index);
             let result = if duplicates.contains(&key) {
-                // However often it is named, it is refused once.
-                if !refused.insert(key) {
+                // A duplicate partition is rejected once, however often it is listed.
+                if !rejected.insert(key) {
                     continue;
                 }
                 Err(ErrorCode::INVALID_REQUEST)
             } else {
-                find(apis.cx, apis.replicas, &origin, request, id, asked, now)
+                find(apis.cx, apis.replicas, &origin, request, id, requested, now)
             };
-            partitions.push(entry(asked.partition_index, &result));
+            partitions.push(entry(requested.partition_index, &result));
             if let Ok(Found::Search(lookup, bound)) = result {
                 searches.push(((topic_at, partitions.len() - 1), lookup, bound));
             }
@@ -101,55 +101,55 @@ pub(crate) fn answer(
     if searches.is_empty() {
         return Some(response);
     }
-    let waiting = searches.iter().map(|(place, _, bound)| (*place, *bound)).collect();
+    let waiting = searches.iter().map(|(index, _, bound)| (*index, *bound)).collect();
     let connection = origin.request.connection;
-    let parked = Box::new(Parked { origin, response, waiting });
+    let delayed = Box::new(DelayedListOffsets { origin, response, waiting });
     let deadline = now.mono + SEARCH_TIMEOUT;
-    let waiter = apis.state.purgatory.park(Waiting::ListOffsets(parked), deadline, Some(connection));
-    for (place, lookup, _) in searches {
-        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, place, lookup }));
+    let waiter = apis.state.purgatory.park(DelayedOperation::ListOffsets(delayed), deadline, Some(connection));
+    for (index, lookup, _) in searches {
+        apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, place: index, lookup }));
     }
     None
 }
 
-/// A search has ended: answers if it was the last.
-pub(crate) fn searched(
+/// Stores the result of a search, and responds if it was the last.
+pub(crate) fn on_search_done(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
-    place: Place,
+    index: Place,
     result: Result<Option<TimestampedOffset>, StorageError>,
 ) {
-    let Some(Waiting::ListOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Some(bound) = parked.waiting.remove(&place) else { return };
+    let Some(DelayedOperation::ListOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some(bound) = delayed.waiting.remove(&index) else { return };
     let found = match result {
         Ok(Some(hit)) if hit.offset < bound.end => {
             Ok(Found::Offset(hit.timestamp, hit.offset, hit.leader_epoch))
         }
-        Ok(_) => bound.doubt.map_or(Ok(Found::None), Err),
+        Ok(_) => bound.stale_error.map_or(Ok(Found::None), Err),
         Err(error) => {
             tracing::error!(%error, "search by timestamp failed");
             Err(ErrorCode::KAFKA_STORAGE_ERROR)
         }
     };
-    let slot = &mut parked.response.topics[place.0].partitions[place.1];
+    let slot = &mut delayed.response.topics[index.0].partitions[index.1];
     *slot = entry(slot.partition_index, &found);
-    if parked.waiting.is_empty()
-        && let Some(Waiting::ListOffsets(parked)) = apis.state.purgatory.take(waiter)
+    if delayed.waiting.is_empty()
+        && let Some(DelayedOperation::ListOffsets(delayed)) = apis.state.purgatory.take(waiter)
     {
-        apis.cx.respond_with(&parked.origin, &parked.response);
+        apis.cx.respond_with(&delayed.origin, &delayed.response);
     }
 }
 
-/// The time is up: searches that have not ended have timed out.
-pub(crate) fn expire(cx: &mut ShardContext, mut parked: Parked) {
-    for (topic, partition) in parked.waiting.keys() {
-        let slot = &mut parked.response.topics[*topic].partitions[*partition];
+/// Sends the response. Searches that are still in flight get `REQUEST_TIMED_OUT`.
+pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedListOffsets) {
+    for (topic, partition) in delayed.waiting.keys() {
+        let slot = &mut delayed.response.topics[*topic].partitions[*partition];
         *slot = entry(slot.partition_index, &Err(ErrorCode::REQUEST_TIMED_OUT));
     }
-    cx.respond_with(&parked.origin, &parked.response);
+    cx.respond_with(&delayed.origin, &delayed.response);
 }
 
-/// Partitions that the request names more than once.
+/// Returns the partitions that the request lists more than once.
 fn duplicates(request: &ListOffsetsRequest) -> BTreeSet<(&str, i32)> {
     let mut seen = BTreeSet::new();
     let all = request.topics.iter().flat_map(|topic| {
@@ -164,27 +164,27 @@ fn find(
     origin: &RequestOrigin,
     request: &ListOffsetsRequest,
     topic_id: Option<TopicId>,
-    asked: &ListOffsetsPartition,
+    requested: &ListOffsetsPartition,
     now: Now,
 ) -> Result<Found, ErrorCode> {
-    if !is_known(asked.timestamp, origin.context.api_version) {
+    if !is_known(requested.timestamp, origin.context.api_version) {
         return Err(ErrorCode::UNSUPPORTED_VERSION);
     }
     let topic_id = topic_id.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION)?;
-    let id = PartitionId { topic_id, partition: asked.partition_index };
+    let id = PartitionId { topic_id, partition: requested.partition_index };
     let missing = cx.missing_partition_error(id);
     let disk = Arc::clone(&cx.disk);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
-    partition.check_epoch(LeaderEpoch(asked.current_leader_epoch))?;
-    // -2 is a debugging consumer, which may ask any replica.
+    partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
+    // -2 is the debugging consumer, which may read from any replica.
     if !partition.is_leader && request.replica_id != -2 {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    // Opening the log settles the high watermark.
+    // Opening the log initializes the high watermark.
     partition.log(&disk, now)?;
     let high_watermark = partition.high_watermark;
-    // A new leader does not know yet how much is committed, only that everything below its high watermark is.
-    let doubt = (request.replica_id == -1 && !partition.knows_committed_end()).then(|| {
+    // A new leader's high watermark is only a lower bound of the committed offsets.
+    let stale_error = (request.replica_id == -1 && !partition.knows_committed_end()).then(|| {
         let is_known = origin.context.api_version >= NOT_AVAILABLE_FROM;
         if is_known { ErrorCode::OFFSET_NOT_AVAILABLE } else { ErrorCode::LEADER_NOT_AVAILABLE }
     });
@@ -194,17 +194,17 @@ fn find(
         (-1, _) => high_watermark,
         _ => log.log_end_offset(),
     };
-    let found = find_in(log, asked.timestamp, Bound { end, doubt }).map_err(|error| {
-        tracing::error!(%error, "offset cannot be found");
+    let found = find_in(log, requested.timestamp, Bound { end, stale_error }).map_err(|error| {
+        tracing::error!(%error, "offset lookup failed");
         ErrorCode::KAFKA_STORAGE_ERROR
     })?;
-    match doubt {
-        Some(error) if asked.timestamp == LATEST || matches!(found, Found::None) => Err(error),
+    match stale_error {
+        Some(error) if requested.timestamp == LATEST || matches!(found, Found::None) => Err(error),
         _ => Ok(found),
     }
 }
 
-/// Special timestamps of which the version knows, and all real ones.
+/// Returns `true` for a real timestamp, and for a special one that `version` supports.
 fn is_known(timestamp: i64, version: i16) -> bool {
     let from = match timestamp {
         LATEST | EARLIEST => 1,

@@ -19,9 +19,9 @@ use crate::request::RequestContext;
 use crate::security::operations;
 use crate::shard::context::ShardContext;
 
-/// Answers a Metadata request. Topics that are missing and may be created are asked of the control plane; the answer
-/// says UNKNOWN_TOPIC_OR_PARTITION meanwhile, and the client asks again.
-pub(crate) fn answer(
+/// Handles a Metadata request. A missing topic that may be auto-created is requested from the controller;
+/// until it exists, the response has `UNKNOWN_TOPIC_OR_PARTITION` and the client retries.
+pub(crate) fn handle(
     cx: &mut ShardContext,
     context: &RequestContext,
     request: MetadataRequest,
@@ -42,10 +42,10 @@ pub(crate) fn answer(
         operations::NOT_REQUESTED
     };
     let view = View { image: &image, context, topic_operations };
-    match asked_topics(context.api_version, request.topics) {
-        Asked::All => response.topics = image.topics.iter().map(|topic| view.topic(topic)).collect(),
-        Asked::Ids(ids) => response.topics = view.by_id(&ids),
-        Asked::Names(names) => {
+    match requested_topics(context.api_version, request.topics) {
+        RequestedTopics::All => response.topics = image.topics.iter().map(|topic| view.topic(topic)).collect(),
+        RequestedTopics::Ids(ids) => response.topics = view.by_id(&ids),
+        RequestedTopics::Names(names) => {
             let may_create = request.allow_auto_topic_creation && cx.config.topics.auto_create;
             let (found, missing): (Vec<_>, Vec<_>) =
                 names.into_iter().partition(|name| image.topics.by_name(name).is_some());
@@ -59,13 +59,13 @@ pub(crate) fn answer(
     response
 }
 
-/// The answer to a request that names a topic in a way its version does not allow: INVALID_REQUEST for all of them.
+/// Returns `true` if the request identifies a topic by id in a version that does not allow it.
 pub(crate) fn is_malformed(version: i16, request: &MetadataRequest) -> bool {
     let bad = |topic: &MetadataRequestTopic| topic.name.is_none() || !topic.topic_id.is_zero();
     version < 12 && request.topics.iter().flatten().any(bad)
 }
 
-/// The whole response to a malformed request.
+/// Builds the response to a malformed request: `INVALID_REQUEST` for every topic.
 pub(crate) fn malformed(request: MetadataRequest) -> MetadataResponse {
     let topics = request.topics.unwrap_or_default().into_iter();
     let topics = topics.map(|topic| MetadataResponseTopic {
@@ -77,30 +77,30 @@ pub(crate) fn malformed(request: MetadataRequest) -> MetadataResponse {
     MetadataResponse { topics: topics.collect(), ..MetadataResponse::default() }
 }
 
-enum Asked {
+enum RequestedTopics {
     All,
     Names(Vec<String>),
     Ids(BTreeSet<TopicId>),
 }
 
-fn asked_topics(version: i16, topics: Option<Vec<MetadataRequestTopic>>) -> Asked {
+fn requested_topics(version: i16, topics: Option<Vec<MetadataRequestTopic>>) -> RequestedTopics {
     match topics {
-        None => Asked::All,
-        Some(topics) if topics.is_empty() && version == 0 => Asked::All,
+        None => RequestedTopics::All,
+        Some(topics) if topics.is_empty() && version == 0 => RequestedTopics::All,
         Some(topics) if topics.iter().any(|topic| !topic.topic_id.is_zero()) => {
             let ids = topics.into_iter().filter(|topic| !topic.topic_id.is_zero());
-            Asked::Ids(ids.map(|topic| TopicId(topic.topic_id)).collect())
+            RequestedTopics::Ids(ids.map(|topic| TopicId(topic.topic_id)).collect())
         }
         Some(topics) => {
             let mut names: Vec<String> = topics.into_iter().filter_map(|topic| topic.name).collect();
             names.sort_unstable();
             names.dedup();
-            Asked::Names(names)
+            RequestedTopics::Names(names)
         }
     }
 }
 
-/// The unfenced brokers that have this listener.
+/// Returns the unfenced brokers that have this listener.
 pub(crate) fn brokers(image: &MetadataImage, listener: &str) -> Vec<MetadataResponseBroker> {
     let with_listener = |broker: &Arc<BrokerRegistration>| {
         broker.endpoint(listener).map(|endpoint| MetadataResponseBroker {
@@ -143,7 +143,7 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    /// Unknown ids first, as Kafka orders them.
+    /// Describes topics by id. Unknown ids come first, as in Kafka.
     fn by_id(&self, ids: &BTreeSet<TopicId>) -> Vec<MetadataResponseTopic> {
         let unknown = ids.iter().filter(|id| self.image.topics.by_id(**id).is_none());
         let unknown = unknown.map(|id| MetadataResponseTopic {
@@ -215,7 +215,7 @@ fn is_reachable(image: &MetadataImage, listener: &str, id: BrokerId) -> bool {
     image.cluster.broker(id).is_some_and(|broker| !broker.fenced && broker.endpoint(listener).is_some())
 }
 
-/// Replicas whose broker is away, or whose log directory is offline.
+/// Returns the replicas whose broker is unreachable or whose log directory is offline.
 pub(crate) fn offline_replicas(
     image: &MetadataImage,
     listener: &str,
@@ -231,12 +231,12 @@ pub(crate) fn offline_replicas(
     partition.replicas.iter().filter(is_offline).map(|id| id.0).collect()
 }
 
-/// Broker ids as the wire has them.
+/// Converts broker ids to their wire type.
 pub(crate) fn ids(ids: &[BrokerId]) -> Vec<i32> {
     ids.iter().map(|id| id.0).collect()
 }
 
-/// Where a leader is, for responses that send a client there without asking for metadata (KIP-951).
+/// The address of a leader, with which a response redirects a client without a Metadata request (KIP-951).
 pub(crate) struct LeaderEndpoint {
     pub node_id: i32,
     pub host: String,
@@ -244,7 +244,7 @@ pub(crate) struct LeaderEndpoint {
     pub rack: Option<String>,
 }
 
-/// The addresses of these leaders, as far as they have this listener.
+/// Returns the addresses of those `leaders` that have this listener.
 pub(crate) fn leader_endpoints(
     image: &MetadataImage,
     listener: &str,

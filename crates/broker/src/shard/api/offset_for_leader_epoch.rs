@@ -1,4 +1,4 @@
-//! OffsetForLeaderEpoch: where a leader's reign ended, for clients that look for their log's divergence.
+//! OffsetForLeaderEpoch: the end offset of a leader epoch, with which clients detect log truncation.
 //!
 //! Source: KIP-101, KIP-320; Kafka `ReplicaManager.lastOffsetForLeaderEpoch`.
 
@@ -17,7 +17,7 @@ use ottla_protocol::types::{LeaderEpoch, PartitionId};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
 
-pub(crate) fn answer(
+pub(crate) fn handle(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     request: OffsetForLeaderEpochRequest,
@@ -25,9 +25,9 @@ pub(crate) fn answer(
 ) -> OffsetForLeaderEpochResponse {
     let topics = request.topics.into_iter().map(|topic| {
         let topic_id = cx.image.topics.by_name(&topic.topic).map(|topic| topic.id);
-        let partitions = topic.partitions.iter().map(|asked| {
+        let partitions = topic.partitions.iter().map(|requested| {
             let result = topic_id.ok_or(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION).and_then(|topic_id| {
-                find(cx, replicas, PartitionId { topic_id, partition: asked.partition }, asked, now)
+                find(cx, replicas, PartitionId { topic_id, partition: requested.partition }, requested, now)
             });
             let (error, (epoch, end_offset)) = match result {
                 Ok(end) => (ErrorCode::NONE, end),
@@ -35,7 +35,7 @@ pub(crate) fn answer(
             };
             EpochEndOffset {
                 error_code: error.into(),
-                partition: asked.partition,
+                partition: requested.partition,
                 leader_epoch: epoch,
                 end_offset,
             }
@@ -49,18 +49,18 @@ fn find(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
     id: PartitionId,
-    asked: &OffsetForLeaderPartition,
+    requested: &OffsetForLeaderPartition,
     now: Now,
 ) -> Result<(i32, i64), ErrorCode> {
     let missing = cx.missing_partition_error(id);
     let disk = Arc::clone(&cx.disk);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
-    partition.check_epoch(LeaderEpoch(asked.current_leader_epoch))?;
+    partition.check_epoch(LeaderEpoch(requested.current_leader_epoch))?;
     if !partition.is_leader {
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
-    let end = partition.log(&disk, now)?.end_offset_for_epoch(LeaderEpoch(asked.leader_epoch));
-    if let Some(error) = cx.beyond_log_end_error(now).filter(|_| end.is_none() && asked.leader_epoch >= 0) {
+    let end = partition.log(&disk, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
+    if let Some(error) = cx.beyond_log_end_error(now).filter(|_| end.is_none() && requested.leader_epoch >= 0) {
         return Err(error);
     }
     Ok(end.map_or((-1, -1), |end| (end.epoch.0, end.end_offset.0)))

@@ -1,7 +1,7 @@
-//! Produce: batches from clients into logs.
+//! Produce: appends clients' record batches to logs.
 //!
-//! A partition's batch is checked, stamped and written while the request is handled. With acks=1 the answer leaves at
-//! once; with acks=all it waits until the write is as durable as the topic promises.
+//! A partition's batch is validated, assigned offsets and written while the request is handled. With acks=1
+//! the response is sent at once; with acks=all it waits until the write is as durable as the topic requires.
 //! Source: Kafka `KafkaApis.handleProduceRequest`, `ReplicaManager.appendRecords`, `DelayedProduce`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,11 +19,11 @@ use ottla_protocol::types::{Offset, PartitionId, TopicId};
 use ottla_protocol::wire::DecodeError;
 
 use super::Apis;
-use super::delayed::Waiting;
+use super::delayed::DelayedOperation;
 use super::metadata::{self, LeaderEndpoint};
-use super::verification::Verdict;
+use super::verification::VerificationResult;
 use crate::config::internal_topics;
-use crate::request::response::{Answer, FrameWriter, ResponseSink};
+use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -31,14 +31,14 @@ use crate::shard::replica::ReplicaManager;
 use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fetch::TopicKey;
 use crate::shard::rpc::produce::{AppendParams, PeerAppend, PeerBatch};
-use append::{Refusal, append, refused};
-use held::Writer;
+use append::{Rejection, append, rejected};
+use pending_verification::Writer;
 
 mod append;
-mod held;
+mod pending_verification;
 mod validation;
 
-pub(crate) use held::{HeldBatches, verified};
+pub(crate) use pending_verification::{UnverifiedBatches, verified};
 pub(crate) use validation::{ValidationQueue, start_validation, validated};
 
 /// The client that may write to internal topics (`AdminUtils.ADMIN_CLIENT_ID`).
@@ -46,8 +46,8 @@ const ADMIN_CLIENT: &str = "__admin_client";
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// How much longer than its client wants a Produce waits for other shards, which keep the time themselves.
-const PEER_ALLOWANCE: Duration = Duration::from_secs(5);
+/// Additional time that a Produce waits for other shards, which enforce the client's timeout themselves.
+const SHARD_ALLOWANCE: Duration = Duration::from_secs(5);
 
 /// Maximum number of rejected records that a response lists, for all its partitions together.
 const RECORD_ERRORS_MAX: usize = 10_000;
@@ -56,52 +56,52 @@ const RECORD_ERRORS_MAX: usize = 10_000;
 /// timeout limits only the wait for followers: after a timeout the client would send a stored batch again.
 const LOCAL_TIMEOUT_MIN: Duration = Duration::from_secs(5);
 
-/// A Produce that waits, or what another shard's Produce wants of this one.
-pub(crate) struct Parked {
-    asker: Asker,
+/// A delayed Produce, or this shard's part of another shard's Produce.
+pub(crate) struct DelayedProduce {
+    requester: Requester,
     acks: i16,
-    /// Ascending by `place`.
+    /// Sorted by `request_index`.
     outcomes: Vec<Outcome>,
-    /// The indexes in `outcomes` of the partitions that were pending when the request was parked, sorted.
+    /// The indexes in `outcomes` of the partitions that were pending when the request was delayed, sorted.
     by_partition: Vec<(PartitionId, usize)>,
-    /// How many outcomes are not known yet.
+    /// Number of pending outcomes.
     waiting: usize,
-    /// When all outcomes that are still pending time out, not only those that wait for followers.
+    /// The time at which all pending outcomes time out, not only those that wait for followers.
     final_deadline: Monotonic,
 }
 
-/// Who waits for the outcomes.
-enum Asker {
+/// The receiver of the outcomes.
+enum Requester {
     Client(RequestOrigin),
     Shard(ShardId, ParkedId),
 }
 
-/// What became of one partition's batch.
+/// The result for one partition's batch.
 struct Outcome {
     /// Index of the outcome in the client's request.
-    place: usize,
+    request_index: usize,
     topic: TopicKey,
-    /// The partition, as far as its topic is known.
+    /// The partition. Its topic id is zero if the topic is unknown.
     id: PartitionId,
     response: PartitionProduceResponse,
     pending: Pending,
 }
 
-/// What an outcome waits for.
+/// The event that an outcome waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Pending {
     Nothing,
-    /// The batch, which ends here, is not as durable as asked.
+    /// The batch, which ends at this offset, is not yet as durable as `acks` requires.
     Durability(Offset),
-    /// The shard of the partition.
+    /// The result from the partition's shard.
     Shard,
-    /// The transaction's coordinator, before anything is written.
+    /// Verification by the transaction coordinator, before anything is written.
     Verification,
     /// A validation job, before anything is written.
     Validation,
 }
 
-/// Handles a request. Errors: its body cannot be read.
+/// Handles a Produce. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -109,19 +109,19 @@ pub(crate) fn handle(
     body_start: usize,
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, DecodeError> {
+) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
     let request = ProduceView::new(frame, body_start, version)?;
-    let has_right = request.transactional_id.is_some() || !has_transactional_batch(&request);
-    let topics: Vec<Found> = request.topics().map(|topic| find_topic(apis.cx, &topic, version)).collect();
+    let is_authorized = request.transactional_id.is_some() || !has_transactional_batch(&request);
+    let topics: Vec<ResolvedTopic> = request.topics().map(|topic| find_topic(apis.cx, &topic, version)).collect();
     let writer = match Writer::of(&request, version) {
         Ok(writer) => writer,
-        Err(error) => return Ok(refuse_all(apis.cx, &origin, &request, &topics, error, sink)),
+        Err(error) => return Ok(reject_all(apis.cx, &origin, &request, &topics, error, sink)),
     };
     let mut outcomes = Vec::with_capacity(1);
-    let mut elsewhere = BTreeMap::<ShardId, Vec<PeerBatch>>::new();
-    let (mut held, mut queued) = (Vec::new(), Vec::new());
-    let partitions = named_once(&request, &topics);
+    let mut by_shard = BTreeMap::<ShardId, Vec<PeerBatch>>::new();
+    let (mut unverified, mut queued) = (Vec::new(), Vec::new());
+    let partitions = distinct_partitions(&request, &topics);
     let mut params = AppendParams {
         connection: origin.request.connection,
         version,
@@ -129,125 +129,125 @@ pub(crate) fn handle(
         record_errors_max: RECORD_ERRORS_MAX.div_ceil(partitions.len().max(1)),
         inline_work_left: validation::INLINE_WORK_MAX,
     };
-    for (place, (topic, partition)) in partitions.into_iter().enumerate() {
+    for (request_index, (topic, partition)) in partitions.into_iter().enumerate() {
         let found = &topics[topic];
         let topic_id = found.topic.as_ref().map_or(TopicId::ZERO, |(id, _)| *id);
         let id = PartitionId { topic_id, partition: partition.index };
         let records = partition.records.unwrap_or_default();
-        let allowed = match has_right {
+        let allowed = match is_authorized {
             true => may_append(apis.cx, apis.replicas, &origin, &request, found, id),
             false => Err(ErrorCode::TRANSACTIONAL_ID_AUTHORIZATION_FAILED),
         };
         let (response, pending) = match allowed {
-            Err(error) => (Refusal::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
+            Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
                 let records = Bytes::copy_from_slice(records);
-                elsewhere.entry(apis.cx.owner(id)).or_default().push(PeerBatch { place, id, records });
+                by_shard.entry(apis.cx.owner(id)).or_default().push(PeerBatch { place: request_index, id, records });
                 (PartitionProduceResponse::default(), Pending::Shard)
             }
-            Ok(()) if writer.as_ref().is_some_and(|writer| writer.must_hold(apis, id, records)) => {
-                held.push(PeerBatch { place, id, records: Bytes::copy_from_slice(records) });
+            Ok(()) if writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, records)) => {
+                unverified.push(PeerBatch { place: request_index, id, records: Bytes::copy_from_slice(records) });
                 (PartitionProduceResponse::default(), Pending::Verification)
             }
-            Ok(()) => append(apis, id, &mut params, records, Verdict::Unchecked, None, now),
+            Ok(()) => append(apis, id, &mut params, records, VerificationResult::Unchecked, None, now),
         };
         if pending == Pending::Validation {
             queued.push((
-                PeerBatch { place, id, records: Bytes::copy_from_slice(records) },
-                Verdict::Unchecked,
+                PeerBatch { place: request_index, id, records: Bytes::copy_from_slice(records) },
+                VerificationResult::Unchecked,
             ));
         }
-        outcomes.push(Outcome { place, topic: found.key.clone(), id, response, pending });
+        outcomes.push(Outcome { request_index, topic: found.key.clone(), id, response, pending });
     }
     let waiting = outcomes.iter().filter(|outcome| outcome.pending != Pending::Nothing).count();
     if waiting == 0 {
-        return Ok(answer(apis.cx, &origin, request.acks, &outcomes, sink));
+        return Ok(build_response(apis.cx, &origin, request.acks, &outcomes, sink));
     }
     let timeout = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-    let allowance = if elsewhere.is_empty() { Duration::ZERO } else { PEER_ALLOWANCE };
+    let allowance = if by_shard.is_empty() { Duration::ZERO } else { SHARD_ALLOWANCE };
     let acks = request.acks;
     let final_deadline = now.mono + timeout.max(LOCAL_TIMEOUT_MIN) + allowance;
-    let parked = Parked {
-        asker: Asker::Client(origin),
+    let delayed = DelayedProduce {
+        requester: Requester::Client(origin),
         acks,
         outcomes,
         by_partition: Vec::new(),
         waiting,
         final_deadline,
     };
-    let waiter = park(apis, parked, now.mono + timeout);
-    for (other, batches) in elsewhere {
+    let waiter = park(apis, delayed, now.mono + timeout);
+    for (other, batches) in by_shard {
         let transactional_id = writer.as_ref().map(|writer| Arc::clone(&writer.transactional_id));
         let append = PeerAppend { waiter, params, timeout, transactional_id, batches };
         apis.cx.rpc.send_to_shard(other, InterShardMessage::Append(append));
     }
     if let Some(writer) = &writer {
-        writer.hold(apis, HeldBatches { waiter, params, batches: held }, now);
+        writer.verify(apis, UnverifiedBatches { waiter, params, batches: unverified }, now);
     }
     validation::enqueue(apis, waiter, params, queued, now);
-    Ok(Answer::Later)
+    Ok(Dispatch::Deferred)
 }
 
-/// Answers a request of which nothing is appended.
-fn refuse_all(
+/// Fails every partition of a request with `error`.
+fn reject_all(
     cx: &ShardContext,
     origin: &RequestOrigin,
     request: &ProduceView<'_>,
-    topics: &[Found],
+    topics: &[ResolvedTopic],
     error: ErrorCode,
     sink: &mut ResponseSink,
-) -> Answer {
-    let partitions = named_once(request, topics).into_iter().enumerate();
-    let outcomes = partitions.map(|(place, (topic, partition))| Outcome {
-        place,
+) -> Dispatch {
+    let partitions = distinct_partitions(request, topics).into_iter().enumerate();
+    let outcomes = partitions.map(|(request_index, (topic, partition))| Outcome {
+        request_index,
         topic: topics[topic].key.clone(),
         id: PartitionId { topic_id: TopicId::ZERO, partition: partition.index },
-        response: refused(partition.index, error),
+        response: rejected(partition.index, error),
         pending: Pending::Nothing,
     });
     let outcomes: Vec<Outcome> = outcomes.collect();
-    answer(cx, origin, request.acks, &outcomes, sink)
+    build_response(cx, origin, request.acks, &outcomes, sink)
 }
 
-/// Answers a request whose outcomes are all known.
-fn answer(
+/// Builds the response to a request without pending outcomes.
+fn build_response(
     cx: &ShardContext,
     origin: &RequestOrigin,
     acks: i16,
     outcomes: &[Outcome],
     sink: &mut ResponseSink,
-) -> Answer {
+) -> Dispatch {
     if acks == 0 {
-        // There is no answer in which to say so: the client learns of an error by the closed connection.
+        // Without a response, closing the connection is the only way to report an error.
         let is_failed = outcomes.iter().any(|outcome| outcome.response.error_code != 0);
-        return if is_failed { Answer::Close } else { Answer::Nothing };
+        return if is_failed { Dispatch::Close } else { Dispatch::NoResponse };
     }
     encode(cx, origin, outcomes, sink);
-    Answer::Ready
+    Dispatch::Done
 }
 
-/// Appends what another shard was asked to append to partitions of this one.
-pub(crate) fn append_for_peer(apis: &mut Apis<'_>, from: ShardId, request: PeerAppend, now: Now) {
+/// Appends this shard's part of another shard's Produce.
+pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: PeerAppend, now: Now) {
     let PeerAppend { waiter, mut params, timeout, transactional_id, batches } = request;
     let writer = transactional_id.and_then(|id| Writer::of_batches(id, &batches, params.version));
     let mut outcomes = Vec::with_capacity(batches.len());
-    let (mut held, mut queued) = (Vec::new(), Vec::new());
+    let (mut unverified, mut queued) = (Vec::new(), Vec::new());
     for batch in batches {
-        let (place, id) = (batch.place, batch.id);
-        let must_hold = writer.as_ref().is_some_and(|writer| writer.must_hold(apis, id, &batch.records));
-        let (response, pending) = if must_hold {
-            held.push(batch);
+        let (request_index, id) = (batch.place, batch.id);
+        let needs_verification = writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
+        let (response, pending) = if needs_verification {
+            unverified.push(batch);
             (PartitionProduceResponse::default(), Pending::Verification)
         } else {
-            let outcome = append(apis, id, &mut params, &batch.records, Verdict::Unchecked, None, now);
-            queued.extend((outcome.1 == Pending::Validation).then_some((batch, Verdict::Unchecked)));
+            let outcome = append(apis, id, &mut params, &batch.records, VerificationResult::Unchecked, None, now);
+            queued.extend((outcome.1 == Pending::Validation).then_some((batch, VerificationResult::Unchecked)));
             outcome
         };
-        outcomes.push(Outcome { place, topic: TopicKey::Id(id.topic_id), id, response, pending });
+        outcomes.push(Outcome { request_index, topic: TopicKey::Id(id.topic_id), id, response, pending });
     }
     let waiting = outcomes.iter().filter(|outcome| outcome.pending != Pending::Nothing).count();
-    let parked = Parked {
-        asker: Asker::Shard(from, waiter),
+    let delayed = DelayedProduce {
+        requester: Requester::Shard(from, waiter),
         acks: params.acks,
         outcomes,
         by_partition: Vec::new(),
@@ -255,52 +255,52 @@ pub(crate) fn append_for_peer(apis: &mut Apis<'_>, from: ShardId, request: PeerA
         final_deadline: now.mono + timeout.max(LOCAL_TIMEOUT_MIN),
     };
     if waiting == 0 {
-        return respond(apis.cx, parked);
+        return respond(apis.cx, delayed);
     }
-    let timeout = if queued.is_empty() { timeout } else { timeout.max(PEER_ALLOWANCE) };
-    let waiter = park(apis, parked, now.mono + timeout);
+    let timeout = if queued.is_empty() { timeout } else { timeout.max(SHARD_ALLOWANCE) };
+    let waiter = park(apis, delayed, now.mono + timeout);
     if let Some(writer) = writer {
-        writer.hold(apis, HeldBatches { waiter, params, batches: held }, now);
+        writer.verify(apis, UnverifiedBatches { waiter, params, batches: unverified }, now);
     }
     validation::enqueue(apis, waiter, params, queued, now);
 }
 
-/// Another shard has appended, or refused, its part of a request.
-pub(crate) fn appended(
+/// Handles another shard's results for its part of a Produce.
+pub(crate) fn on_appended(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
     results: Vec<(usize, PartitionProduceResponse)>,
 ) {
-    let Some(Waiting::Produce(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    for (place, response) in results {
-        let outcome = &mut parked.outcomes[place];
-        debug_assert_eq!(outcome.pending, Pending::Shard, "a part is answered once");
+    let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    for (request_index, response) in results {
+        let outcome = &mut delayed.outcomes[request_index];
+        debug_assert_eq!(outcome.pending, Pending::Shard, "a shard sent two results");
         outcome.response = response;
         outcome.pending = Pending::Nothing;
-        parked.waiting -= 1;
+        delayed.waiting -= 1;
     }
     respond_if_done(apis, waiter);
 }
 
-/// Stores the result of appending a batch that was held or queued, unless the request has timed out meanwhile.
+/// Stores the result of a batch that waited for verification or validation, unless the request has timed out.
 fn update_outcome(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
-    place: usize,
+    request_index: usize,
     (response, pending): (PartitionProduceResponse, Pending),
 ) {
-    let Some(Waiting::Produce(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Ok(index) = parked.outcomes.binary_search_by_key(&place, |outcome| outcome.place) else { return };
-    let outcome = &mut parked.outcomes[index];
+    let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Ok(index) = delayed.outcomes.binary_search_by_key(&request_index, |outcome| outcome.request_index) else { return };
+    let outcome = &mut delayed.outcomes[index];
     debug_assert!(matches!(outcome.pending, Pending::Verification | Pending::Validation), "appended twice");
     (outcome.response, outcome.pending) = (response, pending);
     match (pending, apis.replicas.partition_mut(outcome.id)) {
         (Pending::Durability(end), Some(partition)) => partition.await_durability(end, waiter),
-        _ => parked.waiting -= 1,
+        _ => delayed.waiting -= 1,
     }
 }
 
-/// Whether any batch says that it belongs to a transaction.
+/// Returns `true` if any batch has the transactional flag.
 fn has_transactional_batch(request: &ProduceView<'_>) -> bool {
     let mut batches =
         request.topics().flat_map(|topic| topic.partitions()).filter_map(|partition| partition.records);
@@ -308,23 +308,23 @@ fn has_transactional_batch(request: &ProduceView<'_>) -> bool {
         .any(|records| BatchHeader::parse(records).is_ok_and(|header| header.attributes.is_transactional()))
 }
 
-/// The partitions of a request with the index of their topic, each once: of those named twice the first has the place
-/// and the last the records, as in Kafka.
-fn named_once<'a>(request: &ProduceView<'a>, topics: &[Found]) -> Vec<(usize, ProducePartition<'a>)> {
+/// Returns the distinct partitions of a request, each with the index of its topic. As in Kafka, a duplicate
+/// keeps the position of its first entry and the records of its last.
+fn distinct_partitions<'a>(request: &ProduceView<'a>, topics: &[ResolvedTopic]) -> Vec<(usize, ProducePartition<'a>)> {
     let mut all =
         request.topics().enumerate().flat_map(|(at, topic)| topic.partitions().map(move |p| (at, p)));
     if let (Some(only), None) = (all.next(), all.next()) {
         return vec![only];
     }
     let mut partitions: Vec<(usize, ProducePartition<'a>)> = Vec::with_capacity(1);
-    let mut places = BTreeMap::new();
+    let mut positions = BTreeMap::new();
     for (at, topic) in request.topics().enumerate() {
         let topic_id = topics[at].topic.as_ref().map(|(id, _)| *id);
         for partition in topic.partitions() {
-            // Topics that do not exist append nothing, however often they are named.
+            // Nothing is appended to an unknown topic, so its duplicates do no harm.
             let id = topic_id.map(|topic_id| PartitionId { topic_id, partition: partition.index });
-            if let Ok(Some(first)) = id.map(|id| places.insert(id, partitions.len())) {
-                places.insert(
+            if let Ok(Some(first)) = id.map(|id| positions.insert(id, partitions.len())) {
+                positions.insert(
                     PartitionId { topic_id: topic_id.unwrap_or_default(), partition: partition.index },
                     first,
                 );
@@ -337,25 +337,25 @@ fn named_once<'a>(request: &ProduceView<'a>, topics: &[Found]) -> Vec<(usize, Pr
     partitions
 }
 
-/// A topic of the request, and what it is here.
-struct Found {
+/// A topic of the request, with its id and name from the metadata image.
+struct ResolvedTopic {
     key: TopicKey,
     topic: Result<(TopicId, Arc<str>), ErrorCode>,
 }
 
-fn find_topic(cx: &ShardContext, topic: &ProduceTopic<'_>, version: i16) -> Found {
+fn find_topic(cx: &ShardContext, topic: &ProduceTopic<'_>, version: i16) -> ResolvedTopic {
     let topics = &cx.image.topics;
     if version >= TOPIC_IDS_FROM {
         let id = TopicId(topic.topic_id);
         let found = topics.by_id(id).map(|topic| (topic.id, Arc::clone(&topic.name)));
-        return Found { key: TopicKey::Id(id), topic: found.ok_or(ErrorCode::UNKNOWN_TOPIC_ID) };
+        return ResolvedTopic { key: TopicKey::Id(id), topic: found.ok_or(ErrorCode::UNKNOWN_TOPIC_ID) };
     }
     match topics.by_name(&topic.name) {
         Some(found) => {
             let name = Arc::clone(&found.name);
-            Found { key: TopicKey::Name(Arc::clone(&name)), topic: Ok((found.id, name)) }
+            ResolvedTopic { key: TopicKey::Name(Arc::clone(&name)), topic: Ok((found.id, name)) }
         }
-        None => Found {
+        None => ResolvedTopic {
             key: TopicKey::Name(Arc::from(&*topic.name)),
             topic: Err(ErrorCode::UNKNOWN_TOPIC_OR_PARTITION),
         },
@@ -367,7 +367,7 @@ fn may_append(
     replicas: &ReplicaManager,
     origin: &RequestOrigin,
     request: &ProduceView<'_>,
-    found: &Found,
+    found: &ResolvedTopic,
     id: PartitionId,
 ) -> Result<(), ErrorCode> {
     let (_, name) = found.topic.as_ref().map_err(|error| *error)?;
@@ -383,94 +383,94 @@ fn may_append(
     Ok(())
 }
 
-fn park(apis: &mut Apis<'_>, mut parked: Parked, deadline: Monotonic) -> ParkedId {
+fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -> ParkedId {
     let pending =
-        parked.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.pending != Pending::Nothing);
-    parked.by_partition = pending.map(|(index, outcome)| (outcome.id, index)).collect();
-    parked.by_partition.sort_unstable();
-    let needs = parked.outcomes.iter().filter_map(|outcome| match outcome.pending {
+        delayed.outcomes.iter().enumerate().filter(|(_, outcome)| outcome.pending != Pending::Nothing);
+    delayed.by_partition = pending.map(|(index, outcome)| (outcome.id, index)).collect();
+    delayed.by_partition.sort_unstable();
+    let needs = delayed.outcomes.iter().filter_map(|outcome| match outcome.pending {
         Pending::Durability(end) => Some((outcome.id, end)),
         Pending::Nothing | Pending::Shard | Pending::Verification | Pending::Validation => None,
     });
     let needs: Vec<_> = needs.collect();
-    let connection = match &parked.asker {
-        Asker::Client(origin) => Some(origin.request.connection),
-        Asker::Shard(..) => None,
+    let connection = match &delayed.requester {
+        Requester::Client(origin) => Some(origin.request.connection),
+        Requester::Shard(..) => None,
     };
-    let waiter = apis.state.purgatory.park(Waiting::Produce(Box::new(parked)), deadline, connection);
+    let waiter = apis.state.purgatory.park(DelayedOperation::Produce(Box::new(delayed)), deadline, connection);
     for (id, needed) in needs {
         match apis.replicas.partition_mut(id) {
             Some(partition) if partition.is_online() => partition.await_durability(needed, waiter),
-            // Another partition of the request has taken its directory along.
+            // The append to another partition of the request has taken the log directory offline.
             _ => fail(apis, waiter, id, ErrorCode::KAFKA_STORAGE_ERROR),
         }
     }
     waiter
 }
 
-/// The sync that `flush.messages` required for the records below `end` has finished. An acks=all request goes on
-/// waiting for the replicas.
+/// Handles the end of the flush that `flush.messages` required for the records below `end`. An acks=all
+/// request keeps waiting for the replicas.
 pub(crate) fn flushed(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, end: Offset) {
-    let Some(Waiting::Produce(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     match apis.replicas.partition_mut(id) {
-        Some(partition) if parked.acks == -1 => partition.await_ack(end, waiter),
+        Some(partition) if delayed.acks == -1 => partition.await_ack(end, waiter),
         _ => advance(apis, waiter, id),
     }
 }
 
-/// One of the partitions that a request waits for is durable: answers if it was the last.
+/// Completes a partition whose batch is durable, and responds if it was the last.
 pub(crate) fn advance(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId) {
-    settle(apis, waiter, id, None);
+    complete_partition(apis, waiter, id, None);
 }
 
-/// One of the partitions that a request waits for is gone, or led elsewhere.
+/// Fails a partition that was deleted or has another leader.
 pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
-    settle(apis, waiter, id, Some(error));
+    complete_partition(apis, waiter, id, Some(error));
 }
 
-fn settle(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: Option<ErrorCode>) {
-    // It says who leads now, if somebody else does.
-    let refused = error.map(|error| Refusal::Code(error).response(apis.cx, apis.replicas, id));
-    let Some(Waiting::Produce(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Ok(found) = parked.by_partition.binary_search_by_key(&id, |(id, _)| *id) else { return };
-    let outcome = &mut parked.outcomes[parked.by_partition[found].1];
+fn complete_partition(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: Option<ErrorCode>) {
+    // The error response names the new leader, if there is one.
+    let rejected = error.map(|error| Rejection::Code(error).response(apis.cx, apis.replicas, id));
+    let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Ok(found) = delayed.by_partition.binary_search_by_key(&id, |(id, _)| *id) else { return };
+    let outcome = &mut delayed.outcomes[delayed.by_partition[found].1];
     if !matches!(outcome.pending, Pending::Durability(_)) {
         return;
     }
     outcome.pending = Pending::Nothing;
-    if let Some(refused) = refused {
-        outcome.response = refused;
+    if let Some(rejected) = rejected {
+        outcome.response = rejected;
     }
-    parked.waiting -= 1;
+    delayed.waiting -= 1;
     respond_if_done(apis, waiter);
 }
 
 fn respond_if_done(apis: &mut Apis<'_>, waiter: ParkedId) {
-    if let Some(Waiting::Produce(parked)) = apis.state.purgatory.get_mut(waiter)
-        && parked.waiting == 0
-        && let Some(Waiting::Produce(parked)) = apis.state.purgatory.take(waiter)
+    if let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && delayed.waiting == 0
+        && let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.take(waiter)
     {
-        respond(apis.cx, *parked);
+        respond(apis.cx, *delayed);
     }
 }
 
-/// Handles the client's timeout of a parked Produce: partitions that wait for followers time out, the others
+/// Handles the client's timeout of a delayed Produce: partitions that wait for followers time out, the others
 /// keep waiting. Returns `false` if `waiter` is not a Produce, or if it must [`expire`] as a whole.
 pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
-    let Some(Waiting::Produce(parked)) = apis.state.purgatory.get_mut(waiter) else { return false };
-    let final_deadline = parked.final_deadline;
+    let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return false };
+    let final_deadline = delayed.final_deadline;
     if is_stopping || final_deadline <= now.mono {
         return false;
     }
-    for outcome in &mut parked.outcomes {
+    for outcome in &mut delayed.outcomes {
         if let Pending::Durability(end) = outcome.pending
             && apis.replicas.partition(outcome.id).is_some_and(|it| it.high_watermark < end)
             && apis.cx.image.topics.partition(outcome.id).is_some_and(|it| it.isr.len() > 1)
         {
             outcome.fail(ErrorCode::REQUEST_TIMED_OUT);
             outcome.pending = Pending::Nothing;
-            parked.waiting -= 1;
+            delayed.waiting -= 1;
         }
     }
     apis.state.purgatory.set_deadline(waiter, final_deadline);
@@ -478,26 +478,26 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
     true
 }
 
-/// The time of a waiting request is up: what is not durable yet has timed out. It stays in the log.
-pub(crate) fn expire(cx: &mut ShardContext, mut parked: Parked) {
-    for outcome in parked.outcomes.iter_mut().filter(|outcome| outcome.pending != Pending::Nothing) {
+/// Fails the pending outcomes with `REQUEST_TIMED_OUT`, and responds. Appended batches stay in the log.
+pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedProduce) {
+    for outcome in delayed.outcomes.iter_mut().filter(|outcome| outcome.pending != Pending::Nothing) {
         outcome.fail(ErrorCode::REQUEST_TIMED_OUT);
     }
-    respond(cx, parked);
+    respond(cx, delayed);
 }
 
-fn respond(cx: &mut ShardContext, parked: Parked) {
-    match parked.asker {
-        Asker::Client(origin) => {
+fn respond(cx: &mut ShardContext, delayed: DelayedProduce) {
+    match delayed.requester {
+        Requester::Client(origin) => {
             let mut sink = ResponseSink::default();
-            match answer(cx, &origin, parked.acks, &parked.outcomes, &mut sink) {
-                Answer::Close => cx.rpc.close(origin.request.connection),
-                // Nothing to say is a response, too: the connection's next one can leave.
-                Answer::Ready | Answer::Nothing | Answer::Later => cx.respond(origin.request, sink),
+            match build_response(cx, &origin, delayed.acks, &delayed.outcomes, &mut sink) {
+                Dispatch::Close => cx.rpc.close(origin.request.connection),
+                // An empty response is sent too, because it unblocks the connection's next response.
+                Dispatch::Done | Dispatch::NoResponse | Dispatch::Deferred => cx.respond(origin.request, sink),
             }
         }
-        Asker::Shard(other, waiter) => {
-            let results = parked.outcomes.into_iter().map(|outcome| (outcome.place, outcome.response));
+        Requester::Shard(other, waiter) => {
+            let results = delayed.outcomes.into_iter().map(|outcome| (outcome.request_index, outcome.response));
             cx.rpc.send_to_shard(other, InterShardMessage::Appended { waiter, results: results.collect() });
         }
     }
@@ -505,7 +505,7 @@ fn respond(cx: &mut ShardContext, parked: Parked) {
 
 impl Outcome {
     fn fail(&mut self, error: ErrorCode) {
-        self.response = refused(self.id.partition, error);
+        self.response = rejected(self.id.partition, error);
     }
 }
 

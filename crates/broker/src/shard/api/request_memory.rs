@@ -1,4 +1,4 @@
-//! Admission of requests by the memory that handling them takes (docs/decisions/0032).
+//! Admission of requests by the memory that handling them needs (docs/decisions/0032).
 //!
 //! Every request is measured before it is decoded. A small one is handled at once. Any other reserves its estimate
 //! from a broker-wide budget until its response is built; if the budget is exhausted, it waits, and so do the later
@@ -16,7 +16,7 @@ use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
 use super::{Apis, Refused, describe_configs, route};
 use crate::budget::Reservation;
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, footprint};
 use crate::shard::context::ShardContext;
 
@@ -27,7 +27,8 @@ pub(crate) const BYTES_PER_ELEMENT: usize = 512;
 const UNRESERVED_MAX: usize = 128 << 10;
 /// Largest estimate that may use the part of the budget that is closed to large requests.
 const MEDIUM_MAX: usize = 8 << 20;
-/// Other shards release memory without notifying this one, so waiting requests poll.
+/// Retry interval of waiting requests. They poll, because other shards release memory without notifying this
+/// one.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 /// Maximum time that a request may keep a reservation while memory is short.
 const HOLD_TIMEOUT: Duration = Duration::from_secs(30);
@@ -68,7 +69,7 @@ impl AsRef<[u8]> for ReservedBody {
 }
 
 impl RequestMemory {
-    /// The time of the next call to [`retry_waiting`].
+    /// Returns the time of the next call to [`retry_waiting`].
     pub fn next_deadline(&self) -> Monotonic {
         if self.waiting.is_empty() { Monotonic::NEVER } else { self.next_retry }
     }
@@ -85,12 +86,12 @@ impl RequestMemory {
         self.admitted.extract_if(all, |_, _| true).for_each(drop);
     }
 
-    /// The reservation of a request, for work that goes on even if the connection closes.
+    /// Returns the reservation of a request, for work that continues even if the connection closes.
     pub fn reservation(&self, request: RequestId) -> Option<Arc<Reservation>> {
         self.admitted.get(&request).map(|admitted| Arc::clone(&admitted.reservation))
     }
 
-    /// A copy of the request's body that keeps the request's reservation alive.
+    /// Returns a copy of the request's body that keeps the request's reservation alive.
     pub fn copy_body(&self, request: RequestId, body: &[u8]) -> Bytes {
         match self.reservation(request) {
             Some(_reservation) => Bytes::from_owner(ReservedBody { body: body.to_vec(), _reservation }),
@@ -108,7 +109,7 @@ pub(super) fn admit(
     body: &[u8],
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, Refused> {
+) -> Result<Dispatch, Refused> {
     let (api, connection) = (origin.context.api_key, origin.request.connection);
     let estimate = estimate(api, origin.context.api_version, body)?;
     let limit = apis.cx.budgets.process_memory.for_one_request();
@@ -119,11 +120,11 @@ pub(super) fn admit(
         return run(apis, origin, body, sink, now);
     }
     if apis.cx.is_stopping {
-        return Ok(Answer::Close);
+        return Ok(Dispatch::Close);
     }
     let waiting = WaitingRequest { origin, body: Bytes::copy_from_slice(body), estimate, since: now.mono };
     apis.state.request_memory.waiting.entry(connection).or_default().push_back(waiting);
-    Ok(Answer::Later)
+    Ok(Dispatch::Deferred)
 }
 
 fn run(
@@ -132,10 +133,10 @@ fn run(
     body: &[u8],
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Answer, Refused> {
+) -> Result<Dispatch, Refused> {
     let request = origin.request;
     let answer = route(apis, origin, body, sink, now);
-    if !matches!(answer, Ok(Answer::Later)) {
+    if !matches!(answer, Ok(Dispatch::Deferred)) {
         apis.state.request_memory.release(request);
     }
     answer
@@ -156,7 +157,7 @@ pub(crate) fn reserve(apis: &mut Apis<'_>, origin: &RequestOrigin, bytes: usize,
         ApiKey::Produce => large + large / 8,
         _ => large + large / 4,
     };
-    let replaced = apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
+    let replaced = apis.state.request_memory.reservation(origin.request).map_or(0, |reserved| reserved.amount());
     let limit = if bytes <= replaced { usize::MAX } else { limit + replaced };
     let Some(reservation) = apis.cx.budgets.request_bytes.try_reserve(bytes, limit) else { return false };
     let admitted = Admitted { reservation: Arc::new(reservation), since: now.mono };
@@ -164,7 +165,7 @@ pub(crate) fn reserve(apis: &mut Apis<'_>, origin: &RequestOrigin, bytes: usize,
     true
 }
 
-/// Usage of the budget up to which large requests are admitted, in bytes.
+/// Returns the usage of the budget up to which large requests are admitted, in bytes.
 pub(crate) fn large_limit(cx: &ShardContext) -> usize {
     let memory = cx.budgets.process_memory;
     (memory.0 / 4).max(memory.for_one_request())
@@ -199,9 +200,9 @@ fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
     while let Some(next) = queue.pop_front_if(|next| reserve(apis, &next.origin, next.estimate, now)) {
         let (request, mut sink) = (next.origin.request, ResponseSink::default());
         match run(apis, next.origin, &next.body, &mut sink, now) {
-            Ok(Answer::Ready | Answer::Nothing) => apis.cx.respond(request, sink),
-            Ok(Answer::Later) => {}
-            Ok(Answer::Close) | Err(_) => {
+            Ok(Dispatch::Done | Dispatch::NoResponse) => apis.cx.respond(request, sink),
+            Ok(Dispatch::Deferred) => {}
+            Ok(Dispatch::Close) | Err(_) => {
                 close(apis, connection);
                 return true;
             }
@@ -214,8 +215,8 @@ fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
     has_handled
 }
 
-/// Closes the connections of large requests that have been parked for long, if they may keep others waiting. A client
-/// chooses the timeout of its request, and can choose weeks.
+/// Closes the connections of large requests that have been delayed for long, if they may keep others waiting.
+/// A client chooses the timeout of its request, and can choose weeks.
 pub(crate) fn evict_overdue(apis: &mut Apis<'_>, now: Now) {
     if apis.cx.budgets.request_bytes.used() <= large_limit(apis.cx) / 2 {
         return;
@@ -269,7 +270,8 @@ pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, 
     })
 }
 
-/// The estimate for the request in an Envelope. The controller responds with an error if there is none.
+/// Returns the estimate for the request in an Envelope. If there is none, the controller responds with an
+/// error.
 fn enclosed_estimate(body: &[u8]) -> Option<usize> {
     let mut reader = Reader::new(body);
     reader.set_flexible(true);

@@ -1,4 +1,5 @@
-//! SaslHandshake and SaslAuthenticate on a listener without SASL: answered, as Kafka does, that this is not the time.
+//! SaslHandshake and SaslAuthenticate on a listener without SASL. As in Kafka, both fail with
+//! `ILLEGAL_SASL_STATE`.
 //!
 //! Source: Kafka `KafkaApis.handleSaslHandshakeRequest`, `handleSaslAuthenticateRequest`.
 
@@ -6,11 +7,11 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
 use ottla_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 
-pub(crate) fn refuse_handshake() -> SaslHandshakeResponse {
+pub(crate) fn reject_handshake() -> SaslHandshakeResponse {
     SaslHandshakeResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE.into(), mechanisms: Vec::new() }
 }
 
-pub(crate) fn refuse_authenticate() -> SaslAuthenticateResponse {
+pub(crate) fn reject_authenticate() -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
         error_code: ErrorCode::ILLEGAL_SASL_STATE.into(),
         error_message: Some("SaslAuthenticate request received after successful authentication".to_owned()),

@@ -1,4 +1,4 @@
-//! ShareFetch, ShareAcknowledge, the offsets of share groups, and what share coordinators are asked from the wire.
+//! ShareFetch, ShareAcknowledge, DescribeShareGroupOffsets and the share coordinator APIs.
 
 use ottla_protocol::api::ApiKey;
 use ottla_protocol::time::Now;
@@ -6,7 +6,7 @@ use ottla_protocol::wire::DecodeError;
 
 use super::{Apis, decode};
 use crate::request::RequestOrigin;
-use crate::request::response::Answer;
+use crate::request::response::Dispatch;
 
 pub(crate) mod fetch;
 pub(crate) mod offsets;
@@ -32,13 +32,13 @@ pub(crate) fn answers(api: ApiKey) -> bool {
     )
 }
 
-/// Handles a request. Errors: its body cannot be read.
+/// Handles a request for share partitions. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     body: &[u8],
     now: Now,
-) -> Result<Answer, DecodeError> {
+) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
     match origin.context.api_key {
         ApiKey::ShareFetch => fetch::handle_fetch(apis, &origin, &decode(body, version)?, now),
@@ -46,5 +46,5 @@ pub(crate) fn handle(
         ApiKey::DescribeShareGroupOffsets => offsets::describe(apis, origin, decode(body, version)?, now),
         _ => state::handle(apis, origin, body, now)?,
     }
-    Ok(Answer::Later)
+    Ok(Dispatch::Deferred)
 }

@@ -1,4 +1,4 @@
-//! Client telemetry: no metrics are wanted, and clients that ask are told so.
+//! Client telemetry. Every client gets a subscription without metrics.
 //!
 //! Source: KIP-714; Kafka `ClientMetricsManager`.
 
@@ -11,11 +11,11 @@ use ottla_protocol::types::Uuid;
 
 use crate::shard::context::ShardContext;
 
-/// How often clients ask again (`ClientMetricsConfigs.INTERVAL_MS_DEFAULT`).
+/// Interval at which clients refresh their subscription (`ClientMetricsConfigs.INTERVAL_MS_DEFAULT`).
 const PUSH_INTERVAL_MS: i32 = 300_000;
 /// `telemetry.max.bytes`.
 const BYTES_MAX: i32 = 1_048_576;
-/// The subscription of no metrics.
+/// The id of the subscription without metrics.
 const EMPTY_SUBSCRIPTION: i32 = 0;
 /// zstd, lz4, gzip, snappy: in the order of preference.
 const COMPRESSION_TYPES: [i8; 4] = [4, 3, 1, 2];
@@ -37,7 +37,7 @@ pub(crate) fn subscriptions(
     }
 }
 
-/// Checks a push and drops what it holds, which is never unpacked.
+/// Validates a push, and discards its metrics without decompressing them.
 pub(crate) fn push(request: &PushTelemetryRequest) -> PushTelemetryResponse {
     let error = if request.client_instance_id == Uuid::ZERO {
         ErrorCode::INVALID_REQUEST

@@ -1,6 +1,7 @@
-//! The APIs of transactions: from requests to coordinators and back.
+//! The transaction APIs: conversion between client requests and transaction coordinator requests.
 //!
-//! What needs the metadata image is done here: partitions that do not exist are found out before a coordinator is asked.
+//! The steps that need the metadata image happen here: unknown partitions are rejected before a request
+//! reaches a coordinator.
 //! Source: Kafka `KafkaApis`, `TransactionCoordinator`.
 
 use std::collections::BTreeMap;
@@ -23,56 +24,56 @@ use super::groups::distinct;
 use super::{Apis, coordinators, decode};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
-use crate::request::response::Answer;
+use crate::request::response::Dispatch;
 use crate::shard::context::ShardContext;
-use adding::Adding;
+use add_partitions_to_txn::TransactionEntry;
 
-mod adding;
-mod listing;
+mod add_partitions_to_txn;
+mod list_transactions;
 pub(crate) mod markers;
 pub(crate) mod offsets;
 
-/// How the parts of an answer become the response.
-pub(crate) enum Gathered {
+/// The state needed to merge the transaction coordinators' responses (the parts) into the client's response.
+pub(crate) enum MergeState {
     /// There is one part, and it is the response.
     Single,
     /// AddOffsetsToTxn: one part.
     AddOffsets,
-    /// AddPartitionsToTxn: one part for each transaction that a coordinator was asked about.
-    AddPartitions(Vec<Adding>),
+    /// AddPartitionsToTxn: one part for each transaction that was sent to a coordinator.
+    AddPartitions(Vec<TransactionEntry>),
     /// DescribeTransactions: one part per partition; the order of the ids in the request.
     Describe(Vec<String>),
     /// ListTransactions: one part per partition.
-    List(listing::Filters),
+    List(list_transactions::Filters),
 }
 
-/// Handles a request. Errors: its body cannot be read.
+/// Handles a request of a transaction API. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     body: &[u8],
     now: Now,
-) -> Result<Answer, DecodeError> {
+) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
     match origin.context.api_key {
-        ApiKey::AddPartitionsToTxn => adding::add_partitions(apis, origin, decode(body, version)?, now),
+        ApiKey::AddPartitionsToTxn => add_partitions_to_txn::add_partitions(apis, origin, decode(body, version)?, now),
         ApiKey::AddOffsetsToTxn => add_offsets(apis, origin, decode(body, version)?, now),
         ApiKey::EndTxn => {
             let request: EndTxnRequest = decode(body, version)?;
             let partition = apis.cx.transaction_partition(&request.transactional_id);
             let requests = vec![(partition, TransactionRequest::EndTxn(request))];
-            coordinators::send_to_transactions(apis, origin, Gathered::Single, requests, now);
+            coordinators::send_to_transactions(apis, origin, MergeState::Single, requests, now);
         }
         ApiKey::WriteTxnMarkers => markers::write(apis, origin, &decode(body, version)?, now),
         ApiKey::TxnOffsetCommit => offsets::commit(apis, origin, body, decode(body, version)?, now),
         ApiKey::DescribeTransactions => describe(apis, origin, decode(body, version)?, now),
-        ApiKey::ListTransactions => listing::list(apis, origin, decode(body, version)?, now),
+        ApiKey::ListTransactions => list_transactions::list(apis, origin, decode(body, version)?, now),
         other => unreachable!("{other} is not an API of transactions"),
     }
-    Ok(Answer::Later)
+    Ok(Dispatch::Deferred)
 }
 
-/// InitProducerId of a producer with a transactional id.
+/// Handles an InitProducerId with a transactional id.
 pub(super) fn init(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
@@ -82,12 +83,12 @@ pub(super) fn init(
 ) {
     let partition = apis.cx.transaction_partition(transactional_id);
     let requests = vec![(partition, TransactionRequest::InitProducerId(request.clone()))];
-    coordinators::send_to_transactions(apis, origin, Gathered::Single, requests, now);
+    coordinators::send_to_transactions(apis, origin, MergeState::Single, requests, now);
 }
 
-/// The group's partition of `__consumer_offsets` becomes part of the transaction.
+/// Adds the group's partition of `__consumer_offsets` to the transaction.
 fn add_offsets(apis: &mut Apis<'_>, origin: RequestOrigin, request: AddOffsetsToTxnRequest, now: Now) {
-    // Where the topic does not exist yet, this is the partition that the group will have.
+    // If the topic does not exist yet, this is the partition that the group will have.
     let count = apis.cx.config.groups.offsets_topic_partitions.max(1);
     let offsets = apis
         .cx
@@ -99,11 +100,11 @@ fn add_offsets(apis: &mut Apis<'_>, origin: RequestOrigin, request: AddOffsetsTo
             transactional_id: request.transactional_id,
             producer_id: ProducerId(request.producer_id),
             producer_epoch: ProducerEpoch(request.producer_epoch),
-            partitions: vec![adding::partition(CONSUMER_OFFSETS, offsets)],
+            partitions: vec![add_partitions_to_txn::partition(CONSUMER_OFFSETS, offsets)],
         },
         client_transaction_version: 0,
     };
-    coordinators::send_to_transactions(apis, origin, Gathered::AddOffsets, vec![(partition, request)], now);
+    coordinators::send_to_transactions(apis, origin, MergeState::AddOffsets, vec![(partition, request)], now);
 }
 
 fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeTransactionsRequest, now: Now) {
@@ -116,19 +117,19 @@ fn describe(apis: &mut Apis<'_>, origin: RequestOrigin, request: DescribeTransac
         (partition, TransactionRequest::DescribeTransactions { transactional_ids })
     });
     let requests = requests.collect();
-    coordinators::send_to_transactions(apis, origin, Gathered::Describe(order), requests, now);
+    coordinators::send_to_transactions(apis, origin, MergeState::Describe(order), requests, now);
 }
 
-/// Makes the response of its parts and sends it.
+/// Merges the parts into the response, and sends it.
 pub(crate) fn finish(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    kind: Gathered,
+    kind: MergeState,
     parts: Vec<TransactionResponse>,
 ) {
     match kind {
-        Gathered::Single => finish_single(cx, origin, parts),
-        Gathered::AddOffsets => {
+        MergeState::Single => finish_single(cx, origin, parts),
+        MergeState::AddOffsets => {
             for part in parts {
                 if let TransactionResponse::AddPartitions(error) = part {
                     let response = AddOffsetsToTxnResponse { error_code: error.into(), ..Default::default() };
@@ -136,8 +137,8 @@ pub(crate) fn finish(
                 }
             }
         }
-        Gathered::AddPartitions(transactions) => adding::finish(cx, origin, transactions, parts),
-        Gathered::Describe(order) => {
+        MergeState::AddPartitions(transactions) => add_partitions_to_txn::finish(cx, origin, transactions, parts),
+        MergeState::Describe(order) => {
             let mut described = BTreeMap::new();
             for part in parts {
                 if let TransactionResponse::DescribeTransactions(states) = part {
@@ -148,7 +149,7 @@ pub(crate) fn finish(
             let response = DescribeTransactionsResponse { transaction_states, ..Default::default() };
             cx.respond_with(origin, &response);
         }
-        Gathered::List(filters) => listing::finish(cx, origin, filters, parts),
+        MergeState::List(filters) => list_transactions::finish(cx, origin, filters, parts),
     }
 }
 

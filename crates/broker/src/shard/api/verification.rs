@@ -1,12 +1,13 @@
-//! Writes of a transaction wait here until its coordinator has said that their partitions are part of it.
+//! Transaction verification: a transactional write waits until the transaction coordinator confirms that its
+//! partitions are part of the transaction.
 //!
 //! ```text
-//!   hold ──► (first of its producer) ──► guards, AddPartitionsToTxn ──► answered ──► done, then the next of the producer
-//!                     │                              ▲        └── CONCURRENT_TRANSACTIONS: again after a while
-//!                     └── all partitions open: done ─┘
+//!   enqueue ► (oldest of its producer) ► guards, AddPartitionsToTxn ──► response ──► complete, start the next
+//!                     │                              ▲        └── CONCURRENT_TRANSACTIONS: retry after a backoff
+//!                     └── all partitions open ───────┘
 //! ```
-//! What a producer writes is done in the order in which it came. Newer clients (transaction version 2) leave it to the
-//! broker to add partitions; those of older ones are looked up.
+//! A producer's writes are processed in arrival order. With transaction version 2 the broker adds the
+//! partitions to the transaction; for older clients it only verifies them.
 //! Source: KIP-890; Kafka `AddPartitionsToTxnManager`, `ReplicaManager.handleProduceAppend`.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -23,9 +24,9 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId};
 
 use super::Apis;
-use super::delayed::Waiting;
-use super::produce::HeldBatches;
-use super::transactions::offsets::{self, HeldCommit};
+use super::delayed::DelayedOperation;
+use super::produce::UnverifiedBatches;
+use super::transactions::offsets::{self, UnverifiedCommit};
 use crate::peer::{PeerBody, PeerChannel};
 use crate::shard::context::ShardContext;
 use crate::shard::replica::ReplicaManager;
@@ -35,19 +36,20 @@ use crate::shard::rpc::outbound::OutboundRequestKind;
 /// First version of AddPartitionsToTxn that brokers send.
 const BATCHED_FROM: i16 = 4;
 
-/// What a request's version allows. Source: Kafka `AddPartitionsToTxnManager.TransactionSupportedOperation`.
+/// The verification that a request's version supports. Source: Kafka
+/// `AddPartitionsToTxnManager.TransactionSupportedOperation`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Operation {
-    /// Look partitions up; the client does not know TRANSACTION_ABORTABLE.
+    /// Verify the partitions; the client does not support `TRANSACTION_ABORTABLE`.
     Verify,
-    /// Look partitions up.
+    /// Verify the partitions.
     VerifyAbortable,
-    /// Add partitions.
+    /// Add the partitions to the transaction.
     Add,
 }
 
 impl Operation {
-    /// Of a Produce.
+    /// Returns the operation for a version of Produce.
     pub fn of_produce(version: i16) -> Self {
         match version {
             12.. => Self::Add,
@@ -56,7 +58,7 @@ impl Operation {
         }
     }
 
-    /// Of a TxnOffsetCommit.
+    /// Returns the operation for a version of TxnOffsetCommit.
     pub fn of_txn_offset_commit(version: i16) -> Self {
         match version {
             5.. => Self::Add,
@@ -74,8 +76,8 @@ pub(crate) struct Target {
     pub sequence: i32,
 }
 
-/// A write that waits.
-pub(crate) struct Held {
+/// A write that waits for verification.
+pub(crate) struct PendingWrite {
     pub transactional_id: String,
     pub producer_id: ProducerId,
     pub producer_epoch: ProducerEpoch,
@@ -84,56 +86,56 @@ pub(crate) struct Held {
     pub work: Work,
 }
 
-/// What is done when it is known which partitions may be written to.
+/// The request that continues after the verification.
 pub(crate) enum Work {
-    Produce(HeldBatches),
-    Commit(HeldCommit),
+    Produce(UnverifiedBatches),
+    Commit(UnverifiedCommit),
 }
 
-/// Whether a partition may be written to.
+/// The result of verifying one partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Verdict {
-    /// Nobody checks; or it is found out at the append that there is no such partition here.
+pub(crate) enum VerificationResult {
+    /// Verification is disabled, or this broker does not lead the partition, which the append reports.
     Unchecked,
-    /// The transaction has begun there.
+    /// The transaction is already open on the partition.
     Open,
-    /// The coordinator says that it is part of the transaction: may be written while the guard holds.
+    /// The partition is part of the transaction, and may be written while the guard is valid.
     Verified(Guard),
-    /// It is not, or nobody can say.
-    Refused(ErrorCode),
+    /// The partition is not part of the transaction, or the verification failed.
+    Rejected(ErrorCode),
 }
 
-/// A write whose coordinator is asked.
-struct Asking {
-    held: Held,
-    /// By place in the targets.
-    verdicts: Vec<Verdict>,
+/// A write whose AddPartitionsToTxn request is in flight.
+struct InFlightVerification {
+    write: PendingWrite,
+    /// One result for each target.
+    verification_results: Vec<VerificationResult>,
     since: Monotonic,
 }
 
 /// The writes of one producer.
 #[derive(Default)]
 struct Producer {
-    asking: Option<Asking>,
-    waiting: VecDeque<Held>,
+    in_flight: Option<InFlightVerification>,
+    waiting: VecDeque<PendingWrite>,
 }
 
-/// The writes of a shard that wait.
+/// The writes that wait for verification on one shard, by producer.
 #[derive(Default)]
-pub(crate) struct HeldWrites(BTreeMap<ProducerId, Producer>);
+pub(crate) struct PendingVerifications(BTreeMap<ProducerId, Producer>);
 
-impl HeldWrites {
-    /// Whether a write to the partition waits: later ones must wait behind it.
+impl PendingVerifications {
+    /// Returns `true` if the producer has a pending write to the partition. Later writes must queue after it.
     pub fn contains(&self, producer_id: ProducerId, id: PartitionId) -> bool {
-        let targets = |held: &Held| held.targets.iter().any(|target| target.id == id);
+        let targets = |write: &PendingWrite| write.targets.iter().any(|target| target.id == id);
         self.0.get(&producer_id).is_some_and(|producer| {
-            producer.asking.iter().any(|asking| targets(&asking.held)) || producer.waiting.iter().any(targets)
+            producer.in_flight.iter().any(|in_flight| targets(&in_flight.write)) || producer.waiting.iter().any(targets)
         })
     }
 }
 
-/// Whether a transactional write to a partition of this shard must be held.
-pub(crate) fn must_hold(
+/// Returns `true` if a transactional write to a partition of this shard must wait for verification.
+pub(crate) fn needs_verification(
     apis: &Apis<'_>,
     operation: Operation,
     producer_id: ProducerId,
@@ -147,93 +149,94 @@ pub(crate) fn must_hold(
         .replicas
         .partition(id)
         .is_some_and(|partition| partition.has_open_transaction(producer_id, epoch));
-    !is_open || apis.state.held_writes.contains(producer_id, id)
+    !is_open || apis.state.pending_verifications.contains(producer_id, id)
 }
 
-/// Takes a write, to do it in its turn. Those whose clients have been answered meanwhile, for their time was up, are let go of: else a
-/// coordinator that hangs would have them pile up.
-pub(crate) fn hold(apis: &mut Apis<'_>, held: Held, now: Now) {
-    let producer_id = held.producer_id;
-    let (held_writes, purgatory) = (&mut apis.state.held_writes, &apis.state.purgatory);
-    let producer = held_writes.0.entry(producer_id).or_default();
-    producer.waiting.retain(|held| match &held.work {
+/// Queues a write. Drops queued writes whose requests have timed out, which would otherwise accumulate while
+/// a coordinator hangs.
+pub(crate) fn enqueue(apis: &mut Apis<'_>, write: PendingWrite, now: Now) {
+    let producer_id = write.producer_id;
+    let (pending_verifications, purgatory) = (&mut apis.state.pending_verifications, &apis.state.purgatory);
+    let producer = pending_verifications.0.entry(producer_id).or_default();
+    producer.waiting.retain(|write| match &write.work {
         Work::Produce(batches) => purgatory.contains(batches.waiter),
         Work::Commit(_) => true,
     });
-    producer.waiting.push_back(held);
-    if producer.asking.is_none() {
-        go_on(apis, producer_id, now);
+    producer.waiting.push_back(write);
+    if producer.in_flight.is_none() {
+        process_queue(apis, producer_id, now);
     }
 }
 
-/// Does what can be done without asking, and asks for the next.
-fn go_on(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
-    while let Some(producer) = apis.state.held_writes.0.get_mut(&producer_id) {
-        let Some(held) = producer.waiting.pop_front() else {
-            apis.state.held_writes.0.remove(&producer_id);
+/// Completes a producer's queued writes until one needs the coordinator, and sends the request for that one.
+fn process_queue(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
+    while let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {
+        let Some(write) = producer.waiting.pop_front() else {
+            apis.state.pending_verifications.0.remove(&producer_id);
             return;
         };
-        if let Some(asking) = begin(apis, held, now.mono, now) {
-            if let Some(producer) = apis.state.held_writes.0.get_mut(&producer_id) {
-                producer.asking = Some(asking);
+        if let Some(in_flight) = begin(apis, write, now.mono, now) {
+            if let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {
+                producer.in_flight = Some(in_flight);
             }
-            return ask(apis, producer_id);
+            return send_request(apis, producer_id);
         }
     }
 }
 
-/// Looks at the partitions of a write. Returns it if its coordinator must be asked; else it is done.
-fn begin(apis: &mut Apis<'_>, held: Held, since: Monotonic, now: Now) -> Option<Asking> {
-    let verdicts: Vec<Verdict> =
-        held.targets.iter().map(|target| look(apis.cx, apis.replicas, &held, target, now)).collect();
-    if verdicts.iter().any(|verdict| matches!(verdict, Verdict::Verified(_))) {
-        return Some(Asking { held, verdicts, since });
+/// Checks a write's partitions locally. Returns the write if it needs the coordinator, and otherwise
+/// completes it.
+fn begin(apis: &mut Apis<'_>, write: PendingWrite, since: Monotonic, now: Now) -> Option<InFlightVerification> {
+    let verification_results: Vec<VerificationResult> =
+        write.targets.iter().map(|target| check_locally(apis.cx, apis.replicas, &write, target, now)).collect();
+    if verification_results.iter().any(|verification_result| matches!(verification_result, VerificationResult::Verified(_))) {
+        return Some(InFlightVerification { write, verification_results, since });
     }
-    finish(apis, held, &verdicts, now);
+    finish(apis, write, &verification_results, now);
     None
 }
 
-/// What is known of a partition without asking. A guard is taken if that is not enough.
-fn look(
+/// Checks one partition locally, and creates a guard if the coordinator must verify it.
+fn check_locally(
     cx: &mut ShardContext,
     replicas: &mut ReplicaManager,
-    held: &Held,
+    write: &PendingWrite,
     target: &Target,
     now: Now,
-) -> Verdict {
-    if held.operation != Operation::Add && !cx.config.transactions.is_partition_verification_enabled {
-        return Verdict::Unchecked;
+) -> VerificationResult {
+    if write.operation != Operation::Add && !cx.config.transactions.is_partition_verification_enabled {
+        return VerificationResult::Unchecked;
     }
     let disk = Arc::clone(&cx.disk);
     let Some(partition) = replicas.partition_mut(target.id).filter(|partition| partition.is_leader) else {
-        return Verdict::Unchecked;
+        return VerificationResult::Unchecked;
     };
-    let (producer_id, producer_epoch) = (held.producer_id, held.producer_epoch);
+    let (producer_id, producer_epoch) = (write.producer_id, write.producer_epoch);
     let log = match partition.log(&disk, now) {
         Ok(log) => log,
-        Err(error) => return Verdict::Refused(error),
+        Err(error) => return VerificationResult::Rejected(error),
     };
     if log.producer_epoch(producer_id).is_some_and(|known| producer_epoch < known) {
-        return Verdict::Refused(ErrorCode::INVALID_PRODUCER_EPOCH);
+        return VerificationResult::Rejected(ErrorCode::INVALID_PRODUCER_EPOCH);
     }
     if log.has_open_transaction(producer_id, producer_epoch) {
-        return Verdict::Open;
+        return VerificationResult::Open;
     }
-    let adds = held.operation == Operation::Add;
-    let beginner = Beginner { producer_id, producer_epoch, sequence: target.sequence, adds };
-    Verdict::Verified(partition.verifications.begin(&beginner, now.wall))
+    let adds = write.operation == Operation::Add;
+    let request = Beginner { producer_id, producer_epoch, sequence: target.sequence, adds };
+    VerificationResult::Verified(partition.verifications.begin(&request, now.wall))
 }
 
-fn ask(apis: &mut Apis<'_>, producer_id: ProducerId) {
-    let Some(asking) =
-        apis.state.held_writes.0.get(&producer_id).and_then(|producer| producer.asking.as_ref())
+fn send_request(apis: &mut Apis<'_>, producer_id: ProducerId) {
+    let Some(in_flight) =
+        apis.state.pending_verifications.0.get(&producer_id).and_then(|producer| producer.in_flight.as_ref())
     else {
         return;
     };
-    let Asking { held, verdicts, .. } = asking;
+    let InFlightVerification { write, verification_results, .. } = in_flight;
     let mut topics = BTreeMap::<String, Vec<i32>>::new();
-    for (target, verdict) in held.targets.iter().zip(verdicts) {
-        if matches!(verdict, Verdict::Verified(_))
+    for (target, verification_result) in write.targets.iter().zip(verification_results) {
+        if matches!(verification_result, VerificationResult::Verified(_))
             && let Some(partition) = apis.replicas.partition(target.id)
         {
             topics.entry(partition.topic.to_string()).or_default().push(target.id.partition);
@@ -241,13 +244,13 @@ fn ask(apis: &mut Apis<'_>, producer_id: ProducerId) {
     }
     let topics = topics.into_iter().map(|(name, partitions)| AddPartitionsToTxnTopic { name, partitions });
     let transaction = AddPartitionsToTxnTransaction {
-        transactional_id: held.transactional_id.clone(),
-        producer_id: held.producer_id.0,
-        producer_epoch: held.producer_epoch.0,
-        verify_only: held.operation != Operation::Add,
+        transactional_id: write.transactional_id.clone(),
+        producer_id: write.producer_id.0,
+        producer_epoch: write.producer_epoch.0,
+        verify_only: write.operation != Operation::Add,
         topics: topics.collect(),
     };
-    let coordinator = apis.cx.transaction_coordinator(&held.transactional_id);
+    let coordinator = apis.cx.transaction_coordinator(&write.transactional_id);
     let request = AddPartitionsToTxnRequest { transactions: vec![transaction], ..Default::default() };
     match coordinator {
         Some(broker) if broker != apis.cx.identity.node_id => {
@@ -260,35 +263,36 @@ fn ask(apis: &mut Apis<'_>, producer_id: ProducerId) {
                 OutboundRequestKind::Verify(producer_id),
             );
         }
-        // Whoever leads nothing says so himself.
+        // This broker also handles a transactional id without a coordinator, and returns the error.
         _ => apis.cx.rpc.send_internal(&request, OutboundRequestKind::Verify(producer_id)),
     }
 }
 
-/// A coordinator has answered about the write of a producer that is first in line; `None` if it cannot be reached.
-pub(crate) fn answered(
+/// Handles the coordinator's response for a producer's oldest write; `response` is `None` if the request
+/// failed.
+pub(crate) fn on_response(
     apis: &mut Apis<'_>,
     producer_id: ProducerId,
-    answer: Option<&AddPartitionsToTxnResponse>,
+    response: Option<&AddPartitionsToTxnResponse>,
     now: Now,
 ) {
-    let Some(asking) =
-        apis.state.held_writes.0.get_mut(&producer_id).and_then(|producer| producer.asking.take())
+    let Some(in_flight) =
+        apis.state.pending_verifications.0.get_mut(&producer_id).and_then(|producer| producer.in_flight.take())
     else {
         return;
     };
-    let Asking { held, mut verdicts, since } = asking;
+    let InFlightVerification { write, mut verification_results, since } = in_flight;
     let mut is_concurrent = false;
-    for (target, verdict) in held.targets.iter().zip(&mut verdicts) {
-        let Verdict::Verified(guard) = *verdict else { continue };
-        let error = match (answer, apis.replicas.partition(target.id)) {
+    for (target, verification_result) in write.targets.iter().zip(&mut verification_results) {
+        let VerificationResult::Verified(guard) = *verification_result else { continue };
+        let error = match (response, apis.replicas.partition(target.id)) {
             (None, _) | (_, None) => ErrorCode::NETWORK_EXCEPTION,
-            (Some(answer), Some(partition)) => error_of(answer, &partition.topic, target.id.partition),
+            (Some(response), Some(partition)) => error_of(response, &partition.topic, target.id.partition),
         };
         is_concurrent |= error == ErrorCode::CONCURRENT_TRANSACTIONS;
         if error != ErrorCode::NONE {
-            *verdict = Verdict::Refused(as_known(error, held.operation));
-            if !is_passing(error)
+            *verification_result = VerificationResult::Rejected(client_error(error, write.operation));
+            if !is_transient(error)
                 && let Some(partition) = apis.replicas.partition_mut(target.id)
             {
                 partition.verifications.refuse(producer_id, guard);
@@ -296,54 +300,54 @@ pub(crate) fn answered(
         }
     }
     let transactions = &apis.cx.config.transactions;
-    let patience = millis(transactions.add_partitions_retry_backoff_ms_max);
-    if is_concurrent && held.operation == Operation::Add && now.mono < since + patience {
-        // The last transaction of the producer is ending: that takes a moment, and less than to have it all sent again.
+    let retry_timeout = millis(transactions.add_partitions_retry_backoff_ms_max);
+    if is_concurrent && write.operation == Operation::Add && now.mono < since + retry_timeout {
+        // The producer's previous transaction is ending. Retrying here is faster than a retry by the client.
         let again = now.mono + millis(transactions.add_partitions_retry_backoff_ms);
-        if let Some(producer) = apis.state.held_writes.0.get_mut(&producer_id) {
-            producer.asking = Some(Asking { held, verdicts, since });
+        if let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {
+            producer.in_flight = Some(InFlightVerification { write, verification_results, since });
         }
-        apis.state.purgatory.park(Waiting::Verification(producer_id), again, None);
+        apis.state.purgatory.park(DelayedOperation::Verification(producer_id), again, None);
         return;
     }
-    finish(apis, held, &verdicts, now);
-    go_on(apis, producer_id, now);
+    finish(apis, write, &verification_results, now);
+    process_queue(apis, producer_id, now);
 }
 
 fn millis(ms: i32) -> Duration {
     Duration::from_millis(u64::try_from(ms).unwrap_or(0))
 }
 
-/// It is time to ask again.
+/// Retries a verification after its backoff.
 pub(crate) fn retry(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
-    let Some(producer) = apis.state.held_writes.0.get_mut(&producer_id) else { return };
-    let Some(Asking { held, since, .. }) = producer.asking.take() else { return };
-    match begin(apis, held, since, now) {
-        Some(asking) => {
-            if let Some(producer) = apis.state.held_writes.0.get_mut(&producer_id) {
-                producer.asking = Some(asking);
+    let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) else { return };
+    let Some(InFlightVerification { write, since, .. }) = producer.in_flight.take() else { return };
+    match begin(apis, write, since, now) {
+        Some(in_flight) => {
+            if let Some(producer) = apis.state.pending_verifications.0.get_mut(&producer_id) {
+                producer.in_flight = Some(in_flight);
             }
-            ask(apis, producer_id);
+            send_request(apis, producer_id);
         }
-        None => go_on(apis, producer_id, now),
+        None => process_queue(apis, producer_id, now),
     }
 }
 
-/// What the coordinator says of a partition.
-fn error_of(answer: &AddPartitionsToTxnResponse, topic: &str, index: i32) -> ErrorCode {
-    let topics = answer.results_by_transaction.iter().flat_map(|result| &result.topic_results);
+/// Returns the coordinator's error code for a partition.
+fn error_of(response: &AddPartitionsToTxnResponse, topic: &str, index: i32) -> ErrorCode {
+    let topics = response.results_by_transaction.iter().flat_map(|result| &result.topic_results);
     let partitions =
         topics.filter(|result| result.name == topic).flat_map(|result| &result.results_by_partition);
     let mut of_partition = partitions.filter(|result| result.partition_index == index);
     match of_partition.next() {
         Some(result) => ErrorCode::from(result.partition_error_code),
-        None if answer.error_code != 0 => ErrorCode::from(answer.error_code),
+        None if response.error_code != 0 => ErrorCode::from(response.error_code),
         None => ErrorCode::NONE,
     }
 }
 
-/// The error as clients of an operation know it.
-fn as_known(error: ErrorCode, operation: Operation) -> ErrorCode {
+/// Converts an error into one that clients of `operation` support.
+fn client_error(error: ErrorCode, operation: Operation) -> ErrorCode {
     match error {
         ErrorCode::PRODUCER_FENCED => ErrorCode::INVALID_PRODUCER_EPOCH,
         ErrorCode::TRANSACTION_ABORTABLE if operation == Operation::Verify => ErrorCode::INVALID_TXN_STATE,
@@ -351,8 +355,8 @@ fn as_known(error: ErrorCode, operation: Operation) -> ErrorCode {
     }
 }
 
-/// Whether the same write may be accepted a little later.
-pub(crate) fn is_passing(error: ErrorCode) -> bool {
+/// Returns `true` if the same write may succeed when it is retried.
+pub(crate) fn is_transient(error: ErrorCode) -> bool {
     matches!(
         error,
         ErrorCode::CONCURRENT_TRANSACTIONS
@@ -363,12 +367,12 @@ pub(crate) fn is_passing(error: ErrorCode) -> bool {
     )
 }
 
-fn finish(apis: &mut Apis<'_>, held: Held, verdicts: &[Verdict], now: Now) {
-    match held.work {
-        Work::Produce(batches) => super::produce::verified(apis, batches, verdicts, now),
+fn finish(apis: &mut Apis<'_>, write: PendingWrite, verification_results: &[VerificationResult], now: Now) {
+    match write.work {
+        Work::Produce(batches) => super::produce::verified(apis, batches, verification_results, now),
         Work::Commit(commit) => {
-            if let Some((target, verdict)) = held.targets.iter().zip(verdicts).next() {
-                offsets::verified(apis, commit, target, *verdict, now);
+            if let Some((target, verification_result)) = write.targets.iter().zip(verification_results).next() {
+                offsets::verified(apis, commit, target, *verification_result, now);
             }
         }
     }

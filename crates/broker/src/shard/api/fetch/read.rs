@@ -1,4 +1,4 @@
-//! One partition's part of a Fetch: which records, if any, and what else its reader must know.
+//! The read of one partition for a Fetch: its records, offsets, divergence and preferred replica.
 
 use std::sync::Arc;
 
@@ -22,7 +22,7 @@ use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Fetched, Isolation, Rea
 /// First version of consumers that may read from followers (KIP-392).
 const FOLLOWERS_SERVE_FROM: i16 = 11;
 
-/// The partition that a target means. Errors: unknown name or id.
+/// Returns the partition of a target. Errors: the topic or the partition is unknown.
 pub(crate) fn resolve(
     cx: &ShardContext,
     replicas: &ReplicaManager,
@@ -43,7 +43,7 @@ pub(crate) fn resolve(
     Ok(PartitionId { topic_id: topic.id, partition: target.partition })
 }
 
-/// Whether a read may wait for the disk.
+/// The behavior of a read that misses the page cache.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Access {
     Cached,
@@ -52,12 +52,12 @@ pub(super) enum Access {
     Overdue,
 }
 
-/// How one partition is read.
+/// The parameters of one partition's read.
 pub(super) struct Reader<'a> {
     pub params: &'a FetchParams,
-    /// Bytes that the response still takes.
-    pub room: u64,
-    /// Whether nothing has been read yet: then one batch comes whole, however large.
+    /// Bytes that still fit into the response.
+    pub remaining: u64,
+    /// Set if the response has no records yet. The first batch is then returned whole, whatever its size.
     pub is_first: bool,
     pub access: Access,
     pub now: Now,
@@ -106,7 +106,7 @@ pub(super) fn read_one(
     let is_stalled = replicas.partition(id).is_some_and(|it| replicas.log_dirs().get(it.log_dir).is_stalled);
     let partition = replicas.partition_mut(id).ok_or(missing)?;
     let access = if is_stalled { Access::Overdue } else { reader.access };
-    // Opening the log settles the high watermark.
+    // Opening the log initializes the high watermark.
     let log = partition.log(&disk, reader.now)?;
     if let Some(error) = beyond_log_end_error
         && (target.fetch_offset > log.log_end_offset()
@@ -116,7 +116,7 @@ pub(super) fn read_one(
     }
     let diverging_epoch = divergence(log, target)?;
     if kind == ReaderKind::Follower && reader.params.is_new && diverging_epoch.is_none() {
-        note_follower(partition, target, reader)?;
+        update_follower_state(partition, target, reader)?;
         replicas.touch(id);
     }
     let partition = replicas.partition_mut(id).ok_or(missing)?;
@@ -136,13 +136,13 @@ pub(super) fn read_one(
         };
         return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
     }
-    if let Some(nearby) = nearby_replica(&cx.image, partition, target.fetch_offset, reader.params) {
+    if let Some(preferred) = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params) {
         let partition = PartitionData {
             partition_index: target.partition,
             high_watermark: high_watermark.0,
             last_stable_offset: last_stable_offset.0,
             log_start_offset: log_start_offset.0,
-            preferred_read_replica: nearby.0,
+            preferred_read_replica: preferred.0,
             aborted_transactions: None,
             ..PartitionData::default()
         };
@@ -155,7 +155,7 @@ pub(super) fn read_one(
         Isolation::ReadCommitted if has_bug(Bug::ReadBeyondStable) => high_watermark,
         Isolation::ReadCommitted => last_stable_offset,
     };
-    let max_bytes = u64::try_from(target.max_bytes).unwrap_or(0).min(reader.room);
+    let max_bytes = u64::try_from(target.max_bytes).unwrap_or(0).min(reader.remaining);
     let request = ReadRequest {
         offset: target.fetch_offset,
         upper_bound,
@@ -183,13 +183,13 @@ pub(super) fn read_one(
         Err(ReadError::OffsetOutOfRange { .. }) => return Err(ErrorCode::OFFSET_OUT_OF_RANGE),
         Err(ReadError::Storage(error)) => {
             tracing::error!(partition = partition.name(), %error, "read failed");
-            // Clients ask again after a storage error. What is damaged stays so: they must say so.
+            // Clients retry after a storage error. Corruption is permanent, so they must report it instead.
             if error.is_corruption() {
                 return Err(ErrorCode::CORRUPT_MESSAGE);
             }
             let leader = partition.replicas.as_ref().and_then(|replicas| replicas.leading());
             if leader.is_some_and(|leader| leader.electable_replicas().next().is_some()) {
-                // Others have the records: one of them shall lead.
+                // Other replicas have the records, so one of them should become the leader.
                 partition.disk_failure = Some(error);
             }
             return Err(ErrorCode::KAFKA_STORAGE_ERROR);
@@ -198,7 +198,7 @@ pub(super) fn read_one(
     let active = log.active_segment_base_offset();
     let is_at_border = !is_throttled
         && region.as_ref().is_some_and(|it| it.segment_base_offset != active && it.end_offset < upper_bound);
-    // Part of a batch is of no use to a reader that gets other records.
+    // A partial batch is useless to a reader that gets other records.
     let omitted_bytes = region.as_ref().filter(|it| it.first_batch_is_partial).map_or(0, |it| it.size.into());
     let region = region.filter(|it| !it.first_batch_is_partial);
     let aborted = aborted(log, reader.params.isolation, target.fetch_offset, region.as_ref())?;
@@ -213,9 +213,9 @@ pub(super) fn read_one(
     Ok(Read::Done(Fetched { partition, region, omitted_bytes, end, is_throttled, held_until, is_at_border }))
 }
 
-/// The replica that a consumer should rather read from: one in its rack, unless the leader is there; of several the one that
-/// has come furthest. Source: KIP-392; Kafka `RackAwareReplicaSelector`.
-fn nearby_replica(
+/// Returns the preferred read replica for a consumer: the most caught-up replica in its rack, unless the
+/// leader is in that rack. Source: KIP-392; Kafka `RackAwareReplicaSelector`.
+fn preferred_read_replica(
     image: &MetadataImage,
     partition: &Partition,
     offset: Offset,
@@ -223,24 +223,24 @@ fn nearby_replica(
 ) -> Option<BrokerId> {
     let rack = params.rack.as_ref().filter(|_| params.reader() == ReaderKind::Consumer)?;
     let replicas = partition.replicas.as_ref()?;
-    let is_there = |id: BrokerId| {
+    let is_in_rack = |id: BrokerId| {
         image
             .cluster
             .broker(id)
             .is_some_and(|broker| broker.is_active() && broker.rack.as_ref() == Some(rack))
     };
-    if is_there(replicas.local()) {
+    if is_in_rack(replicas.local()) {
         return None;
     }
-    let there = replicas.leading()?.readable_at(offset).filter(|(id, _)| is_there(*id));
-    there.max_by_key(|(id, log_end)| (*log_end, std::cmp::Reverse(*id))).map(|(id, _)| id)
+    let candidates = replicas.leading()?.readable_at(offset).filter(|(id, _)| is_in_rack(*id));
+    candidates.max_by_key(|(id, log_end)| (*log_end, std::cmp::Reverse(*id))).map(|(id, _)| id)
 }
 
-/// Tells the leader of a partition how far a follower has come, whose log is a prefix of ours.
+/// Updates the leader's state with the fetch offset of a follower whose log has not diverged.
 ///
-/// Errors: `OFFSET_OUT_OF_RANGE` if it wants what is not in the log; `NOT_LEADER_OR_FOLLOWER` if it is a former life of the
-/// follower.
-fn note_follower(
+/// Errors: `OFFSET_OUT_OF_RANGE` if the offset is outside the log; `NOT_LEADER_OR_FOLLOWER` if the fetch is
+/// from a previous incarnation of the follower.
+fn update_follower_state(
     partition: &mut Partition,
     target: &FetchTarget,
     reader: &Reader<'_>,
@@ -262,15 +262,16 @@ fn note_follower(
     Ok(())
 }
 
-/// Where the reader's log parts from ours, if it does. Errors: `OFFSET_OUT_OF_RANGE` if its epoch is none of ours.
+/// Returns the point at which the reader's log diverges from the local log, if it does. Errors:
+/// `OFFSET_OUT_OF_RANGE` if the reader's last fetched epoch is unknown.
 /// Source: KIP-595; Kafka `Partition.readRecords`.
 fn divergence(log: &Log, target: &FetchTarget) -> Result<Option<EpochEndOffset>, ErrorCode> {
     if target.last_fetched_epoch.0 < 0 || has_bug(Bug::SkipTruncation) {
         return Ok(None);
     }
     let end = log.end_offset_for_epoch(target.last_fetched_epoch).ok_or(ErrorCode::OFFSET_OUT_OF_RANGE)?;
-    let parts = end.epoch < target.last_fetched_epoch || end.end_offset < target.fetch_offset;
-    Ok(parts.then_some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }))
+    let diverges = end.epoch < target.last_fetched_epoch || end.end_offset < target.fetch_offset;
+    Ok(diverges.then_some(EpochEndOffset { epoch: end.epoch.0, end_offset: end.end_offset.0 }))
 }
 
 fn aborted(
@@ -286,7 +287,7 @@ fn aborted(
         (Isolation::ReadCommitted, Some(region)) => region,
     };
     let aborted = log.aborted_transactions(from, region.end_offset).map_err(|error| {
-        tracing::error!(%error, "transaction index cannot be read");
+        tracing::error!(%error, "failed to read the transaction index");
         ErrorCode::KAFKA_STORAGE_ERROR
     })?;
     let aborted = aborted.into_iter().map(|transaction| AbortedTransaction {
@@ -322,7 +323,7 @@ pub(super) fn failed(
             leader_id: registration.leader.0,
             leader_epoch: registration.leader_epoch.0,
         }),
-        // Kafka says null where it has tried to read.
+        // Kafka returns null for a partition that it has tried to read.
         aborted_transactions: is_unknown.then(Vec::new),
         ..PartitionData::default()
     };
@@ -330,14 +331,15 @@ pub(super) fn failed(
 }
 
 impl Fetched {
-    /// Whether this must be said at once, and always: an error or a divergence.
+    /// Returns `true` if the result must be sent at once, and also in an incremental response: it has an
+    /// error, a divergence or a preferred replica.
     pub(super) fn is_special(&self) -> bool {
         self.partition.error_code != 0
             || self.partition.diverging_epoch != EpochEndOffset::default()
             || self.partition.preferred_read_replica >= 0
     }
 
-    /// What a session notes of this answer.
+    /// Returns the part of the result that a fetch session tracks.
     pub(crate) fn reported(&self) -> Reported {
         Reported {
             high_watermark: Offset(self.partition.high_watermark),

@@ -12,12 +12,12 @@ use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHea
 use ottla_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{Gathered, ask_one, describing, distinct};
+use super::{MergeState, send_to_group, describe, distinct};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::context::ShardContext;
 
-/// Whether groups of the consumer protocol are served: by the broker's config and the cluster's feature level.
+/// Returns `true` if the broker's config and the cluster's feature level enable the consumer group protocol.
 fn is_enabled(cx: &ShardContext) -> bool {
     cx.config.consumer_groups.enable && cx.image.features.level(GROUP_VERSION) >= 1
 }
@@ -38,7 +38,7 @@ pub(super) fn heartbeat(
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::ConsumerGroupHeartbeat(Box::new(request)), now);
+    send_to_group(apis, origin, &group, GroupRequest::ConsumerGroupHeartbeat(Box::new(request)), now);
 }
 
 pub(super) fn describe(
@@ -49,12 +49,12 @@ pub(super) fn describe(
 ) {
     let order = distinct(request.group_ids);
     if !is_enabled(apis.cx) {
-        return respond(apis.cx, &origin, describing::unsupported(order));
+        return respond(apis.cx, &origin, describe::unsupported(order));
     }
     let include_operations = request.include_authorized_operations;
-    let question = |groups| GroupRequest::ConsumerGroupDescribe { groups };
-    let kind = Gathered::ConsumerDescribe { order: order.clone(), include_operations };
-    describing::ask(apis, origin, &order, question, kind, now);
+    let sub_request = |groups| GroupRequest::ConsumerGroupDescribe { groups };
+    let kind = MergeState::ConsumerDescribe { order: order.clone(), include_operations };
+    describe::send(apis, origin, &order, sub_request, kind, now);
 }
 
 /// Sends the description of these groups.

@@ -1,4 +1,4 @@
-//! OffsetCommit, OffsetFetch and OffsetDelete: what of them needs the metadata image.
+//! OffsetCommit, OffsetFetch and OffsetDelete: the steps that need the metadata image.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -23,26 +23,26 @@ use ottla_protocol::messages::offset_fetch_response::{
 use ottla_protocol::time::Now;
 use ottla_protocol::types::TopicId;
 
-use super::Gathered;
+use super::MergeState;
 use crate::request::RequestOrigin;
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 
 /// Partitions of an OffsetCommit that do not exist, with their error.
-pub(crate) type RefusedCommits = Vec<OffsetCommitResponseTopic>;
+pub(crate) type RejectedCommits = Vec<OffsetCommitResponseTopic>;
 /// Partitions of an OffsetDelete that do not exist, with their error.
-pub(crate) type RefusedDeletes = Vec<OffsetDeleteResponseTopic>;
-/// Topics of one group in an OffsetFetch that are asked for by an id that no topic has.
+pub(crate) type RejectedDeletes = Vec<OffsetDeleteResponseTopic>;
+/// The topics of one group in an OffsetFetch whose ids are unknown.
 pub(crate) type UnknownTopics = Vec<OffsetFetchRequestTopics>;
 
 /// First version of OffsetCommit and OffsetFetch that names topics by id.
 const TOPIC_IDS_FROM: i16 = 10;
-/// First version of OffsetFetch that asks for several groups.
+/// First version of OffsetFetch that batches groups.
 const SEVERAL_GROUPS_FROM: i16 = 8;
 
 pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetCommitRequest, now: Now) {
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
-    let mut refused = RefusedCommits::new();
+    let mut rejected = RejectedCommits::new();
     let mut known = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
         let topics = &apis.cx.image.topics;
@@ -50,15 +50,15 @@ pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: Of
         let Some(found) = found else {
             let error =
                 if by_id { ErrorCode::UNKNOWN_TOPIC_ID } else { ErrorCode::UNKNOWN_TOPIC_OR_PARTITION };
-            refused.push(refused_commit(&topic, error, |_| true));
+            rejected.push(rejected_commit(&topic, error, |_| true));
             continue;
         };
         topic.name = found.name.to_string();
         topic.topic_id = found.id.0;
         let missing =
-            refused_commit(&topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |index| !has(found, index));
+            rejected_commit(&topic, ErrorCode::UNKNOWN_TOPIC_OR_PARTITION, |index| !has(found, index));
         if !missing.partitions.is_empty() {
-            refused.push(missing);
+            rejected.push(missing);
         }
         topic.partitions.retain(|partition| has(found, partition.partition_index));
         if !topic.partitions.is_empty() {
@@ -66,25 +66,25 @@ pub(super) fn commit(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: Of
         }
     }
     if known.is_empty() {
-        let response = OffsetCommitResponse { topics: refused, ..OffsetCommitResponse::default() };
+        let response = OffsetCommitResponse { topics: rejected, ..OffsetCommitResponse::default() };
         return apis.cx.respond_with(&origin, &response);
     }
     request.topics = known;
     let partition = apis.cx.group_partition(&request.group_id);
     let requests = vec![(partition, GroupRequest::OffsetCommit(request))];
-    coordinators::send_to_groups(apis, origin, Gathered::OffsetCommit(refused), requests, now);
+    coordinators::send_to_groups(apis, origin, MergeState::OffsetCommit(rejected), requests, now);
 }
 
 fn has(topic: &TopicImage, index: i32) -> bool {
     topic.partitions.contains_key(&index)
 }
 
-fn refused_commit(
+fn rejected_commit(
     topic: &OffsetCommitRequestTopic,
     error: ErrorCode,
-    which: impl Fn(i32) -> bool,
+    is_rejected: impl Fn(i32) -> bool,
 ) -> OffsetCommitResponseTopic {
-    let partitions = topic.partitions.iter().filter(|partition| which(partition.partition_index));
+    let partitions = topic.partitions.iter().filter(|partition| is_rejected(partition.partition_index));
     let partitions = partitions.map(|partition| OffsetCommitResponsePartition {
         partition_index: partition.partition_index,
         error_code: error.into(),
@@ -99,7 +99,7 @@ fn refused_commit(
 pub(super) fn finish_commit(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    refused: RefusedCommits,
+    rejected: RejectedCommits,
     parts: Vec<GroupResponse>,
 ) {
     let mut response = OffsetCommitResponse::default();
@@ -110,7 +110,7 @@ pub(super) fn finish_commit(
     }
     let known = response.topics.iter().enumerate();
     let known: BTreeMap<_, _> = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect();
-    for topic in refused {
+    for topic in rejected {
         match known.get(&(topic.name.clone(), topic.topic_id)) {
             Some(at) => response.topics[*at].partitions.extend(topic.partitions),
             None => response.topics.push(topic),
@@ -126,7 +126,7 @@ pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetF
     } else {
         vec![single_group(request.group_id, request.topics)]
     };
-    // A client that names a group many times is answered once.
+    // A group that is listed more than once gets one response.
     let mut seen = BTreeSet::new();
     groups.retain(|group| seen.insert(group.group_id.clone()));
     let mut unknown = Vec::with_capacity(groups.len());
@@ -134,7 +134,7 @@ pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetF
     for mut group in groups {
         let mut missing = Vec::new();
         if let Some(mut topics) = group.topics.take() {
-            once_each(&mut topics);
+            remove_duplicates(&mut topics);
             let (found, not_found) = resolve(apis.cx, version, topics);
             missing = not_found;
             group.topics = Some(found);
@@ -144,16 +144,16 @@ pub(super) fn fetch(apis: &mut Apis<'_>, origin: RequestOrigin, request: OffsetF
         let fetch = OffsetFetch { group, require_stable: request.require_stable };
         requests.push((partition, GroupRequest::OffsetFetch(fetch)));
     }
-    coordinators::send_to_groups(apis, origin, Gathered::OffsetFetch(unknown), requests, now);
+    coordinators::send_to_groups(apis, origin, MergeState::OffsetFetch(unknown), requests, now);
 }
 
-/// A client that names a partition many times is answered once.
-fn once_each(topics: &mut [OffsetFetchRequestTopics]) {
-    let (mut places, mut seen) = (BTreeMap::new(), BTreeSet::new());
+/// Removes duplicate partitions.
+fn remove_duplicates(topics: &mut [OffsetFetchRequestTopics]) {
+    let (mut positions, mut seen) = (BTreeMap::new(), BTreeSet::new());
     for topic in topics {
-        let next = places.len();
-        let place = *places.entry((topic.name.clone(), topic.topic_id)).or_insert(next);
-        topic.partition_indexes.retain(|index| seen.insert((place, *index)));
+        let next = positions.len();
+        let position = *positions.entry((topic.name.clone(), topic.topic_id)).or_insert(next);
+        topic.partition_indexes.retain(|index| seen.insert((position, *index)));
     }
 }
 
@@ -169,7 +169,7 @@ fn single_group(group_id: String, topics: Option<Vec<OffsetFetchRequestTopic>>) 
     OffsetFetchRequestGroup { group_id, topics, ..OffsetFetchRequestGroup::default() }
 }
 
-/// Gives topics that are asked for by id their names. Returns those whose id no topic has apart.
+/// Resolves topic ids to names. Returns the known topics and the unknown ones.
 fn resolve(
     cx: &ShardContext,
     version: i16,
@@ -217,8 +217,8 @@ pub(super) fn finish_fetch(
     cx.respond_with(origin, &response);
 }
 
-/// The group as a version that names topics by id shows it: topics that are gone cannot be shown, and those that never
-/// were have an error. An error of the whole group stays as it is.
+/// Converts a group's response for a version that identifies topics by id: deleted topics are omitted, and
+/// unknown ids get an error. A group-level error is left unchanged.
 fn with_topic_ids(
     cx: &ShardContext,
     version: i16,
@@ -253,7 +253,7 @@ fn unknown_topic(topic: &OffsetFetchRequestTopics) -> OffsetFetchResponseTopics 
     }
 }
 
-/// A topic in the shape of versions before 8.
+/// Converts a topic to the format of versions before 8.
 fn old_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
     let partitions = topic.partitions.into_iter().map(|partition| OffsetFetchResponsePartition {
         partition_index: partition.partition_index,
@@ -266,27 +266,27 @@ fn old_topic(topic: OffsetFetchResponseTopics) -> OffsetFetchResponseTopic {
 }
 
 pub(super) fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, mut request: OffsetDeleteRequest, now: Now) {
-    let mut refused = RefusedDeletes::new();
+    let mut rejected = RejectedDeletes::new();
     for topic in &mut request.topics {
         let found = apis.cx.image.topics.by_name(&topic.name);
         let exists = |index: i32| found.is_some_and(|found| has(found, index));
-        let missing = refused_delete(topic, |index| !exists(index));
+        let missing = rejected_delete(topic, |index| !exists(index));
         if !missing.partitions.is_empty() || found.is_none() {
-            refused.push(missing);
+            rejected.push(missing);
         }
         topic.partitions.retain(|partition| exists(partition.partition_index));
     }
     request.topics.retain(|topic| !topic.partitions.is_empty());
     let partition = apis.cx.group_partition(&request.group_id);
     let requests = vec![(partition, GroupRequest::OffsetDelete(request))];
-    coordinators::send_to_groups(apis, origin, Gathered::OffsetDelete(refused), requests, now);
+    coordinators::send_to_groups(apis, origin, MergeState::OffsetDelete(rejected), requests, now);
 }
 
-fn refused_delete(
+fn rejected_delete(
     topic: &OffsetDeleteRequestTopic,
-    which: impl Fn(i32) -> bool,
+    is_rejected: impl Fn(i32) -> bool,
 ) -> OffsetDeleteResponseTopic {
-    let partitions = topic.partitions.iter().filter(|partition| which(partition.partition_index));
+    let partitions = topic.partitions.iter().filter(|partition| is_rejected(partition.partition_index));
     let partitions = partitions.map(|partition| OffsetDeleteResponsePartition {
         partition_index: partition.partition_index,
         error_code: ErrorCode::UNKNOWN_TOPIC_OR_PARTITION.into(),
@@ -294,11 +294,11 @@ fn refused_delete(
     OffsetDeleteResponseTopic { name: topic.name.clone(), partitions: partitions.collect() }
 }
 
-/// An error of the whole request hides those of its partitions.
+/// Sends the response to an OffsetDelete. A top-level error replaces the errors of its partitions.
 pub(super) fn finish_delete(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    refused: RefusedDeletes,
+    rejected: RejectedDeletes,
     parts: Vec<GroupResponse>,
 ) {
     let mut response = OffsetDeleteResponse::default();
@@ -307,10 +307,10 @@ pub(super) fn finish_delete(
             response = part;
         }
     }
-    let refused = if response.error_code == 0 { refused } else { Vec::new() };
+    let rejected = if response.error_code == 0 { rejected } else { Vec::new() };
     let known = response.topics.iter().enumerate();
     let known: BTreeMap<_, _> = known.map(|(at, topic)| (topic.name.clone(), at)).collect();
-    for topic in refused {
+    for topic in rejected {
         match known.get(&topic.name) {
             Some(at) => response.topics[*at].partitions.extend(topic.partitions),
             None => response.topics.push(topic),

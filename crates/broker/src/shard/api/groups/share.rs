@@ -1,4 +1,4 @@
-//! The APIs of share groups: their members, and how an operator moves them.
+//! The share group APIs: heartbeats, descriptions, and altering and deleting offsets.
 //! Source: Kafka `KafkaApis.handleShareGroupHeartbeat`, `handleShareGroupDescribe`, `handleAlterShareGroupOffsetsRequest`,
 //! `handleDeleteShareGroupOffsetsRequest`.
 
@@ -14,7 +14,7 @@ use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use ottla_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{Gathered, ask_one, describing, distinct};
+use super::{MergeState, send_to_group, describe, distinct};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::api::share::is_member_id;
@@ -43,7 +43,7 @@ pub(super) fn heartbeat(
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::ShareGroupHeartbeat(Box::new(request)), now);
+    send_to_group(apis, origin, &group, GroupRequest::ShareGroupHeartbeat(Box::new(request)), now);
 }
 
 pub(super) fn alter_offsets(
@@ -62,7 +62,7 @@ pub(super) fn alter_offsets(
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::AlterShareGroupOffsets(request), now);
+    send_to_group(apis, origin, &group, GroupRequest::AlterShareGroupOffsets(request), now);
 }
 
 pub(super) fn delete_offsets(
@@ -81,7 +81,7 @@ pub(super) fn delete_offsets(
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
+    send_to_group(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
 }
 
 pub(super) fn describe(
@@ -92,12 +92,12 @@ pub(super) fn describe(
 ) {
     let order = distinct(request.group_ids);
     if !apis.cx.has_share_groups() {
-        return respond(apis.cx, &origin, describing::unsupported(order));
+        return respond(apis.cx, &origin, describe::unsupported(order));
     }
     let include_operations = request.include_authorized_operations;
-    let question = |groups| GroupRequest::ShareGroupDescribe { groups };
-    let kind = Gathered::ShareDescribe { order: order.clone(), include_operations };
-    describing::ask(apis, origin, &order, question, kind, now);
+    let sub_request = |groups| GroupRequest::ShareGroupDescribe { groups };
+    let kind = MergeState::ShareDescribe { order: order.clone(), include_operations };
+    describe::send(apis, origin, &order, sub_request, kind, now);
 }
 
 /// Sends the description of these groups.

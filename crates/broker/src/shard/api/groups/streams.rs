@@ -16,25 +16,25 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{StreamsGroupHear
 use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{Gathered, ask_one, describing, distinct};
+use super::{MergeState, send_to_group, describe, distinct};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::context::ShardContext;
 
-/// The status that says that internal topics are missing.
+/// The status code for missing internal topics.
 const MISSING_INTERNAL_TOPICS: i8 = 3;
-/// Failures of creating topics that are told at most.
+/// Maximum number of topic creation failures in a status message.
 const FAILURES_SHOWN: usize = 3;
-/// What StreamsGroupDescribe says of the application's own description of its topology: it is kept by a plugin of the
-/// broker, of which there is none. Source: KIP-1331.
+/// The topology description status in StreamsGroupDescribe. Descriptions are stored by a broker plugin, and
+/// Ottla has none. Source: KIP-1331.
 const DESCRIPTION_NOT_STORED: i8 = 1;
 
-/// Whether streams groups are served: by the broker's config and the cluster's feature level.
+/// Returns `true` if the broker's config and the cluster's feature level enable streams groups.
 fn is_enabled(cx: &ShardContext) -> bool {
     cx.config.streams_groups.enable && cx.image.features.level(STREAMS_VERSION) >= 1
 }
 
-fn refusal(error: ErrorCode, message: String) -> StreamsGroupHeartbeatResponse {
+fn rejection(error: ErrorCode, message: String) -> StreamsGroupHeartbeatResponse {
     StreamsGroupHeartbeatResponse {
         error_code: error.into(),
         error_message: Some(message),
@@ -50,16 +50,16 @@ pub(super) fn heartbeat(
 ) {
     if !is_enabled(apis.cx) {
         let error = ErrorCode::UNSUPPORTED_VERSION;
-        return apis.cx.respond_with(&origin, &refusal(error, error.message().to_owned()));
+        return apis.cx.respond_with(&origin, &rejection(error, error.message().to_owned()));
     }
     if let Some(message) = request.topology.as_ref().and_then(forbidden_topics) {
-        return apis.cx.respond_with(&origin, &refusal(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
+        return apis.cx.respond_with(&origin, &rejection(ErrorCode::STREAMS_INVALID_TOPOLOGY, message));
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::StreamsGroupHeartbeat(Box::new(request)), now);
+    send_to_group(apis, origin, &group, GroupRequest::StreamsGroupHeartbeat(Box::new(request)), now);
 }
 
-/// What is wrong with the names of a topology's topics.
+/// Returns an error message if a topology uses internal or invalid topic names.
 fn forbidden_topics(topology: &Topology) -> Option<String> {
     let names: BTreeSet<&str> = topology
         .subtopologies
@@ -85,7 +85,8 @@ fn forbidden_topics(topology: &Topology) -> Option<String> {
     (!invalid.is_empty()).then(|| format!("Topic names {} are not valid topic names.", invalid.join(",")))
 }
 
-/// Sends the answer, and has missing internal topics created. Members ask again until they are there.
+/// Sends the response, and creates missing internal topics. Members keep sending heartbeats until those
+/// exist.
 pub(super) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, heartbeat: StreamsHeartbeat) {
     let StreamsHeartbeat { mut response, missing_topics } = heartbeat;
     if !missing_topics.is_empty() {
@@ -120,18 +121,18 @@ pub(super) fn describe(
 ) {
     let order = distinct(request.group_ids);
     if !is_enabled(apis.cx) {
-        return respond(apis.cx, &origin, describing::unsupported(order), false);
+        return respond(apis.cx, &origin, describe::unsupported(order), false);
     }
-    let question = |groups| GroupRequest::StreamsGroupDescribe { groups };
-    let kind = Gathered::StreamsDescribe {
+    let sub_request = |groups| GroupRequest::StreamsGroupDescribe { groups };
+    let kind = MergeState::StreamsDescribe {
         order: order.clone(),
         include_operations: request.include_authorized_operations,
         include_description: request.include_topology_description,
     };
-    describing::ask(apis, origin, &order, question, kind, now);
+    describe::send(apis, origin, &order, sub_request, kind, now);
 }
 
-/// Sends the description of these groups. Descriptions of their topologies are not kept.
+/// Sends the description of these groups, without topology descriptions.
 pub(super) fn respond(
     cx: &mut ShardContext,
     origin: &RequestOrigin,

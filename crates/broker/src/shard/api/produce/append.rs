@@ -1,4 +1,4 @@
-//! One partition's part of a Produce: its batch is appended, or refused with a reason.
+//! The append of one partition's batch for a Produce, and the reasons for rejecting it.
 
 use std::sync::Arc;
 
@@ -14,31 +14,32 @@ use ottla_storage::validation::{BatchRejection, RejectedRecord};
 
 use super::Pending;
 use crate::shard::api::Apis;
-use crate::shard::api::verification::{self, Operation, Verdict};
+use crate::shard::api::verification::{self, Operation, VerificationResult};
 use crate::shard::context::ShardContext;
 use crate::shard::job::validation::Validation;
 use crate::shard::replica::ReplicaManager;
 use crate::shard::replica::partition::Partition;
 use crate::shard::rpc::produce::AppendParams;
 
-/// Appends one batch to a partition of this shard, if everything allows it. `validated` is the result of the batch's
-/// validation job, if it had one. After [`Pending::Validation`] the caller must queue the batch for such a job.
+/// Validates one batch and appends it to a partition of this shard. `validated` is the result of the batch's
+/// validation job, if it had one. After [`Pending::Validation`] the caller must queue the batch for such a
+/// job.
 pub(super) fn append(
     apis: &mut Apis<'_>,
     id: PartitionId,
     params: &mut AppendParams,
     records: &[u8],
-    verdict: Verdict,
+    verification_result: VerificationResult,
     validated: Option<Validation<'static>>,
     now: Now,
 ) -> (PartitionProduceResponse, Pending) {
-    match append_to(apis, id, params, records, verdict, validated, now) {
+    match append_to(apis, id, params, records, verification_result, validated, now) {
         Ok(written) => {
             apis.replicas.touch(id);
             written
         }
-        Err(refusal) => {
-            let mut response = refusal.response(apis.cx, apis.replicas, id);
+        Err(rejection) => {
+            let mut response = rejection.response(apis.cx, apis.replicas, id);
             response.record_errors.truncate(params.record_errors_max);
             response.record_errors.shrink_to_fit();
             (response, Pending::Nothing)
@@ -46,10 +47,10 @@ pub(super) fn append(
     }
 }
 
-/// Why a partition's batch was not appended.
-pub(super) enum Refusal {
+/// The reason why a batch was not appended.
+pub(super) enum Rejection {
     Code(ErrorCode),
-    /// Its partition is not part of the transaction, or nobody can say.
+    /// The partition is not part of the transaction, or the verification failed.
     Unverified(ErrorCode, Operation),
     Batch(BatchRejection),
     Append(AppendError),
@@ -60,35 +61,35 @@ fn append_to(
     id: PartitionId,
     params: &mut AppendParams,
     records: &[u8],
-    verdict: Verdict,
+    verification_result: VerificationResult,
     validated: Option<Validation<'static>>,
     now: Now,
-) -> Result<(PartitionProduceResponse, Pending), Refusal> {
+) -> Result<(PartitionProduceResponse, Pending), Rejection> {
     let AppendParams { version, acks, .. } = *params;
     let operation = Operation::of_produce(version);
-    if let Verdict::Refused(error) = verdict {
-        return Err(Refusal::Unverified(error, operation));
+    if let VerificationResult::Rejected(error) = verification_result {
+        return Err(Rejection::Unverified(error, operation));
     }
     let verifies = apis.cx.config.transactions.is_partition_verification_enabled;
     let disk = Arc::clone(&apis.cx.disk);
     let missing = apis.cx.missing_partition_error(id);
-    let partition = apis.replicas.partition_mut(id).ok_or(Refusal::Code(missing))?;
+    let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
     if !partition.is_leader {
-        return Err(Refusal::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
+        return Err(Rejection::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER));
     }
     let (settings, log_dir) = (Arc::clone(&partition.settings), partition.log_dir);
     if acks == -1 && !partition.has_enough_replicas() {
-        return Err(Refusal::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
+        return Err(Rejection::Code(ErrorCode::NOT_ENOUGH_REPLICAS));
     }
     let codec = BatchHeader::parse(records).ok().and_then(|header| header.attributes.compression().ok());
     if version < 7 && codec == Some(Compression::Zstd) {
-        return Err(Refusal::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
+        return Err(Rejection::Code(ErrorCode::UNSUPPORTED_COMPRESSION_TYPE));
     }
     let inline = || apis.state.validation_queue.try_inline(params, records, &settings.rules, now.wall);
     let Some(validated) = validated.or_else(inline) else {
         return Ok((PartitionProduceResponse::default(), Pending::Validation));
     };
-    let mut batch = validated.map_err(Refusal::Batch)?;
+    let mut batch = validated.map_err(Rejection::Batch)?;
     let header = *batch.header();
     let adds = header.attributes.is_transactional() && operation == Operation::Add;
     let context = AppendContext {
@@ -102,38 +103,38 @@ fn append_to(
     }
     if !apis.replicas.has_free_space(apis.cx, log_dir, header.size_bytes, now.mono) {
         apis.replicas.resign(apis.cx, id);
-        return Err(Refusal::Code(ErrorCode::KAFKA_STORAGE_ERROR));
+        return Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR));
     }
-    let partition = apis.replicas.partition_mut(id).ok_or(Refusal::Code(missing))?;
-    partition.log(&disk, now).map_err(Refusal::Code)?;
+    let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
+    partition.log(&disk, now).map_err(Rejection::Code)?;
     if header.attributes.is_transactional() {
-        check_verified(partition, &header, verifies, verdict)?;
+        check_verified(partition, &header, verifies, verification_result)?;
     }
     let topic = Arc::clone(&partition.topic);
-    let is_empty = partition.log(&disk, now).map_err(Refusal::Code)?.log_end_offset().0 == 0;
+    let is_empty = partition.log(&disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
     // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the producers
     // of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
     {
-        return Err(Refusal::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
+        return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
     }
-    let partition = apis.replicas.partition_mut(id).ok_or(Refusal::Code(missing))?;
-    let log = partition.log(&disk, now).map_err(Refusal::Code)?;
+    let partition = apis.replicas.partition_mut(id).ok_or(Rejection::Code(missing))?;
+    let log = partition.log(&disk, now).map_err(Rejection::Code)?;
     let rolled = match log.append_as_leader(std::slice::from_mut(&mut batch), &context) {
         Ok(written) => written.rolled,
         Err(error) => {
             apis.replicas.append_failed(apis.cx, id, &error);
-            return Err(Refusal::Code(ErrorCode::KAFKA_STORAGE_ERROR));
+            return Err(Rejection::Code(ErrorCode::KAFKA_STORAGE_ERROR));
         }
     };
     let log_start_offset = log.log_start_offset();
     let is_stamped = settings.rules.timestamp_type == TimestampType::LogAppendTime;
-    let appended = batch.into_outcome().map_err(Refusal::Append)?;
+    let appended = batch.into_outcome().map_err(Rejection::Append)?;
     partition.verifications.appended(&header);
     partition.advance_high_watermark(now.mono);
     let end = appended.last_offset.next();
     if rolled {
-        // A segment that is complete is synced, as Kafka does.
+        // A rolled segment is flushed, as in Kafka.
         partition.sync_up_to(appended.base_offset);
     }
     // Kafka syncs inside the append when `flush.messages` is reached, so even acks=1 waits for that sync.
@@ -151,35 +152,35 @@ fn append_to(
     Ok((response, pending))
 }
 
-/// The first batch of a transaction may be written only as long as what its coordinator was asked about is to come, and
-/// not in front of another one that was held.
+/// Checks that the first batch of a transaction still has a valid verification guard, and that it does not
+/// overtake an earlier batch that waited for verification.
 fn check_verified(
     partition: &Partition,
     header: &BatchHeader,
     verifies: bool,
-    verdict: Verdict,
-) -> Result<(), Refusal> {
+    verification_result: VerificationResult,
+) -> Result<(), Rejection> {
     let (producer_id, epoch) = (header.producer_id, header.producer_epoch);
     if partition.has_open_transaction(producer_id, epoch)
-        // That is the error then.
+        // The append rejects a stale epoch with its own error.
         || partition.producer_epoch(producer_id).is_some_and(|known| epoch < known)
     {
         return Ok(());
     }
     let holds =
-        matches!(verdict, Verdict::Verified(guard) if partition.verifications.holds(producer_id, guard));
+        matches!(verification_result, VerificationResult::Verified(guard) if partition.verifications.holds(producer_id, guard));
     if verifies && !holds {
-        return Err(Refusal::Code(ErrorCode::INVALID_TXN_STATE));
+        return Err(Rejection::Code(ErrorCode::INVALID_TXN_STATE));
     }
     match partition.verifications.sequence_min(producer_id) {
         Some(min) if header.base_sequence > min => {
-            Err(Refusal::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER))
+            Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER))
         }
         _ => Ok(()),
     }
 }
 
-pub(super) fn refused(index: i32, error: ErrorCode) -> PartitionProduceResponse {
+pub(super) fn rejected(index: i32, error: ErrorCode) -> PartitionProduceResponse {
     PartitionProduceResponse {
         index,
         error_code: error.into(),
@@ -190,17 +191,17 @@ pub(super) fn refused(index: i32, error: ErrorCode) -> PartitionProduceResponse 
     }
 }
 
-impl Refusal {
+impl Rejection {
     fn error(&self) -> ErrorCode {
         match self {
             Self::Code(error) => *error,
-            // What passes is said in a way in which every client sends the batch again, and asks for no metadata.
+            // A transient error becomes one on which every client retries without refreshing its metadata.
             Self::Unverified(error, operation) => match *error {
                 ErrorCode::CONCURRENT_TRANSACTIONS if *operation == Operation::Add => *error,
-                error if verification::is_passing(error) => ErrorCode::NOT_ENOUGH_REPLICAS,
+                error if verification::is_transient(error) => ErrorCode::NOT_ENOUGH_REPLICAS,
                 error => error,
             },
-            Self::Batch(rejection) => rejection.into(),
+            Self::Batch(error) => error.into(),
             Self::Append(error) => error.into(),
         }
     }
@@ -211,7 +212,7 @@ impl Refusal {
         replicas: &ReplicaManager,
         id: PartitionId,
     ) -> PartitionProduceResponse {
-        let mut response = refused(id.partition, self.error());
+        let mut response = rejected(id.partition, self.error());
         match self {
             Self::Code(ErrorCode::NOT_LEADER_OR_FOLLOWER) => {
                 if let Some(registration) = cx.image.topics.partition(id) {
@@ -242,14 +243,14 @@ impl Refusal {
                     format!("Compacted topic cannot accept message without key in topic partition {name}")
                 });
             }
-            // The code says it all, in the client's own words.
+            // The error code is enough: the client has its own message for it.
             Self::Code(_) | Self::Batch(_) | Self::Append(_) => {}
         }
         response
     }
 }
 
-/// Names every rejected record, and the first three in the message, in Kafka's words.
+/// Lists every rejected record, and the first three in the error message, which has Kafka's text.
 fn reject_records(
     response: &mut PartitionProduceResponse,
     records: &[RejectedRecord],

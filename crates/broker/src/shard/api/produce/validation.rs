@@ -1,8 +1,8 @@
 //! Validation of batches that would occupy the shard for too long (docs/decisions/0032).
 //!
-//! A batch is validated on the shard if that takes time in proportion to its size. Otherwise it is queued for a job,
-//! and every later batch from the same connection is queued after it, so appends keep their order. Connections take
-//! turns, and a shard runs one job at a time.
+//! A batch is validated on the shard if that takes time in proportion to its size. Otherwise it is queued for
+//! a job, and every later batch from the same connection is queued after it, so appends keep their order.
+//! Connections are served round-robin, and a shard runs one job at a time.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,12 +13,12 @@ use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_storage::validation::{BatchRejection, BatchRules};
 
-use super::append::{append, refused};
+use super::append::{append};
 use super::{Pending, respond_if_done, update_outcome};
 use crate::budget::Reservation;
 use crate::config::source::EffectiveTopicConfig;
 use crate::request::ConnectionId;
-use crate::shard::api::verification::Verdict;
+use crate::shard::api::verification::VerificationResult;
 use crate::shard::api::{Apis, request_memory};
 use crate::shard::job::Job;
 use crate::shard::job::validation::{Validated, Validation, ValidationJob, validate_within};
@@ -52,15 +52,15 @@ struct QueuedBatch {
     waiter: ParkedId,
     params: AppendParams,
     batch: PeerBatch,
-    verdict: Verdict,
+    verification_result: VerificationResult,
     settings: Arc<EffectiveTopicConfig>,
-    /// It failed to decompress within [`UNRESERVED_BYTES_MAX`].
+    /// Set if the batch failed to decompress within [`UNRESERVED_BYTES_MAX`].
     is_large: bool,
     _reservation: Reservation,
 }
 
 impl ValidationQueue {
-    /// The time of the next call to [`start_validation`].
+    /// Returns the time of the next call to [`start_validation`].
     pub fn next_deadline(&self) -> Monotonic {
         if self.is_running || self.ready.is_empty() { Monotonic::NEVER } else { self.next_retry }
     }
@@ -91,24 +91,24 @@ impl ValidationQueue {
     }
 }
 
-/// Queues batches of a parked request. Those that exceed the broker's budget get a retriable error.
+/// Queues batches of a delayed Produce. Those that exceed the broker's budget get a retriable error.
 pub(super) fn enqueue(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
     params: AppendParams,
-    batches: Vec<(PeerBatch, Verdict)>,
+    batches: Vec<(PeerBatch, VerificationResult)>,
     now: Now,
 ) {
     if batches.is_empty() {
         return;
     }
     let limit = apis.cx.budgets.process_memory.0 / 8;
-    for (batch, verdict) in batches {
+    for (batch, verification_result) in batches {
         let bytes = size_of::<QueuedBatch>() + batch.records.len();
         let settings = apis.replicas.partition(batch.id).map(|partition| Arc::clone(&partition.settings));
         let reservation = apis.cx.budgets.validation_queue_bytes.try_reserve(bytes, limit);
         let Some((settings, _reservation)) = settings.zip(reservation) else {
-            let response = refused(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
+            let response = super::append::rejected(batch.id.partition, ErrorCode::REQUEST_TIMED_OUT);
             update_outcome(apis, waiter, batch.place, (response, Pending::Nothing));
             continue;
         };
@@ -121,7 +121,7 @@ pub(super) fn enqueue(
             waiter,
             params,
             batch,
-            verdict,
+            verification_result,
             settings,
             is_large: false,
             _reservation,
@@ -174,12 +174,12 @@ pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
     let Validated { connection, results, is_next_large } = validated;
     apis.state.validation_queue.is_running = false;
     let queued = apis.state.validation_queue.batches.remove(&connection);
-    // The logs of a stopping shard are closed, and its requests have been answered.
+    // The logs of a stopping shard are closed, and its requests have been completed.
     let Some(mut queued) = queued.filter(|_| !apis.cx.is_stopping) else { return };
     let count = results.len();
     for (result, it) in results.into_iter().zip(queued.drain(..count)) {
-        let QueuedBatch { waiter, mut params, batch, verdict, .. } = it;
-        let outcome = append(apis, batch.id, &mut params, &batch.records, verdict, Some(result), now);
+        let QueuedBatch { waiter, mut params, batch, verification_result, .. } = it;
+        let outcome = append(apis, batch.id, &mut params, &batch.records, verification_result, Some(result), now);
         update_outcome(apis, waiter, batch.place, outcome);
         respond_if_done(apis, waiter);
     }

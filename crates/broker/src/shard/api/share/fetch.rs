@@ -1,7 +1,8 @@
 //! ShareFetch and ShareAcknowledge, on the shard of the member's connection.
 //!
-//! The shards that have the partitions are visited one after the other, so that a response has no more records than were
-//! asked for. If there was nothing, the request waits until one of them has news, or its time is up.
+//! The shards that own the partitions are visited one after the other, so that a response does not exceed
+//! `max_records`. If no records were acquired, the request waits until a shard reports new ones, or until
+//! `max_wait_ms` elapses.
 //! Source: Kafka `KafkaApis.handleShareFetchRequest`, `handleShareAcknowledgeRequest`, `DelayedShareFetch`.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -19,7 +20,7 @@ use super::response::{self, Outcomes};
 use super::sessions::{FINAL_EPOCH, INITIAL_EPOCH, SessionRequest};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::api::Apis;
-use crate::shard::api::delayed::Waiting;
+use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::request_memory::{self, BYTES_PER_ELEMENT};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -27,22 +28,22 @@ use crate::shard::rpc::InterShardMessage;
 use crate::shard::rpc::fan_out::{FanOutPurpose, SubRequest};
 use crate::shard::rpc::share::{Acknowledge, Given, Member, Reading, Refused, refused};
 
-/// `ShareAcquireMode`: not one record more than asked for.
+/// The `ShareAcquireMode` in which `max_records` is a strict limit.
 const RECORD_LIMIT: i8 = 1;
-/// How long what is under way may take when the request's own time is up.
-const PATIENCE: Duration = Duration::from_secs(40);
-/// Most record bytes of one response, whatever the config says: its size must fit a frame.
+/// Maximum time that reads and acknowledgements in flight may take after the request's deadline.
+const IN_FLIGHT_TIMEOUT: Duration = Duration::from_secs(40);
+/// Maximum record bytes in one response, regardless of the config: the response must fit into a frame.
 const RESPONSE_BYTES_MAX: i32 = 1 << 30;
 
-/// A request of a member that is not answered yet.
-pub(crate) struct Parked {
+/// A delayed ShareFetch or ShareAcknowledge.
+pub(crate) struct DelayedShareFetch {
     origin: RequestOrigin,
     member: Member,
-    /// The session ends with the request.
+    /// Set if the request closes its session.
     is_final: bool,
-    /// What became of the acknowledgements so far.
+    /// The results of the acknowledgements that have completed.
     outcomes: Outcomes,
-    /// Partitions whose acknowledgements are under way.
+    /// Partitions whose acknowledgements are in flight.
     unacknowledged: BTreeSet<PartitionId>,
     /// `None` for a ShareAcknowledge.
     fetch: Option<Fetch>,
@@ -54,19 +55,19 @@ struct Fetch {
     params: Params,
     /// The partitions of each shard, in the order in which they are visited.
     parts: Vec<(ShardId, Vec<PartitionId>)>,
-    /// The visits that are still to be made in this round.
+    /// Indexes in `parts` of the shards that remain to be visited in this round.
     visits: VecDeque<usize>,
-    /// A shard is being visited.
+    /// Set while a shard's read is in flight.
     is_visiting: bool,
-    /// What the visits of this round have brought.
-    given: Vec<Given>,
+    /// The results of this round's visits.
+    results: Vec<Given>,
     /// Errors of partitions that do not exist.
     missing: Vec<Given>,
-    /// This round only looks how much there is.
-    is_look: bool,
-    /// A shard has something new since it was visited.
-    has_news: bool,
-    /// There is an answer, or there is nothing to fetch.
+    /// Set if this round only measures the available bytes, without acquiring records.
+    is_probe: bool,
+    /// Set if a shard has reported new records since the round began.
+    has_new_records: bool,
+    /// Set if the fetch has its result, or has nothing to fetch.
     is_done: bool,
 }
 
@@ -79,8 +80,9 @@ struct Params {
     is_record_limit_strict: bool,
 }
 
-/// A ShareFetch that finds no room for a session: told so when its time is up, lest the client asks again at once.
-pub(crate) struct TurnedAway {
+/// A ShareFetch that exceeds the session limit. Its error is delayed by `max_wait_ms`, so that the client
+/// does not retry at once.
+pub(crate) struct SessionLimitRejection {
     origin: RequestOrigin,
     error: ErrorCode,
 }
@@ -92,7 +94,7 @@ pub(super) fn handle_fetch(
     now: Now,
 ) {
     if let Err(error) = try_fetch(apis, origin, request, now) {
-        response::refuse_fetch(apis.cx, origin, error);
+        response::reject_fetch(apis.cx, origin, error);
     }
 }
 
@@ -108,7 +110,7 @@ fn try_fetch(
     let version = origin.context.api_version;
     let member = request::member(request.group_id.as_deref(), request.member_id.as_deref())?;
     request::check_renewal(request, version)?;
-    let said = request::of_fetch(request);
+    let batches_by_partition = request::of_fetch(request);
     let named = request.topics.iter().flat_map(|topic| {
         let id = TopicId(topic.topic_id);
         topic.partitions.iter().map(move |it| PartitionId { topic_id: id, partition: it.partition_index })
@@ -123,16 +125,16 @@ fn try_fetch(
         connection: origin.request.connection,
         added: named.collect(),
         forgotten: forgotten.collect(),
-        has_acknowledgements: !said.is_empty(),
+        has_acknowledgements: !batches_by_partition.is_empty(),
     };
     let deadline = now.mono + Duration::from_millis(u64::try_from(request.max_wait_ms).unwrap_or(0));
     let sessions_max = usize::try_from(apis.cx.config.share_groups.sessions_max).unwrap_or(0);
     let targets = match apis.state.share_sessions.fetch(session, sessions_max) {
         Ok(targets) => targets,
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
-            let turned_away =
-                Waiting::ShareTurnedAway(Box::new(TurnedAway { origin: origin.clone(), error }));
-            apis.state.purgatory.park(turned_away, deadline, Some(origin.request.connection));
+            let rejection =
+                DelayedOperation::ShareSessionLimit(Box::new(SessionLimitRejection { origin: origin.clone(), error }));
+            apis.state.purgatory.park(rejection, deadline, Some(origin.request.connection));
             return Ok(());
         }
         Err(error) => return Err(refused(error)),
@@ -146,13 +148,13 @@ fn try_fetch(
     let is_renewal = version >= 2 && request.is_renew_ack;
     let targets = if is_renewal { Vec::new() } else { targets };
     // An incremental request is small, but it holds all partitions of its session while it waits.
-    let parked_bytes = targets.len() * BYTES_PER_ELEMENT;
+    let delayed_bytes = targets.len() * BYTES_PER_ELEMENT;
     let is_covered =
-        parked_bytes <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
-    let may_wait = is_covered || request_memory::reserve(apis, origin, parked_bytes, now);
+        delayed_bytes <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
+    let may_wait = is_covered || request_memory::reserve(apis, origin, delayed_bytes, now);
     let deadline = if may_wait { deadline } else { now.mono };
     let fetch = Fetch::new(apis.cx, request, targets);
-    let parked = Parked {
+    let delayed = DelayedShareFetch {
         origin: origin.clone(),
         member,
         is_final: request.share_session_epoch == FINAL_EPOCH,
@@ -161,7 +163,7 @@ fn try_fetch(
         fetch: Some(fetch),
         deadline,
     };
-    begin(apis, parked, &said, is_renewal, now);
+    begin(apis, delayed, &batches_by_partition, is_renewal, now);
     Ok(())
 }
 
@@ -172,7 +174,7 @@ pub(super) fn handle_acknowledge(
     now: Now,
 ) {
     if let Err(error) = try_acknowledge(apis, origin, request, now) {
-        response::refuse_acknowledge(apis.cx, origin, error);
+        response::reject_acknowledge(apis.cx, origin, error);
     }
 }
 
@@ -188,46 +190,46 @@ fn try_acknowledge(
     let member = request::member(request.group_id.as_deref(), request.member_id.as_deref())?;
     let epoch = request.share_session_epoch;
     apis.state.share_sessions.acknowledge(&member, epoch).map_err(refused)?;
-    let parked = Parked {
+    let delayed = DelayedShareFetch {
         origin: origin.clone(),
         member,
         is_final: epoch == FINAL_EPOCH,
         outcomes: BTreeMap::new(),
         unacknowledged: BTreeSet::new(),
         fetch: None,
-        deadline: now.mono + PATIENCE,
+        deadline: now.mono + IN_FLIGHT_TIMEOUT,
     };
     let is_renewal = origin.context.api_version >= 2 && request.is_renew_ack;
-    begin(apis, parked, &request::of_acknowledge(request), is_renewal, now);
+    begin(apis, delayed, &request::of_acknowledge(request), is_renewal, now);
     Ok(())
 }
 
-/// Parks the request, and has its acknowledgements taken and its partitions read.
+/// Adds the request to the purgatory, and starts its acknowledgements and reads.
 fn begin(
     apis: &mut Apis<'_>,
-    mut parked: Parked,
-    said: &BTreeMap<PartitionId, Batches>,
+    mut delayed: DelayedShareFetch,
+    batches_by_partition: &BTreeMap<PartitionId, Batches>,
     is_renewal: bool,
     now: Now,
 ) {
     let mut acknowledged = Vec::new();
-    for (id, batches) in said {
+    for (id, batches) in batches_by_partition {
         let read = match exists(apis.cx, *id) {
-            Ok(()) => request::read(batches, parked.origin.context.api_version, is_renewal),
+            Ok(()) => request::read(batches, delayed.origin.context.api_version, is_renewal),
             Err(error) => Err(error),
         };
         match read {
-            Err(error) => drop(parked.outcomes.insert(*id, Some(refused(error)))),
-            Ok(said) if said.is_empty() => drop(parked.outcomes.insert(*id, None)),
-            Ok(said) => {
-                acknowledged.push((*id, said));
-                parked.unacknowledged.insert(*id);
+            Err(error) => drop(delayed.outcomes.insert(*id, Some(refused(error)))),
+            Ok(valid) if valid.is_empty() => drop(delayed.outcomes.insert(*id, None)),
+            Ok(valid) => {
+                acknowledged.push((*id, valid));
+                delayed.unacknowledged.insert(*id);
             }
         }
     }
-    let (member, is_final) = (parked.member.clone(), parked.is_final);
-    let (deadline, connection) = (parked.deadline, Some(parked.origin.request.connection));
-    let waiter = apis.state.purgatory.park(Waiting::Share(Box::new(parked)), deadline, connection);
+    let (member, is_final) = (delayed.member.clone(), delayed.is_final);
+    let (deadline, connection) = (delayed.deadline, Some(delayed.origin.request.connection));
+    let waiter = apis.state.purgatory.park(DelayedOperation::Share(Box::new(delayed)), deadline, connection);
     // One fan-out for each partition, so that a timeout fails only the partitions that have not completed.
     for (partition, acknowledgements) in acknowledged {
         let request = Acknowledge { member: member.clone(), partition, acknowledgements };
@@ -235,7 +237,8 @@ fn begin(
         apis.cx.rpc.fan_out(FanOutPurpose::Delayed(waiter), requests);
     }
     if is_final {
-        // Behind the acknowledgements, and whatever becomes of the connection: what they do not speak of is free.
+        // Sent after the acknowledgements, even if the connection closes: it releases the unacknowledged
+        // records.
         close_session(apis.cx, &member);
     }
     advance(apis, waiter, now);
@@ -248,10 +251,10 @@ fn exists(cx: &ShardContext, id: PartitionId) -> Result<(), ErrorCode> {
 
 impl Fetch {
     fn new(cx: &ShardContext, request: &ShareFetchRequest, mut targets: Vec<PartitionId>) -> Self {
-        // Each partition is first once in a while.
+        // Rotate the partitions, so that none starves.
         if !targets.is_empty() {
-            let turn = usize::try_from(request.share_session_epoch).unwrap_or(0) % targets.len();
-            targets.rotate_left(turn);
+            let rotation = usize::try_from(request.share_session_epoch).unwrap_or(0) % targets.len();
+            targets.rotate_left(rotation);
         }
         let (mut parts, mut missing) = (Vec::<(ShardId, Vec<PartitionId>)>::new(), Vec::new());
         for id in targets {
@@ -287,63 +290,63 @@ impl Fetch {
             parts,
             visits: VecDeque::new(),
             is_visiting: false,
-            given: Vec::new(),
+            results: Vec::new(),
             missing,
-            is_look: false,
-            has_news: false,
+            is_probe: false,
+            has_new_records: false,
             is_done,
         };
         fetch.begin_round(params.bytes_min > 1);
         fetch
     }
 
-    /// Visits every shard once.
-    fn begin_round(&mut self, is_look: bool) {
-        self.is_look = is_look;
-        self.has_news = false;
-        self.given.clear();
+    /// Starts a round, which visits every shard once.
+    fn begin_round(&mut self, is_probe: bool) {
+        self.is_probe = is_probe;
+        self.has_new_records = false;
+        self.results.clear();
         self.visits = (0..self.parts.len()).collect();
     }
 
     fn records_left(&self) -> i64 {
-        let acquired = self.given.iter().flat_map(|given| &given.acquired);
+        let acquired = self.results.iter().flat_map(|results| &results.acquired);
         self.params.records_max - acquired.map(Acquired::count).sum::<i64>()
     }
 
     fn bytes(&self) -> u64 {
-        self.given.iter().map(|given| given.available).sum()
+        self.results.iter().map(|results| results.available).sum()
     }
 
-    /// What a round has come to. Returns whether there is anything more to do at once.
+    /// Evaluates a finished round. Returns `true` if another round has begun.
     fn end_round(&mut self, is_due: bool) -> bool {
-        let has_error = self.given.iter().any(|given| given.error.is_some());
-        if self.is_look && (has_error || is_due || self.bytes() >= self.params.bytes_min) {
+        let has_error = self.results.iter().any(|results| results.error.is_some());
+        if self.is_probe && (has_error || is_due || self.bytes() >= self.params.bytes_min) {
             self.begin_round(false);
             return true;
         }
-        if !self.is_look && (is_due || !self.given.is_empty()) {
+        if !self.is_probe && (is_due || !self.results.is_empty()) {
             self.is_done = true;
             return false;
         }
-        let has_news = self.has_news;
-        if has_news {
+        let has_new_records = self.has_new_records;
+        if has_new_records {
             self.begin_round(self.params.bytes_min > 1);
         }
-        has_news
+        has_new_records
     }
 }
 
-/// Does what can be done for a request: visits the next shard, waits, or answers.
+/// Advances a request: visits the next shard, waits, or responds.
 fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
     let own = apis.cx.id;
     loop {
-        let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-        let Parked { fetch, member, deadline, .. } = &mut **parked;
+        let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+        let DelayedShareFetch { fetch, member, deadline, .. } = &mut **delayed;
         let Some(fetch) = fetch.as_mut().filter(|fetch| !fetch.is_done) else { break };
         if fetch.is_visiting {
             return;
         }
-        let next = fetch.visits.pop_front().filter(|_| fetch.is_look || fetch.records_left() > 0);
+        let next = fetch.visits.pop_front().filter(|_| fetch.is_probe || fetch.records_left() > 0);
         let Some((owner, targets)) = next.and_then(|index| fetch.parts.get(index)) else {
             if fetch.end_round(*deadline <= now.mono) {
                 continue;
@@ -357,15 +360,14 @@ fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
             from: own,
             waiter,
             member: member.clone(),
-            is_look: fetch.is_look,
+            is_look: fetch.is_probe,
             records_max: fetch.records_left(),
             is_record_limit_strict: fetch.params.is_record_limit_strict,
             batch_size: fetch.params.batch_size,
-            bytes_max: if fetch.is_look { fetch.params.bytes_min } else { fetch.params.bytes_max }
+            bytes_max: if fetch.is_probe { fetch.params.bytes_min } else { fetch.params.bytes_max }
                 .saturating_sub(fetch.bytes()),
             targets: targets.clone(),
-            at: 0,
-            given: Vec::new(),
+            at: 0, given: Vec::new(),
         };
         let owner = *owner;
         fetch.is_visiting = true;
@@ -374,36 +376,36 @@ fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
             .rpc
             .fan_out(FanOutPurpose::Delayed(waiter), vec![(owner, SubRequest::ShareRead(reading))]);
     }
-    if let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter)
-        && parked.unacknowledged.is_empty()
-        && let Some(Waiting::Share(parked)) = apis.state.purgatory.take(waiter)
+    if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && delayed.unacknowledged.is_empty()
+        && let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.take(waiter)
     {
-        respond(apis.cx, *parked);
+        respond(apis.cx, *delayed);
     }
 }
 
-/// A shard has read its partitions.
-pub(crate) fn given(apis: &mut Apis<'_>, waiter: ParkedId, given: Vec<Given>, now: Now) {
-    if let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter)
-        && let Some(fetch) = &mut parked.fetch
+/// Handles the result of a shard's read.
+pub(crate) fn on_read(apis: &mut Apis<'_>, waiter: ParkedId, results: Vec<Given>, now: Now) {
+    if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && let Some(fetch) = &mut delayed.fetch
     {
         fetch.is_visiting = false;
-        fetch.given.extend(given);
+        fetch.results.extend(results);
         advance(apis, waiter, now);
     }
 }
 
-/// A shard that had nothing may have something.
-pub(crate) fn news(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
-    if let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter)
-        && let Some(fetch) = &mut parked.fetch
+/// Handles a shard's notification that it may have records now.
+pub(crate) fn on_records_available(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
+    if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && let Some(fetch) = &mut delayed.fetch
     {
-        fetch.has_news = true;
+        fetch.has_new_records = true;
         advance(apis, waiter, now);
     }
 }
 
-/// A partition's acknowledgements count, or do not.
+/// Handles the result of a partition's acknowledgements.
 pub(crate) fn acknowledged(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
@@ -411,22 +413,23 @@ pub(crate) fn acknowledged(
     error: Option<Refused>,
     now: Now,
 ) {
-    if let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter) {
-        parked.outcomes.insert(partition, error);
-        parked.unacknowledged.remove(&partition);
+    if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) {
+        delayed.outcomes.insert(partition, error);
+        delayed.unacknowledged.remove(&partition);
         advance(apis, waiter, now);
     }
 }
 
-/// The time of a request is up: what is under way ends first. Returns whether that is so, and the request waits on.
+/// Handles the deadline of a ShareFetch. Returns `true` if the request may first complete its reads and
+/// acknowledgements in flight, and `false` if it must expire.
 pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
     let is_stopping = apis.cx.is_stopping;
-    let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter) else { return false };
-    let has_had_patience = parked.deadline + PATIENCE <= now.mono;
-    if is_stopping || has_had_patience || parked.fetch.is_none() {
+    let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter) else { return false };
+    let has_timed_out = delayed.deadline + IN_FLIGHT_TIMEOUT <= now.mono;
+    if is_stopping || has_timed_out || delayed.fetch.is_none() {
         return false;
     }
-    let until = parked.deadline + PATIENCE;
+    let until = delayed.deadline + IN_FLIGHT_TIMEOUT;
     apis.state.purgatory.set_deadline(waiter, until);
     advance(apis, waiter, now);
     true
@@ -434,33 +437,33 @@ pub(crate) fn is_due(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
 
 /// Ends a ShareFetch's wait for records. Reads and acknowledgements in flight still complete.
 pub(crate) fn end_wait(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
-    if let Some(Waiting::Share(parked)) = apis.state.purgatory.get_mut(waiter)
-        && parked.fetch.is_some()
-        && now.mono < parked.deadline
+    if let Some(DelayedOperation::Share(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && delayed.fetch.is_some()
+        && now.mono < delayed.deadline
     {
-        parked.deadline = now.mono;
+        delayed.deadline = now.mono;
         is_due(apis, waiter, now);
     }
 }
 
-/// Answers with what there is.
-pub(crate) fn expire(cx: &mut ShardContext, parked: Parked) {
-    respond(cx, parked);
+/// Responds with the results so far.
+pub(crate) fn expire(cx: &mut ShardContext, delayed: DelayedShareFetch) {
+    respond(cx, delayed);
 }
 
-/// Answers a ShareFetch for which there is no session.
-pub(crate) fn turn_away(cx: &mut ShardContext, turned_away: &TurnedAway) {
-    response::refuse_fetch(cx, &turned_away.origin, refused(turned_away.error));
+/// Sends the delayed error of a ShareFetch that exceeded the session limit.
+pub(crate) fn reject_session(cx: &mut ShardContext, rejection: &SessionLimitRejection) {
+    response::reject_fetch(cx, &rejection.origin, refused(rejection.error));
 }
 
-fn respond(cx: &mut ShardContext, parked: Parked) {
-    let Parked { origin, member, mut outcomes, unacknowledged, fetch, .. } = parked;
-    // To say nothing of acknowledgements that are still under way would say that they count.
+fn respond(cx: &mut ShardContext, delayed: DelayedShareFetch) {
+    let DelayedShareFetch { origin, member, mut outcomes, unacknowledged, fetch, .. } = delayed;
+    // Omitting acknowledgements that are still in flight would report them as successful.
     outcomes.extend(unacknowledged.into_iter().map(|id| (id, Some(refused(ErrorCode::REQUEST_TIMED_OUT)))));
     match fetch {
         Some(mut fetch) => {
-            fetch.given.append(&mut fetch.missing);
-            response::send_fetched(cx, &origin, &member.group, fetch.given, outcomes);
+            fetch.results.append(&mut fetch.missing);
+            response::send_fetched(cx, &origin, &member.group, fetch.results, outcomes);
         }
         None => response::send_acknowledged(cx, &origin, &member.group, outcomes),
     }

@@ -1,7 +1,7 @@
-//! DescribeShareGroupOffsets: how far share groups are, and how much is left.
+//! DescribeShareGroupOffsets: the start offsets and the lag of share groups.
 //!
-//! Group coordinators know which partitions a group reads, share coordinators how far it is, and the logs where they end:
-//! they are asked one after the other, for all groups at once.
+//! The request has three steps, each for all groups at once: group coordinators list the partitions, share
+//! coordinators return the start offsets, and partition leaders return the log end offsets.
 //! Source: Kafka `GroupCoordinatorService.describeShareGroupOffsets`, `describeShareGroupAllOffsets`.
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -27,8 +27,8 @@ use ottla_protocol::types::{BrokerId, LeaderEpoch, TopicId, Uuid};
 
 use crate::peer::{PeerBody, PeerChannel};
 use crate::request::RequestOrigin;
-use crate::shard::api::delayed::Waiting;
-use crate::shard::api::groups::Gathered;
+use crate::shard::api::delayed::DelayedOperation;
+use crate::shard::api::groups::MergeState;
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -37,11 +37,11 @@ use crate::shard::rpc::outbound::OutboundRequestKind;
 /// `ListOffsetsRequest.LATEST_TIMESTAMP`.
 const LATEST: i64 = -1;
 
-/// A request whose answer is being put together.
-pub(crate) struct Parked {
+/// A DescribeShareGroupOffsets whose steps are in progress.
+pub(crate) struct DelayedShareOffsets {
     origin: RequestOrigin,
     groups: Vec<Group>,
-    /// Brokers that are asked where logs end.
+    /// Number of ListOffsets requests in flight.
     missing: usize,
 }
 
@@ -62,9 +62,9 @@ struct Topic {
 #[derive(Default)]
 struct Partition {
     index: i32,
-    /// `None` if nothing is known.
+    /// `None` if the share coordinator returned no state.
     summary: Option<StateSummary>,
-    /// Where the log ends, if that was asked.
+    /// The log end offset, if it was requested.
     end: Option<Result<i64, ErrorCode>>,
 }
 
@@ -76,7 +76,7 @@ impl Topic {
 }
 
 impl Partition {
-    /// Whether there is anything from which to tell what is left.
+    /// Returns `true` if the summary has the values from which the lag is computed.
     fn has_lag(&self) -> bool {
         self.summary.is_some_and(|it| it.start_offset.0 != -1 && it.delivery_complete_count != -1)
     }
@@ -115,8 +115,8 @@ pub(super) fn describe(
 ) {
     let is_served = apis.cx.has_share_groups();
     let mut groups = Vec::new();
-    // The groups of which every partition is wanted.
-    let (mut slots, mut questions) = (Vec::new(), Vec::new());
+    // The groups for which all partitions are requested.
+    let (mut slots, mut requests) = (Vec::new(), Vec::new());
     // A group that is named more than once is described once.
     let mut seen = BTreeSet::new();
     for wanted in request.groups.into_iter().filter(|group| seen.insert(group.group_id.clone())) {
@@ -126,20 +126,20 @@ pub(super) fn describe(
             Some(topics) => group.topics = topics.into_iter().map(|topic| named(apis.cx, topic)).collect(),
             None => {
                 slots.push(groups.len());
-                let question = GroupRequest::SharePartitions { group: group.id.clone() };
-                questions.push((apis.cx.group_partition(&group.id), question));
+                let sub_request = GroupRequest::SharePartitions { group: group.id.clone() };
+                requests.push((apis.cx.group_partition(&group.id), sub_request));
             }
         }
         groups.push(group);
     }
     let connection = Some(origin.request.connection);
-    let parked = Waiting::ShareOffsets(Box::new(Parked { origin: origin.clone(), groups, missing: 0 }));
+    let delayed = DelayedOperation::ShareOffsets(Box::new(DelayedShareOffsets { origin: origin.clone(), groups, missing: 0 }));
     let waiter =
-        apis.state.purgatory.park(parked, now.mono + apis.cx.config.inter_node.request_timeout, connection);
-    if questions.is_empty() {
+        apis.state.purgatory.park(delayed, now.mono + apis.cx.config.inter_node.request_timeout, connection);
+    if requests.is_empty() {
         return read_summaries(apis, waiter);
     }
-    coordinators::send_to_groups(apis, origin, Gathered::ShareOffsets { waiter, slots }, questions, now);
+    coordinators::send_to_groups(apis, origin, MergeState::ShareOffsets { waiter, slots }, requests, now);
 }
 
 fn named(cx: &ShardContext, topic: DescribeShareGroupOffsetsRequestTopic) -> Topic {
@@ -147,12 +147,12 @@ fn named(cx: &ShardContext, topic: DescribeShareGroupOffsetsRequestTopic) -> Top
     Topic::new(topic.topic_name, id, topic.partitions)
 }
 
-/// It is known what the groups read: now how far they are.
+/// Handles the groups' partition lists, and requests their state summaries.
 pub(crate) fn listed(apis: &mut Apis<'_>, waiter: ParkedId, slots: &[usize], parts: Vec<GroupResponse>) {
-    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     for (slot, part) in slots.iter().zip(parts) {
         let GroupResponse::SharePartitions(partitions) = part else { continue };
-        let group = &mut parked.groups[*slot];
+        let group = &mut delayed.groups[*slot];
         match partitions {
             Err(error) => group.error = error,
             Ok(topics) => {
@@ -168,9 +168,9 @@ pub(crate) fn listed(apis: &mut Apis<'_>, waiter: ParkedId, slots: &[usize], par
 }
 
 fn read_summaries(apis: &mut Apis<'_>, waiter: ParkedId) {
-    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let mut requests = Vec::new();
-    for group in &parked.groups {
+    for group in &delayed.groups {
         let id: std::sync::Arc<str> = group.id.as_str().into();
         for topic in group.topics.iter().filter(|topic| topic.id != Uuid::ZERO) {
             requests.extend(topic.partitions.iter().map(|partition| ShareStateRequest {
@@ -189,22 +189,22 @@ fn read_summaries(apis: &mut Apis<'_>, waiter: ParkedId) {
     apis.share.read_summaries(apis.cx, waiter, requests);
 }
 
-/// It is known how far the groups are: now where the logs end.
-pub(crate) fn summarized(
+/// Handles the state summaries, and requests the log end offsets.
+pub(crate) fn on_summaries(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
-    answers: Vec<(ShareStateRequest, ShareStateResponse)>,
+    responses: Vec<(ShareStateRequest, ShareStateResponse)>,
 ) {
-    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    // In the order in which it was asked.
-    let mut answers = answers.into_iter().map(|(_, answer)| answer);
+    let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    // The responses are in request order.
+    let mut responses = responses.into_iter().map(|(_, response)| response);
     let mut ends = BTreeMap::<Option<BrokerId>, BTreeMap<&str, BTreeSet<i32>>>::new();
-    for topic in parked.groups.iter_mut().flat_map(|group| &mut group.topics) {
+    for topic in delayed.groups.iter_mut().flat_map(|group| &mut group.topics) {
         if topic.id == Uuid::ZERO {
             continue;
         }
         for partition in &mut topic.partitions {
-            if let Some(ShareStateResponse::Summary(summary)) = answers.next() {
+            if let Some(ShareStateResponse::Summary(summary)) = responses.next() {
                 partition.summary = Some(summary);
             }
             if partition.has_lag() {
@@ -218,7 +218,7 @@ pub(crate) fn summarized(
     }
     let requests = ends.into_iter().map(|(leader, topics)| (leader, ends_of(topics)));
     let requests: Vec<_> = requests.collect();
-    parked.missing = requests.len();
+    delayed.missing = requests.len();
     if requests.is_empty() {
         return respond(apis, waiter);
     }
@@ -228,7 +228,7 @@ pub(crate) fn summarized(
                 let (channel, purpose) = (PeerChannel::ShareState, OutboundRequestKind::ShareEnds(waiter));
                 apis.cx.send_to_broker(leader, channel, PeerBody::new(request), purpose);
             }
-            // Whoever leads nothing says so himself.
+            // This broker also handles partitions without a leader, and returns their error.
             None => apis.cx.rpc.send_internal(&request, OutboundRequestKind::ShareEnds(waiter)),
         }
     }
@@ -246,10 +246,10 @@ fn end_of(partition_index: i32) -> ListOffsetsPartition {
     ListOffsetsPartition { partition_index, current_leader_epoch: LeaderEpoch::UNKNOWN.0, timestamp: LATEST }
 }
 
-/// A broker has told where the logs end that it leads, or cannot.
-pub(crate) fn ends_found(apis: &mut Apis<'_>, waiter: ParkedId, answer: Option<&ListOffsetsResponse>) {
+/// Handles one broker's log end offsets; `response` is `None` if the request failed.
+pub(crate) fn on_end_offsets(apis: &mut Apis<'_>, waiter: ParkedId, response: Option<&ListOffsetsResponse>) {
     let mut ends = BTreeMap::new();
-    for topic in answer.iter().flat_map(|answer| &answer.topics) {
+    for topic in response.iter().flat_map(|response| &response.topics) {
         for partition in &topic.partitions {
             let end = match ErrorCode::from(partition.error_code) {
                 ErrorCode::NONE => Ok(partition.offset),
@@ -258,10 +258,10 @@ pub(crate) fn ends_found(apis: &mut Apis<'_>, waiter: ParkedId, answer: Option<&
             ends.insert((topic.name.as_str(), partition.partition_index), end);
         }
     }
-    let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    parked.missing -= 1;
-    let is_last = parked.missing == 0;
-    for topic in parked.groups.iter_mut().flat_map(|group| &mut group.topics) {
+    let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    delayed.missing -= 1;
+    let is_last = delayed.missing == 0;
+    for topic in delayed.groups.iter_mut().flat_map(|group| &mut group.topics) {
         for partition in topic.partitions.iter_mut().filter(|partition| partition.has_lag()) {
             let end = ends.get(&(topic.name.as_str(), partition.index)).copied();
             partition.end = end.or(partition.end);
@@ -276,22 +276,22 @@ pub(crate) fn ends_found(apis: &mut Apis<'_>, waiter: ParkedId, answer: Option<&
 }
 
 fn respond(apis: &mut Apis<'_>, waiter: ParkedId) {
-    if let Some(Waiting::ShareOffsets(parked)) = apis.state.purgatory.take(waiter) {
-        send(apis.cx, *parked);
+    if let Some(DelayedOperation::ShareOffsets(delayed)) = apis.state.purgatory.take(waiter) {
+        send(apis.cx, *delayed);
     }
 }
 
-/// The time of a request is up.
-pub(crate) fn expire(cx: &mut ShardContext, mut parked: Parked) {
-    for group in parked.groups.iter_mut().filter(|group| group.error == ErrorCode::NONE) {
+/// Fails the remaining groups of a request that has timed out.
+pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedShareOffsets) {
+    for group in delayed.groups.iter_mut().filter(|group| group.error == ErrorCode::NONE) {
         group.error = ErrorCode::COORDINATOR_NOT_AVAILABLE;
         group.topics.clear();
     }
-    send(cx, parked);
+    send(cx, delayed);
 }
 
-fn send(cx: &mut ShardContext, parked: Parked) {
-    let groups = parked.groups.into_iter().map(|group| {
+fn send(cx: &mut ShardContext, delayed: DelayedShareOffsets) {
+    let groups = delayed.groups.into_iter().map(|group| {
         let has_failed = group.error != ErrorCode::NONE;
         // Topics that do not exist come last.
         let (known, unknown): (Vec<_>, Vec<_>) =
@@ -312,5 +312,5 @@ fn send(cx: &mut ShardContext, parked: Parked) {
         groups: groups.collect(),
         ..DescribeShareGroupOffsetsResponse::default()
     };
-    cx.respond_with(&parked.origin, &response);
+    cx.respond_with(&delayed.origin, &response);
 }

@@ -1,4 +1,4 @@
-//! What is checked of a ShareFetch or ShareAcknowledge before any partition is looked at.
+//! Validation of ShareFetch and ShareAcknowledge requests, before any partition is accessed.
 //! Source: Kafka `KafkaApis.handleShareFetchRequest`, `validateAcknowledgementBatches`.
 
 use std::collections::BTreeMap;
@@ -11,23 +11,23 @@ use ottla_protocol::types::{Offset, PartitionId, TopicId};
 
 use crate::shard::rpc::share::{Member, Refused};
 
-/// First version that knows of renewals.
+/// First version that supports lock renewal.
 const RENEWALS_FROM: i16 = 2;
-/// Most UTF-16 units of a member id: a uuid in Java's form.
+/// Maximum length of a member id in UTF-16 units: that of a UUID in Java's format.
 const MEMBER_ID_LENGTH_MAX: usize = 36;
 
-/// What a member says of one partition's records, as it stands in the request: first and last offset, and types.
+/// One partition's acknowledgement batches as in the request: first offset, last offset and types.
 pub(super) type Batches = Vec<(i64, i64, Vec<i8>)>;
 
-/// What a member says of records, in order.
-pub(super) type Said = Vec<(Offset, Offset, Acknowledgement)>;
+/// Validated acknowledgements in offset order: first offset, last offset and type.
+pub(super) type Acknowledgements = Vec<(Offset, Offset, Acknowledgement)>;
 
-/// Whether this may be a member's id. Source: Kafka `KafkaApis.isMemberIdValid`.
+/// Returns `true` if `id` is a valid member id. Source: Kafka `KafkaApis.isMemberIdValid`.
 pub(crate) fn is_member_id(id: &str) -> bool {
     (1..=MEMBER_ID_LENGTH_MAX).contains(&id.encode_utf16().count())
 }
 
-/// Who asks. Errors: no group, or no valid member id.
+/// Returns the member that sent a request. Errors: the group id is null, or the member id is invalid.
 pub(super) fn member(group: Option<&str>, id: Option<&str>) -> Result<Member, Refused> {
     let invalid = |text: &str| (ErrorCode::INVALID_REQUEST, text.to_owned());
     let group = group.ok_or_else(|| invalid("Invalid group id in the request."))?;
@@ -35,7 +35,7 @@ pub(super) fn member(group: Option<&str>, id: Option<&str>) -> Result<Member, Re
     Ok(Member { group: group.into(), id: id.into() })
 }
 
-/// What a request that renews locks must not ask for.
+/// Checks that a request that renews locks does not also fetch.
 pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result<(), Refused> {
     if version < RENEWALS_FROM || !request.is_renew_ack {
         return Ok(());
@@ -54,41 +54,42 @@ pub(super) fn check_renewal(request: &ShareFetchRequest, version: i16) -> Result
     Err((ErrorCode::INVALID_REQUEST, format!("{text}if isRenewAck is true.")))
 }
 
-/// The acknowledgements of a ShareFetch by partition.
+/// Returns the acknowledgements of a ShareFetch by partition.
 pub(super) fn of_fetch(request: &ShareFetchRequest) -> BTreeMap<PartitionId, Batches> {
-    let mut said = BTreeMap::<PartitionId, Batches>::new();
+    let mut acknowledgements = BTreeMap::<PartitionId, Batches>::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let batches = partition.acknowledgement_batches.iter();
             let batches = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.clone()));
             let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: partition.partition_index };
             if !partition.acknowledgement_batches.is_empty() {
-                said.entry(id).or_default().extend(batches);
+                acknowledgements.entry(id).or_default().extend(batches);
             }
         }
     }
-    said
+    acknowledgements
 }
 
-/// The acknowledgements of a ShareAcknowledge by partition; one without any is answered all the same.
+/// Returns the acknowledgements of a ShareAcknowledge by partition, including partitions without any, which
+/// get a response too.
 pub(super) fn of_acknowledge(request: &ShareAcknowledgeRequest) -> BTreeMap<PartitionId, Batches> {
-    let mut said = BTreeMap::<PartitionId, Batches>::new();
+    let mut acknowledgements = BTreeMap::<PartitionId, Batches>::new();
     for topic in &request.topics {
         for partition in &topic.partitions {
             let batches = partition.acknowledgement_batches.iter();
             let batches = batches.map(|it| (it.first_offset, it.last_offset, it.acknowledge_types.clone()));
             let id = PartitionId { topic_id: TopicId(topic.topic_id), partition: partition.partition_index };
-            said.entry(id).or_default().extend(batches);
+            acknowledgements.entry(id).or_default().extend(batches);
         }
     }
-    said
+    acknowledgements
 }
 
-/// What the batches of one partition say. Errors: `INVALID_REQUEST` if they are out of order, have not one type for all or
-/// one for each offset, or a type that there is not, or not in this request.
-pub(super) fn read(batches: &Batches, version: i16, is_renewal: bool) -> Result<Said, ErrorCode> {
+/// Validates the batches of one partition. Errors: `INVALID_REQUEST` if they are out of order, have neither
+/// one type nor one per offset, or have a type that is unknown or not allowed in this request.
+pub(super) fn read(batches: &Batches, version: i16, is_renewal: bool) -> Result<Acknowledgements, ErrorCode> {
     let invalid = ErrorCode::INVALID_REQUEST;
-    let (mut said, mut last_before) = (Said::new(), -1);
+    let (mut acknowledgements, mut last_before) = (Acknowledgements::new(), -1);
     for (first, last, types) in batches {
         let is_renewed = |id: &i8| *id == 4 && !(is_renewal && version >= RENEWALS_FROM);
         let count = last.checked_sub(*first).ok_or(invalid)?;
@@ -101,13 +102,13 @@ pub(super) fn read(batches: &Batches, version: i16, is_renewal: bool) -> Result<
             let acknowledgement = Acknowledgement::from_id(*id).ok_or(invalid)?;
             let at = Offset(first.saturating_add(i64::try_from(index).unwrap_or(i64::MAX)));
             let end = if types.len() == 1 { Offset(*last) } else { at };
-            match said.last_mut() {
+            match acknowledgements.last_mut() {
                 Some((_, last, known)) if index > 0 && *known == acknowledgement => *last = end,
-                _ => said.push((at, end, acknowledgement)),
+                _ => acknowledgements.push((at, end, acknowledgement)),
             }
         }
     }
-    Ok(said)
+    Ok(acknowledgements)
 }
 
 #[cfg(test)]
@@ -120,19 +121,19 @@ mod tests {
         is_renewal: bool,
     ) -> Result<Vec<(i64, i64)>, ErrorCode> {
         let batches = batches.iter().map(|(first, last, types)| (*first, *last, types.to_vec())).collect();
-        let said = read(&batches, version, is_renewal)?;
-        Ok(said.iter().map(|(first, last, _)| (first.0, last.0)).collect())
+        let acknowledgements = read(&batches, version, is_renewal)?;
+        Ok(acknowledgements.iter().map(|(first, last, _)| (first.0, last.0)).collect())
     }
 
     #[test]
-    fn offsets_that_are_told_one_by_one_are_put_together() {
+    fn adjacent_offsets_of_same_type_are_merged() {
         assert_eq!(plain(&[(5, 9, &[1])], 1, false), Ok(vec![(5, 9)]));
         assert_eq!(plain(&[(5, 8, &[1, 1, 2, 1])], 1, false), Ok(vec![(5, 6), (7, 7), (8, 8)]));
         assert_eq!(plain(&[(0, 1, &[1]), (2, 3, &[1])], 1, false), Ok(vec![(0, 1), (2, 3)]));
     }
 
     #[test]
-    fn what_makes_no_sense_is_refused() {
+    fn invalid_batches_are_rejected() {
         let invalid = Err(ErrorCode::INVALID_REQUEST);
         assert_eq!(plain(&[(5, 4, &[1])], 1, false), invalid, "ends before it begins");
         assert_eq!(plain(&[(5, 9, &[1]), (3, 4, &[1])], 1, false), invalid, "goes back");

@@ -22,15 +22,15 @@ use crate::shard::api::metadata::{self, LeaderEndpoint};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::share::{Given, Refused};
 
-/// What became of a member's acknowledgements, by partition.
+/// The results of a member's acknowledgements, by partition.
 pub(super) type Outcomes = BTreeMap<PartitionId, Option<Refused>>;
 
-/// The errors that name the leader.
+/// Returns `true` if a response with this error includes the current leader.
 fn names_leader(error: i16) -> bool {
     [ErrorCode::NOT_LEADER_OR_FOLLOWER, ErrorCode::FENCED_LEADER_EPOCH].contains(&ErrorCode::from(error))
 }
 
-/// The leader and its epoch, if the error is one that names them.
+/// Returns the leader and its epoch, if a response with this error includes them.
 fn leader(cx: &ShardContext, id: PartitionId, error: i16) -> Option<(i32, i32)> {
     let registration = cx.image.topics.partition(id).filter(|_| names_leader(error))?;
     Some((registration.leader.0, registration.leader_epoch.0))
@@ -40,12 +40,12 @@ fn endpoints(cx: &ShardContext, origin: &RequestOrigin, leaders: &BTreeSet<i32>)
     metadata::leader_endpoints(&cx.image, &origin.context.listener, leaders).collect()
 }
 
-/// Sends the response to a ShareFetch: records from the log's files, and what became of acknowledgements.
+/// Sends the response to a ShareFetch: records from log files, and the results of its acknowledgements.
 pub(super) fn send_fetched(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
     group: &str,
-    given: Vec<Given>,
+    results: Vec<Given>,
     outcomes: Outcomes,
 ) {
     let mut partitions = BTreeMap::<PartitionId, (PartitionData, Option<Region>)>::new();
@@ -56,7 +56,7 @@ pub(super) fn send_fetched(
             data.0.acknowledge_error_message = Some(text);
         }
     }
-    for Given { partition: id, error, acquired, region, .. } in given {
+    for Given { partition: id, error, acquired, region, .. } in results {
         let data = partitions.entry(id).or_default();
         if let Some((error, text)) = error {
             data.0.error_code = error.into();
@@ -151,7 +151,7 @@ fn lock_timeout_ms(cx: &ShardContext, group: &str) -> i32 {
 }
 
 /// Sends the response to a ShareFetch that failed as a whole.
-pub(super) fn refuse_fetch(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
+pub(super) fn reject_fetch(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
     let response = ShareFetchResponse {
         error_code: error.into(),
         error_message: Some(text),
@@ -161,7 +161,7 @@ pub(super) fn refuse_fetch(cx: &mut ShardContext, origin: &RequestOrigin, (error
 }
 
 /// Sends the response to a ShareAcknowledge that failed as a whole.
-pub(super) fn refuse_acknowledge(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
+pub(super) fn reject_acknowledge(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
     let response = ShareAcknowledgeResponse {
         error_code: error.into(),
         error_message: Some(text),

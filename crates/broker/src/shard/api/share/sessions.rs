@@ -1,8 +1,9 @@
-//! Share sessions: which partitions a member fetches over its connection.
+//! Share sessions: the partitions that a member fetches on its connection.
 //!
-//! A member has one session on a broker, which is bound to its connection: when that closes, others get what the member
-//! had. Whoever begins anew, over whatever connection, keeps what he holds, and the end of the connection before means
-//! nothing any more. Source: KIP-932; Kafka `ShareSessionCache`, `SharePartitionManager.newContext`.
+//! A member has one session per broker, bound to a connection. When that closes, the member's records are
+//! released. A member that opens a new session, on any connection, keeps its records, and closing the
+//! previous connection then has no effect. Source: KIP-932; Kafka `ShareSessionCache`,
+//! `SharePartitionManager.newContext`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,7 @@ use crate::shard::rpc::share::Member;
 pub(crate) const INITIAL_EPOCH: i32 = 0;
 /// `ShareSessionEpoch` of a request that closes one.
 pub(crate) const FINAL_EPOCH: i32 = -1;
-/// Most partitions of one session.
+/// Maximum number of partitions in a session.
 const PARTITIONS_MAX: usize = 100_000;
 /// Bytes of a session's list and set for one partition.
 const BYTES_PER_PARTITION: usize = 96;
@@ -47,23 +48,23 @@ pub(crate) struct SessionRequest {
     pub member: Member,
     pub epoch: i32,
     pub connection: ConnectionId,
-    /// Partitions to fetch from here on.
+    /// Partitions to add to the session.
     pub added: Vec<PartitionId>,
-    /// Partitions not to fetch any more.
+    /// Partitions to remove from the session.
     pub forgotten: Vec<PartitionId>,
-    /// Whether it brings acknowledgements.
+    /// Set if the request has acknowledgements.
     pub has_acknowledgements: bool,
 }
 
 impl ShareSessions {
-    /// An empty cache. The broker's sessions may take `bytes_max` bytes in total.
+    /// Creates an empty cache. The broker's sessions may take `bytes_max` bytes in total.
     pub fn new(bytes_max: usize, budgets: &BrokerBudgets) -> Self {
         let (slots, bytes) = (budgets.share_sessions.clone(), budgets.session_bytes.clone());
         Self { sessions: BTreeMap::new(), bytes_max, slots, bytes }
     }
 
-    /// Brings the session of a ShareFetch up to date. Returns the partitions to fetch: none if that was the session's last
-    /// request.
+    /// Opens, updates or closes the session of a ShareFetch. Returns the partitions to fetch: none if the
+    /// request closes the session.
     ///
     /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for acknowledgements before there
     /// is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has `sessions_max` already, or no memory for this
@@ -113,7 +114,7 @@ impl ShareSessions {
         Ok(partitions)
     }
 
-    /// Brings the session of a ShareAcknowledge up to date.
+    /// Advances or closes the session of a ShareAcknowledge.
     ///
     /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`.
     pub fn acknowledge(&mut self, member: &Member, epoch: i32) -> Result<(), ErrorCode> {
@@ -124,7 +125,7 @@ impl ShareSessions {
         }
     }
 
-    /// The session, if this is its epoch: the next request must carry the one after.
+    /// Returns the member's session and increments its epoch, if `epoch` is the expected one.
     fn at_epoch(&mut self, member: &Member, epoch: i32) -> Result<&mut Session, ErrorCode> {
         let session = self.sessions.get_mut(member).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)?;
         if session.epoch != epoch {
@@ -138,12 +139,12 @@ impl ShareSessions {
         self.sessions.remove(member).map(drop).ok_or(ErrorCode::SHARE_SESSION_NOT_FOUND)
     }
 
-    /// The member has begun a session on another shard.
+    /// Removes the session of a member that has opened a new one on another shard.
     pub fn forget(&mut self, member: &Member) {
         self.sessions.remove(member);
     }
 
-    /// A connection is gone: so are its sessions, whose members are returned.
+    /// Removes the sessions of a closed connection, and returns their members.
     pub fn disconnected(&mut self, connection: ConnectionId) -> Vec<Member> {
         let closed = self.sessions.extract_if(.., |_, session| session.connection == connection);
         closed.map(|(member, _)| member).collect()
@@ -204,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_remembers_its_partitions() {
+    fn session_keeps_partitions_between_requests() {
         let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         assert_eq!(fetch(&mut sessions, request("m", 0, &[0, 1, 0])), Ok(vec![0, 1]));
         assert_eq!(fetch(&mut sessions, request("m", 1, &[2])), Ok(vec![0, 1, 2]));
@@ -215,7 +216,7 @@ mod tests {
     }
 
     #[test]
-    fn acknowledgements_take_part_in_the_count() {
+    fn acknowledge_advances_session_epoch() {
         let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         fetch(&mut sessions, request("m", 0, &[0])).unwrap();
         let begins = sessions.acknowledge(&member("m"), 0);
@@ -227,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn the_connection_counts_over_which_the_session_was_begun_last() {
+    fn session_is_bound_to_connection_that_opened_it_last() {
         let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         fetch(&mut sessions, request("m", 0, &[0])).unwrap();
         let again = SessionRequest { connection: ConnectionId(2), ..request("m", 0, &[0]) };
@@ -236,11 +237,11 @@ mod tests {
         assert_eq!(sessions.disconnected(ConnectionId(2)), [member("m")]);
         fetch(&mut sessions, request("m", 0, &[0])).unwrap();
         sessions.forget(&member("m"));
-        assert_eq!(sessions.disconnected(ConnectionId(1)), [], "it has begun anew elsewhere");
+        assert_eq!(sessions.disconnected(ConnectionId(1)), [], "the session moved to another shard");
     }
 
     #[test]
-    fn there_are_only_so_many() {
+    fn session_beyond_limit_is_rejected() {
         let mut sessions = ShareSessions::new(1 << 20, &BrokerBudgets::default());
         fetch(&mut sessions, request("a", 0, &[0])).unwrap();
         fetch(&mut sessions, request("b", 0, &[0])).unwrap();
@@ -251,7 +252,7 @@ mod tests {
     }
 
     #[test]
-    fn shards_share_the_limits_on_number_and_size() {
+    fn shards_share_limits_on_number_and_size() {
         let budgets = BrokerBudgets::default();
         let [mut first, mut second] = [(); 2].map(|()| ShareSessions::new(4 * BYTES_PER_PARTITION, &budgets));
         let full = Err(ErrorCode::SHARE_SESSION_LIMIT_REACHED);

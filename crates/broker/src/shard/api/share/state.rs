@@ -1,4 +1,4 @@
-//! What share coordinators are asked from the wire: by other brokers, and by whoever has the right.
+//! The share coordinator APIs, with which other brokers read and write share partition state.
 //! Source: KIP-932; Kafka `ShareCoordinatorService`.
 
 use std::collections::BTreeSet;
@@ -28,33 +28,33 @@ use crate::request::RequestOrigin;
 use crate::shard::api::{Apis, cluster_action, coordinators, decode};
 use crate::shard::context::ShardContext;
 
-/// The partitions of a request by topic, in its order: the response has the same.
-pub(crate) struct Asked(Vec<(Uuid, Vec<i32>)>);
+/// The API of a request and its partitions by topic, in request order, which the response repeats.
+pub(crate) struct Layout(Vec<(Uuid, Vec<i32>)>);
 
-/// What a request asks of each partition.
-struct Questions {
+/// The operation that a request has for each partition.
+struct Operations {
     group: String,
     topics: Vec<(Uuid, Vec<(i32, Operation)>)>,
 }
 
-/// Errors: the body cannot be read.
+/// Handles a request for share coordinators. Errors: the body is malformed.
 pub(super) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     body: &[u8],
     now: Now,
 ) -> Result<(), DecodeError> {
-    let Questions { group, topics } = read(origin.context.api_key, body, origin.context.api_version)?;
-    // Without a group there is nobody to ask for: Kafka answers with nothing.
+    let Operations { group, topics } = read(origin.context.api_key, body, origin.context.api_version)?;
+    // Kafka returns an empty response for an empty group id.
     let topics = if group.is_empty() { Vec::new() } else { topics };
     let authorized = cluster_action::authorize(apis.cx, &origin.context);
     if authorized.is_ok() && apis.cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         apis.cx.create_missing_topic(SHARE_GROUP_STATE);
     }
     let group: Arc<str> = group.into();
-    let (mut asked, mut requests, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
+    let (mut layout, mut requests, mut seen) = (Vec::new(), Vec::new(), BTreeSet::new());
     for (topic_id, partitions) in topics {
-        asked.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
+        layout.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
         for (partition, operation) in partitions {
             let key = SharePartitionKey { group: Arc::clone(&group), topic_id: TopicId(topic_id), partition };
             // Each operation may copy the partition's whole state, so a request may have only one for each partition.
@@ -65,25 +65,25 @@ pub(super) fn handle(
             requests.push((coordinator, ShareStateRequest { key, operation }));
         }
     }
-    coordinators::send_to_share_states(apis, origin, Asked(asked), requests, now);
+    coordinators::send_to_share_states(apis, origin, Layout(layout), requests, now);
     Ok(())
 }
 
-fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Questions, DecodeError> {
-    /// Decodes, and makes an operation of each partition.
-    macro_rules! questions {
+fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Operations, DecodeError> {
+    /// Decodes the request, and converts each partition into an operation.
+    macro_rules! operations {
         ($request:ty, |$partition:ident| $operation:expr) => {{
             let request: $request = decode(body, version)?;
             let topics = request.topics.into_iter().map(|topic| {
                 let partitions = topic.partitions.into_iter();
                 (topic.topic_id, partitions.map(|$partition| ($partition.partition, $operation)).collect())
             });
-            Questions { group: request.group_id, topics: topics.collect() }
+            Operations { group: request.group_id, topics: topics.collect() }
         }};
     }
     Ok(match api {
         ApiKey::InitializeShareGroupState => {
-            questions!(initialize_request::InitializeShareGroupStateRequest, |partition| {
+            operations!(initialize_request::InitializeShareGroupStateRequest, |partition| {
                 Operation::Initialize {
                     state_epoch: partition.state_epoch,
                     start_offset: Offset(partition.start_offset),
@@ -91,20 +91,20 @@ fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Questions, DecodeError
             })
         }
         ApiKey::ReadShareGroupState => {
-            questions!(read_request::ReadShareGroupStateRequest, |partition| Operation::Read {
+            operations!(read_request::ReadShareGroupStateRequest, |partition| Operation::Read {
                 leader_epoch: LeaderEpoch(partition.leader_epoch),
             })
         }
         ApiKey::WriteShareGroupState => {
-            questions!(write_request::WriteShareGroupStateRequest, |partition| Operation::Write(written(
+            operations!(write_request::WriteShareGroupStateRequest, |partition| Operation::Write(written(
                 &partition
             )))
         }
         ApiKey::DeleteShareGroupState => {
-            questions!(delete_request::DeleteShareGroupStateRequest, |partition| Operation::Delete)
+            operations!(delete_request::DeleteShareGroupStateRequest, |partition| Operation::Delete)
         }
         ApiKey::ReadShareGroupStateSummary => {
-            questions!(summary_request::ReadShareGroupStateSummaryRequest, |partition| Operation::ReadSummary)
+            operations!(summary_request::ReadShareGroupStateSummaryRequest, |partition| Operation::ReadSummary)
         }
         other => unreachable!("{other} is not asked of share coordinators"),
     })
@@ -126,15 +126,16 @@ fn written(partition: &write_request::PartitionData) -> StateWrite {
     }
 }
 
-/// All partitions are answered.
+/// Builds the response from the results of all partitions, and sends it.
 pub(crate) fn respond(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    Asked(topics): Asked,
+    Layout(topics): Layout,
     parts: Vec<ShareStateResponse>,
 ) {
     let mut parts = parts.into_iter();
-    /// Sends a response whose partitions have a number and an error, and what the last expression fills in.
+    /// Sends a response whose partitions have an index, an error, and the fields that the last expression
+    /// sets.
     macro_rules! respond {
         ($module:ident::{$response:ident, $result:ident} $(, |$data:ident, $part:ident| $fill:expr)?) => {{
             let results = topics.into_iter().map(|(topic_id, partitions)| {

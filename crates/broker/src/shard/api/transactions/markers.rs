@@ -1,7 +1,7 @@
-//! WriteTxnMarkers: partitions are told how a transaction has ended.
+//! WriteTxnMarkers: appends the commit or abort markers of transactions to partitions.
 //!
-//! The marker of a partition of `__consumer_offsets` is written by its group coordinator, which then knows which offsets
-//! count. The answer leaves when all markers are as durable as their topics promise.
+//! A marker for `__consumer_offsets` is written by the group coordinator, which then commits or discards the
+//! pending offsets. The response is sent when all markers are as durable as their topics require.
 //! Source: Kafka `KafkaApis.handleWriteTxnMarkersRequest`.
 
 use std::collections::{BTreeMap, VecDeque};
@@ -21,18 +21,18 @@ use ottla_protocol::types::{LeaderEpoch, Offset, PartitionId, ProducerEpoch, Pro
 
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
-use crate::shard::api::delayed::Waiting;
+use crate::shard::api::delayed::DelayedOperation;
 use crate::shard::api::{Apis, coordinators, groups};
 use crate::shard::context::ShardContext;
 use crate::shard::coordinator::CoordinatorRuntime;
 use crate::shard::purgatory::ParkedId;
 
-/// Maximum number of markers that a shard appends for one request; each is a write of its own. The others get
-/// REQUEST_TIMED_OUT, on which transaction coordinators send them again.
+/// Maximum number of markers that a shard appends for one request; each is a separate write. The others get
+/// `REQUEST_TIMED_OUT`, on which transaction coordinators send them again.
 const APPENDS_MAX: usize = 10_000;
 
-/// A request whose markers are not all written.
-pub(crate) struct Parked {
+/// A WriteTxnMarkers that waits for some of its markers.
+pub(crate) struct DelayedWriteTxnMarkers {
     pub origin: RequestOrigin,
     slots: Vec<Slot>,
     waiting: usize,
@@ -51,11 +51,11 @@ struct Slot {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
-    /// It is written, or refused.
+    /// Durable, or failed with this error.
     Done(ErrorCode),
-    /// It is written up to here, and not as durable as it must be.
+    /// Appended up to this offset, but not yet durable.
     Durability(Offset),
-    /// The group coordinator writes it.
+    /// Being written by the group coordinator.
     Group(TxnMarker),
 }
 
@@ -88,7 +88,7 @@ pub(super) fn write(apis: &mut Apis<'_>, origin: RequestOrigin, request: &WriteT
     if waiting == 0 {
         return respond(apis.cx, &origin, slots);
     }
-    park(apis, Parked { origin, slots, waiting, unsynced: BTreeMap::new() }, now);
+    park(apis, DelayedWriteTxnMarkers { origin, slots, waiting, unsynced: BTreeMap::new() }, now);
 }
 
 fn contents(marker: &WritableTxnMarker) -> TxnMarker {
@@ -115,15 +115,15 @@ fn append(apis: &mut Apis<'_>, id: PartitionId, marker: TxnMarker, now: Now) -> 
     if is_durable { State::Done(ErrorCode::NONE) } else { State::Durability(end) }
 }
 
-fn park(apis: &mut Apis<'_>, mut parked: Parked, now: Now) {
+fn park(apis: &mut Apis<'_>, mut delayed: DelayedWriteTxnMarkers, now: Now) {
     let mut ends = Vec::new();
     let mut by_group = (Vec::new(), Vec::new());
-    for (at, slot) in parked.slots.iter().enumerate() {
+    for (at, slot) in delayed.slots.iter().enumerate() {
         match slot.state {
             State::Done(_) => {}
             State::Durability(end) => {
                 ends.push((slot.id, end));
-                parked.unsynced.entry(slot.id).or_default().push_back(at);
+                delayed.unsynced.entry(slot.id).or_default().push_back(at);
             }
             State::Group(marker) => {
                 by_group.0.push(at);
@@ -131,10 +131,10 @@ fn park(apis: &mut Apis<'_>, mut parked: Parked, now: Now) {
             }
         }
     }
-    let origin = parked.origin.clone();
+    let origin = delayed.origin.clone();
     let (deadline, connection) =
         (now.mono + apis.cx.config.inter_node.request_timeout, Some(origin.request.connection));
-    let waiter = apis.state.purgatory.park(Waiting::Markers(Box::new(parked)), deadline, connection);
+    let waiter = apis.state.purgatory.park(DelayedOperation::Markers(Box::new(delayed)), deadline, connection);
     for (id, end) in ends {
         match apis.replicas.partition_mut(id) {
             Some(partition) if partition.is_online() => partition.await_ack(end, waiter),
@@ -143,60 +143,60 @@ fn park(apis: &mut Apis<'_>, mut parked: Parked, now: Now) {
     }
     let (slots, requests) = by_group;
     if !requests.is_empty() {
-        let kind = groups::Gathered::Markers { waiter, slots };
+        let kind = groups::MergeState::Markers { waiter, slots };
         coordinators::send_to_groups(apis, origin, kind, requests, now);
     }
 }
 
-/// The group coordinators have written their markers, or not.
+/// Handles the results of the markers that group coordinators have written.
 pub(crate) fn written_by_groups(
     apis: &mut Apis<'_>,
     waiter: ParkedId,
     slots: &[usize],
     parts: Vec<GroupResponse>,
 ) {
-    let Some(Waiting::Markers(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     for (at, part) in slots.iter().zip(parts) {
         if let GroupResponse::WriteTxnMarker(error) = part {
-            parked.slots[*at].state = State::Done(error);
-            parked.waiting -= 1;
+            delayed.slots[*at].state = State::Done(error);
+            delayed.waiting -= 1;
         }
     }
     respond_if_done(apis, waiter);
 }
 
-/// A marker that a request waits for is durable: answers if it was the last.
+/// Completes a marker that is durable, and responds if it was the last.
 pub(crate) fn advance(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId) {
-    settle(apis, waiter, id, ErrorCode::NONE);
+    complete_marker(apis, waiter, id, ErrorCode::NONE);
 }
 
-/// The partition of a marker that a request waits for is gone, or led elsewhere.
+/// Fails a marker whose partition was deleted or has another leader.
 pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
-    settle(apis, waiter, id, error);
+    complete_marker(apis, waiter, id, error);
 }
 
-fn settle(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
-    let Some(Waiting::Markers(parked)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Some(at) = parked.unsynced.get_mut(&id).and_then(VecDeque::pop_front) else { return };
-    parked.slots[at].state = State::Done(error);
-    parked.waiting -= 1;
+fn complete_marker(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error: ErrorCode) {
+    let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
+    let Some(at) = delayed.unsynced.get_mut(&id).and_then(VecDeque::pop_front) else { return };
+    delayed.slots[at].state = State::Done(error);
+    delayed.waiting -= 1;
     respond_if_done(apis, waiter);
 }
 
-/// The time of a waiting request is up.
-pub(crate) fn expire(cx: &mut ShardContext, mut parked: Parked) {
-    for slot in parked.slots.iter_mut().filter(|slot| !matches!(slot.state, State::Done(_))) {
+/// Fails the pending markers with `REQUEST_TIMED_OUT`, and responds.
+pub(crate) fn expire(cx: &mut ShardContext, mut delayed: DelayedWriteTxnMarkers) {
+    for slot in delayed.slots.iter_mut().filter(|slot| !matches!(slot.state, State::Done(_))) {
         slot.state = State::Done(ErrorCode::REQUEST_TIMED_OUT);
     }
-    respond(cx, &parked.origin, parked.slots);
+    respond(cx, &delayed.origin, delayed.slots);
 }
 
 fn respond_if_done(apis: &mut Apis<'_>, waiter: ParkedId) {
-    if let Some(Waiting::Markers(parked)) = apis.state.purgatory.get_mut(waiter)
-        && parked.waiting == 0
-        && let Some(Waiting::Markers(parked)) = apis.state.purgatory.take(waiter)
+    if let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.get_mut(waiter)
+        && delayed.waiting == 0
+        && let Some(DelayedOperation::Markers(delayed)) = apis.state.purgatory.take(waiter)
     {
-        respond(apis.cx, &parked.origin, parked.slots);
+        respond(apis.cx, &delayed.origin, delayed.slots);
     }
 }
 

@@ -1,4 +1,4 @@
-//! TxnOffsetCommit: offsets that count if the producer's transaction commits.
+//! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
 //!
 //! Like a batch of records, they are written only after the partition of `__consumer_offsets` is known to be part of the
 //! transaction. Source: Kafka `KafkaApis.handleTxnOffsetCommitRequest`, `GroupCoordinatorService`.
@@ -20,8 +20,8 @@ use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId, TopicId};
 
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
-use crate::shard::api::groups::Gathered;
-use crate::shard::api::verification::{self, Held, Operation, Target, Verdict, Work};
+use crate::shard::api::groups::MergeState;
+use crate::shard::api::verification::{self, PendingWrite, Operation, Target, VerificationResult, Work};
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::fan_out::SubRequest;
@@ -30,13 +30,13 @@ use crate::shard::rpc::fan_out::SubRequest;
 const TOPIC_IDS_FROM: i16 = 6;
 
 /// Partitions of a TxnOffsetCommit that do not exist, with their error.
-pub(crate) type RefusedTxnCommits = Vec<TxnOffsetCommitResponseTopic>;
+pub(crate) type RejectedTxnCommits = Vec<TxnOffsetCommitResponseTopic>;
 
 /// A commit that waits to be verified.
-pub(crate) struct HeldCommit {
+pub(crate) struct UnverifiedCommit {
     pub origin: RequestOrigin,
     request: TxnOffsetCommitRequest,
-    refused: RefusedTxnCommits,
+    rejected: RejectedTxnCommits,
 }
 
 pub(super) fn commit(
@@ -47,13 +47,13 @@ pub(super) fn commit(
     now: Now,
 ) {
     let id = offsets_partition(apis.cx, &request.group_id);
-    // Whoever owns the partition knows whether the transaction has begun there.
+    // Only the partition's shard has the state that shows whether the transaction is open there.
     if let Some(owner) = id.map(|id| apis.cx.owner(id)).filter(|owner| *owner != apis.cx.id) {
         let request = SubRequest::Api { context: origin.context, body: Bytes::copy_from_slice(body) };
         return apis.cx.rpc.send_sub_request(owner, origin.request, request);
     }
     let by_id = origin.context.api_version >= TOPIC_IDS_FROM;
-    let mut refused = RefusedTxnCommits::new();
+    let mut rejected = RejectedTxnCommits::new();
     let mut known = Vec::new();
     for mut topic in std::mem::take(&mut request.topics) {
         let topics = &apis.cx.image.topics;
@@ -66,9 +66,9 @@ pub(super) fn commit(
             topic.name = found.name.to_string();
         }
         let exists = |index: i32| found.is_some_and(|found| found.partition(index).is_some());
-        let missing = refuse_missing(&topic, error, |index| !exists(index));
+        let missing = reject_missing(&topic, error, |index| !exists(index));
         if !missing.partitions.is_empty() {
-            refused.push(missing);
+            rejected.push(missing);
         }
         topic.partitions.retain(|partition| exists(partition.partition_index));
         if !topic.partitions.is_empty() {
@@ -76,20 +76,20 @@ pub(super) fn commit(
         }
     }
     if known.is_empty() {
-        let response = TxnOffsetCommitResponse { topics: refused, ..TxnOffsetCommitResponse::default() };
+        let response = TxnOffsetCommitResponse { topics: rejected, ..TxnOffsetCommitResponse::default() };
         return apis.cx.respond_with(&origin, &response);
     }
     request.topics = known;
     let is_led = id.and_then(|id| apis.replicas.partition(id)).is_some_and(|partition| partition.is_leader);
-    let held = HeldCommit { origin, request, refused };
-    match id.filter(|_| is_led && !held.request.group_id.is_empty()) {
-        Some(id) => hold(apis, held, id, now),
-        // No coordinator is asked, or one that refuses it.
-        None => ask_coordinator(apis, held, now),
+    let pending = UnverifiedCommit { origin, request, rejected };
+    match id.filter(|_| is_led && !pending.request.group_id.is_empty()) {
+        Some(id) => verify(apis, pending, id, now),
+        // No verification is needed, because the group coordinator rejects the request.
+        None => send_to_coordinator(apis, pending, now),
     }
 }
 
-fn refuse_missing(
+fn reject_missing(
     topic: &TxnOffsetCommitRequestTopic,
     error: ErrorCode,
     is_missing: impl Fn(i32) -> bool,
@@ -106,68 +106,68 @@ fn refuse_missing(
     }
 }
 
-/// The group's partition of `__consumer_offsets`.
+/// Returns the group's partition of `__consumer_offsets`.
 fn offsets_partition(cx: &ShardContext, group_id: &str) -> Option<PartitionId> {
     let topic_id = cx.image.topics.by_name(CONSUMER_OFFSETS)?.id;
     let partition = cx.group_partition(group_id).ok()?;
     Some(PartitionId { topic_id, partition })
 }
 
-fn hold(apis: &mut Apis<'_>, held: HeldCommit, id: PartitionId, now: Now) {
-    let request = &held.request;
-    let held = Held {
+fn verify(apis: &mut Apis<'_>, pending: UnverifiedCommit, id: PartitionId, now: Now) {
+    let request = &pending.request;
+    let write = PendingWrite {
         transactional_id: request.transactional_id.clone(),
         producer_id: ProducerId(request.producer_id),
         producer_epoch: ProducerEpoch(request.producer_epoch),
-        operation: Operation::of_txn_offset_commit(held.origin.context.api_version),
+        operation: Operation::of_txn_offset_commit(pending.origin.context.api_version),
         targets: vec![Target { id, sequence: NO_SEQUENCE }],
-        work: Work::Commit(held),
+        work: Work::Commit(pending),
     };
-    verification::hold(apis, held, now);
+    verification::enqueue(apis, write, now);
 }
 
-/// It is known whether the group's partition is part of the transaction.
-pub(crate) fn verified(apis: &mut Apis<'_>, held: HeldCommit, target: &Target, verdict: Verdict, now: Now) {
-    // Markers that were decided on before must be in the log before: they take the guard away.
+/// Continues a commit with the result of verifying the group's partition.
+pub(crate) fn verified(apis: &mut Apis<'_>, pending: UnverifiedCommit, target: &Target, verification_result: VerificationResult, now: Now) {
+    // Pending markers must be appended first, because they invalidate the guard.
     apis.coordinators.run_group_coordinators(apis.cx, apis.replicas, now);
-    let producer_id = ProducerId(held.request.producer_id);
+    let producer_id = ProducerId(pending.request.producer_id);
     let partition = apis.replicas.partition(target.id);
-    let error = match verdict {
-        Verdict::Refused(error) => Some(error),
-        Verdict::Verified(guard)
+    let error = match verification_result {
+        VerificationResult::Rejected(error) => Some(error),
+        VerificationResult::Verified(guard)
             if !partition.is_some_and(|partition| partition.verifications.holds(producer_id, guard)) =>
         {
             Some(ErrorCode::INVALID_TXN_STATE)
         }
-        Verdict::Verified(_) | Verdict::Open | Verdict::Unchecked => None,
+        VerificationResult::Verified(_) | VerificationResult::Open | VerificationResult::Unchecked => None,
     };
     match error {
         Some(error) => {
-            let version = held.origin.context.api_version;
-            // As if the log had refused the offsets: Java's clients up to 3.7 take an error of the network for the end.
-            let request = GroupRequest::TxnOffsetCommit(held.request);
+            let version = pending.origin.context.api_version;
+            // Map the error like a failed append: Java clients up to 3.7 treat a network error as fatal.
+            let request = GroupRequest::TxnOffsetCommit(pending.request);
             let response = request.refused_by_log(error, version);
-            finish(apis.cx, &held.origin, held.refused, vec![response]);
+            finish(apis.cx, &pending.origin, pending.rejected, vec![response]);
         }
         None => {
-            ask_coordinator(apis, held, now);
+            send_to_coordinator(apis, pending, now);
             apis.coordinators.run_group_coordinators(apis.cx, apis.replicas, now);
         }
     }
 }
 
-fn ask_coordinator(apis: &mut Apis<'_>, held: HeldCommit, now: Now) {
-    let HeldCommit { origin, request, refused } = held;
+fn send_to_coordinator(apis: &mut Apis<'_>, pending: UnverifiedCommit, now: Now) {
+    let UnverifiedCommit { origin, request, rejected } = pending;
     let partition = apis.cx.group_partition(&request.group_id);
     let requests = vec![(partition, GroupRequest::TxnOffsetCommit(request))];
-    coordinators::send_to_groups(apis, origin, Gathered::TxnOffsetCommit(refused), requests, now);
+    coordinators::send_to_groups(apis, origin, MergeState::TxnOffsetCommit(rejected), requests, now);
 }
 
-/// Makes the response of the coordinator's answer and what was refused before.
+/// Merges the coordinator's response with the rejected partitions, and sends it.
 pub(crate) fn finish(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    refused: RefusedTxnCommits,
+    rejected: RejectedTxnCommits,
     parts: Vec<GroupResponse>,
 ) {
     let mut response = TxnOffsetCommitResponse::default();
@@ -178,7 +178,7 @@ pub(crate) fn finish(
     }
     let known = response.topics.iter().enumerate();
     let known: BTreeMap<_, _> = known.map(|(at, topic)| ((topic.name.clone(), topic.topic_id), at)).collect();
-    for topic in refused {
+    for topic in rejected {
         match known.get(&(topic.name.clone(), topic.topic_id)) {
             Some(at) => response.topics[*at].partitions.extend(topic.partitions),
             None => response.topics.push(topic),

@@ -1,5 +1,5 @@
-//! What the APIs have in common that describe groups of one kind: ConsumerGroupDescribe, ShareGroupDescribe, StreamsGroupDescribe.
-//! Every group is answered once, in the order of the request; one that is not there by an error.
+//! The code shared by ConsumerGroupDescribe, ShareGroupDescribe and StreamsGroupDescribe. Every group is
+//! described once, in request order; an unknown group gets an error.
 
 use std::collections::BTreeMap;
 
@@ -10,20 +10,20 @@ use ottla_protocol::messages::{
 };
 use ottla_protocol::time::Now;
 
-use super::{Gathered, by_partition};
+use super::{MergeState, by_partition};
 use crate::request::RequestOrigin;
 use crate::security::operations;
 use crate::shard::api::{Apis, coordinators};
 
-/// A group of one kind, as a response describes it.
+/// The description of one group in a response.
 pub(super) trait Described: Sized {
-    /// The answer for a group that is not described.
+    /// Returns the entry of a group that could not be described.
     fn failed(group_id: String, error: ErrorCode) -> Self;
-    /// The groups by id that a coordinator has described.
+    /// Extracts the groups, with their ids, from a coordinator's response.
     fn of_part(part: GroupResponse) -> Vec<(String, Self)>;
-    /// The group, with the operations that the client may do with it.
+    /// Sets the operations that the client is authorized for.
     fn with_operations(self, authorized_operations: i32) -> Self;
-    /// Whether the group is there.
+    /// Returns `true` if the entry has no error.
     fn is_found(&self) -> bool;
 }
 
@@ -54,27 +54,27 @@ described!(consumer_group_describe_response, ConsumerGroupDescribe);
 described!(share_group_describe_response, ShareGroupDescribe);
 described!(streams_group_describe_response, StreamsGroupDescribe);
 
-/// Asks the coordinators of these groups.
-pub(super) fn ask(
+/// Sends a describe request to the coordinator of each group.
+pub(super) fn send(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     order: &[String],
-    question: fn(Vec<String>) -> GroupRequest,
-    kind: Gathered,
+    sub_request: fn(Vec<String>) -> GroupRequest,
+    kind: MergeState,
     now: Now,
 ) {
     let named: Vec<String> = order.iter().filter(|id| !id.is_empty()).cloned().collect();
     let parts = by_partition(apis.cx, &named).into_iter();
-    let requests = parts.map(|(partition, groups)| (partition, question(groups))).collect();
+    let requests = parts.map(|(partition, groups)| (partition, sub_request(groups))).collect();
     coordinators::send_to_groups(apis, origin, kind, requests, now);
 }
 
-/// The groups of a response when their kind is not served.
+/// Returns the entries for a group type that is disabled.
 pub(super) fn unsupported<G: Described>(order: Vec<String>) -> Vec<G> {
     order.into_iter().map(|id| G::failed(id, ErrorCode::UNSUPPORTED_VERSION)).collect()
 }
 
-/// The groups of a response, from what the coordinators have answered.
+/// Merges the coordinators' responses in request order.
 pub(super) fn groups<G: Described>(
     order: &[String],
     include_operations: bool,

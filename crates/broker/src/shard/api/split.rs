@@ -1,7 +1,7 @@
-//! Requests whose partitions several shards have: each shard answers its part as a request of its own, and the shard of the
-//! connection makes one response of theirs.
+//! Fan-out of a request whose partitions belong to several shards. The request is split by shard, each shard
+//! handles its part as a sub-request, and the connection's shard merges the responses.
 //!
-//! Produce, Fetch and the APIs of groups have ways of their own; this one is for the others.
+//! Produce, Fetch and the coordinator APIs are distributed by their own handlers.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,9 +21,9 @@ use ottla_protocol::time::Now;
 use ottla_protocol::types::PartitionId;
 use ottla_protocol::wire::{DecodeError, Reader};
 
-use super::delayed::Waiting;
+use super::delayed::DelayedOperation;
 use super::{Apis, decode, dispatch_owned};
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -33,51 +33,51 @@ mod log_dirs;
 mod markers;
 mod topics;
 
-/// Most parts are answered at once.
+/// Maximum time to wait for the sub-requests, most of which complete at once.
 const PARTS_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A request that can be taken apart by shard, and whose answers can be put together.
-pub(crate) trait Scatter: Request {
-    /// The part of each shard that has any.
+/// A request that can be split by shard, and whose responses can be merged.
+pub(crate) trait Split: Request {
+    /// Returns the sub-request of each shard that has partitions of the request.
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self>;
 
-    /// Longest that the shards may take: each answers its part in less.
+    /// Returns the timeout of the fan-out, which is longer than any sub-request takes.
     fn timeout(&self) -> Duration {
         PARTS_TIMEOUT
     }
 
-    /// The response of the whole, made of those of the parts.
+    /// Merges the responses to the sub-requests.
     fn merge(&self, parts: Vec<Self::Response>) -> Self::Response;
 }
 
-/// Which shard has what.
+/// The assignment of partitions to shards.
 pub(crate) struct Shards<'a>(&'a ShardContext);
 
 impl Shards<'_> {
-    /// The shard of a topic's partition. Of a topic that does not exist it is the asking one, which can say so.
+    /// Returns the shard of a partition. For an unknown topic it is this shard, which returns the error.
     pub fn owner(&self, topic: &str, partition: i32) -> ShardId {
         let id = self.0.image.topics.by_name(topic).map(|topic| topic.id);
         id.map_or(self.0.id, |topic_id| self.0.owner(PartitionId { topic_id, partition }))
     }
 
-    /// Whether the topic exists.
-    pub fn knows(&self, topic: &str) -> bool {
+    /// Returns `true` if the topic exists.
+    pub fn has_topic(&self, topic: &str) -> bool {
         self.0.image.topics.by_name(topic).is_some()
     }
 
-    /// All of them.
+    /// Returns all shards that own partitions.
     pub fn all(&self) -> impl Iterator<Item = ShardId> {
         (0..self.0.shard_count).map(ShardId)
     }
 }
 
-/// A request that waits for the answers to its parts.
-pub(crate) struct Scattered {
+/// A request that waits for the responses to its sub-requests.
+pub(crate) struct DelayedSplit {
     origin: RequestOrigin,
     body: Bytes,
 }
 
-/// Calls the generic function for the request of an API that is scattered.
+/// Calls a generic function with the request type of a [`SplitApi`].
 macro_rules! for_request_of {
     ($api:expr, $call:ident($($argument:expr),*), else $otherwise:expr) => {
         match $api {
@@ -93,20 +93,21 @@ macro_rules! for_request_of {
     };
 }
 
-/// Hands the parts of a request to the shards that have its partitions. False if this shard has all: it can answer.
+/// Sends the parts of a request to the shards that own its partitions. Returns `false` if this shard owns
+/// them all, and must handle the request itself.
 pub(crate) fn begin(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,
     body: &[u8],
     now: Now,
 ) -> Result<bool, DecodeError> {
-    if apis.cx.shard_count == 1 || origin.request.connection.is_own() {
+    if apis.cx.shard_count == 1 || origin.request.connection.is_internal() {
         return Ok(false);
     }
-    for_request_of!(origin.context.api_key, scatter(apis, origin, body, now), else Ok(false))
+    for_request_of!(origin.context.api_key, send_parts(apis, origin, body, now), else Ok(false))
 }
 
-fn scatter<R: Scatter>(
+fn send_parts<R: Split>(
     apis: &mut Apis<'_>,
     origin: &RequestOrigin,
     body: &[u8],
@@ -119,9 +120,9 @@ fn scatter<R: Scatter>(
         return Ok(false);
     }
 
-    let scattered = Scattered { origin: origin.clone(), body: Bytes::copy_from_slice(body) };
+    let delayed = DelayedSplit { origin: origin.clone(), body: Bytes::copy_from_slice(body) };
     let (deadline, connection) = (now.mono + request.timeout(), Some(origin.request.connection));
-    let waiter = apis.state.purgatory.park(Waiting::Scattered(Box::new(scattered)), deadline, connection);
+    let waiter = apis.state.purgatory.park(DelayedOperation::Split(Box::new(delayed)), deadline, connection);
     let sub_request =
         |part: R| SubRequest::Api { context: origin.context.clone(), body: part.to_vec(version).into() };
     let requests = parts.into_iter().map(|(owner, part)| (owner, sub_request(part))).collect();
@@ -133,7 +134,7 @@ fn scatter<R: Scatter>(
 pub(crate) fn serve_own(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8], now: Now) {
     if apis.cx.shard_count > 1 {
         let api = origin.context.api_key;
-        let is_scattered = for_request_of!(api, scatter(apis, &origin, body, now), else Ok(false));
+        let is_scattered = for_request_of!(api, split(apis, &origin, body, now), else Ok(false));
         if is_scattered.unwrap_or(false) {
             return;
         }
@@ -146,9 +147,9 @@ pub(crate) fn serve_part(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8]
     let request = origin.request;
     let mut sink = ResponseSink::default();
     match dispatch_owned(apis, origin, body, &mut sink, now) {
-        Ok(Answer::Ready) => apis.cx.respond(request, sink),
-        Ok(Answer::Nothing | Answer::Later) => {}
-        Ok(Answer::Close) | Err(_) => {
+        Ok(Dispatch::Done) => apis.cx.respond(request, sink),
+        Ok(Dispatch::NoResponse | Dispatch::Deferred) => {}
+        Ok(Dispatch::Close) | Err(_) => {
             debug_assert!(false, "parts are made of requests that were read");
             // What cannot be read ends the request.
             apis.cx.respond(request, ResponseSink::default());
@@ -158,23 +159,23 @@ pub(crate) fn serve_part(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8]
 
 /// Merges the shards' responses, and sends the result.
 pub(super) fn finish(apis: &mut Apis<'_>, waiter: ParkedId, frames: &[ResponseSink]) {
-    let Some(Waiting::Scattered(scattered)) = apis.state.purgatory.take(waiter) else { return };
-    let api = scattered.origin.context.api_key;
-    let merged = for_request_of!(api, merge(apis.cx, &scattered, frames), else Ok(()));
+    let Some(DelayedOperation::Split(delayed)) = apis.state.purgatory.take(waiter) else { return };
+    let api = delayed.origin.context.api_key;
+    let merged = for_request_of!(api, merge(apis.cx, &delayed, frames), else Ok(()));
     if let Err(error) = merged {
-        tracing::error!(%api, %error, "parts of a response cannot be read: this is a bug of Ottla");
-        apis.cx.rpc.close(scattered.origin.request.connection);
+        tracing::error!(%api, %error, "failed to decode the response to a sub-request; this is a bug in Ottla");
+        apis.cx.rpc.close(delayed.origin.request.connection);
     }
 }
 
-fn merge<R: Scatter>(
+fn merge<R: Split>(
     cx: &mut ShardContext,
-    scattered: &Scattered,
+    delayed: &DelayedSplit,
     frames: &[ResponseSink],
 ) -> Result<(), DecodeError> {
-    let context = &scattered.origin.context;
+    let context = &delayed.origin.context;
     let version = context.api_version;
-    let request: R = decode(&scattered.body, version)?;
+    let request: R = decode(&delayed.body, version)?;
     let mut parts = Vec::with_capacity(frames.len());
     for part in frames {
         let mut reader = Reader::new(&part.bytes).trusted();
@@ -182,15 +183,15 @@ fn merge<R: Scatter>(
         frame::decode_response_head(&mut reader, context.api_key, version)?;
         parts.push(<R::Response as Message>::decode(&mut reader, version)?);
     }
-    cx.respond_with(&scattered.origin, &request.merge(parts));
+    cx.respond_with(&delayed.origin, &request.merge(parts));
     Ok(())
 }
 
-/// The shards took too long, or this one stops.
-pub(crate) fn expire(cx: &mut ShardContext, scattered: &Scattered) {
-    let request = scattered.origin.request;
-    if request.connection.is_own() {
-        // Nothing is an answer too: whoever asked goes on.
+/// Fails a request whose sub-requests have timed out, or whose shard stops.
+pub(crate) fn expire(cx: &mut ShardContext, delayed: &DelayedSplit) {
+    let request = delayed.origin.request;
+    if request.connection.is_internal() {
+        // The internal requester treats an empty response as a failure.
         return cx.respond(request, ResponseSink::default());
     }
     cx.rpc.close(request.connection);

@@ -1,4 +1,4 @@
-//! How the messages that name topics with their partitions are taken apart and put together.
+//! Splitting and merging of messages that consist of topics with partitions.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
     offset_for_leader_epoch_request, offset_for_leader_epoch_response,
 };
 
-use super::{PARTS_TIMEOUT, Scatter, Shards};
+use super::{PARTS_TIMEOUT, Split, Shards};
 use crate::request::ShardId;
 
 /// A topic with partitions in a message.
@@ -65,7 +65,7 @@ topic!(describe_log_dirs_request::DescribableLogDirTopic, topic, partitions: i32
 topic!(describe_log_dirs_response::DescribeLogDirsTopic, name,
     partitions: describe_log_dirs_response::DescribeLogDirsPartition, |it| it.partition_index);
 
-/// The topics of each shard with the partitions that it has, in the request's order.
+/// Groups topics and their partitions by shard, in request order.
 pub(super) fn split<T: Topic>(topics: &[T], shards: &Shards<'_>) -> BTreeMap<ShardId, Vec<T>> {
     let mut parts = BTreeMap::<ShardId, Vec<T>>::new();
     for topic in topics {
@@ -81,39 +81,40 @@ pub(super) fn split<T: Topic>(topics: &[T], shards: &Shards<'_>) -> BTreeMap<Sha
     parts
 }
 
-/// The answers for all partitions in the order in which `asked` names them. One that is named twice has as many answers as
-/// its shard gave.
-fn merge<A: Topic, T: Topic>(asked: &[A], parts: impl Iterator<Item = Vec<T>>) -> Vec<T> {
+/// Merges the partitions' responses in the order of `requested`. A duplicate partition has as many responses
+/// as its shard returned.
+fn merge<A: Topic, T: Topic>(requested: &[A], parts: impl Iterator<Item = Vec<T>>) -> Vec<T> {
     let parts: Vec<T> = parts.flatten().collect();
-    let mut answers = BTreeMap::<&str, Vec<&T::Partition>>::new();
+    let mut responses = BTreeMap::<&str, Vec<&T::Partition>>::new();
     for topic in &parts {
-        answers.entry(topic.name()).or_default().extend(topic.partitions());
+        responses.entry(topic.name()).or_default().extend(topic.partitions());
     }
-    // The sort is stable. The count at the first response for an index tells how many of them are used.
-    answers.values_mut().for_each(|partitions| partitions.sort_by_key(|partition| T::index(partition)));
-    let mut answers: BTreeMap<_, _> = answers
+    // The sort is stable. The counter at the first response for an index is the number of those responses
+    // used.
+    responses.values_mut().for_each(|partitions| partitions.sort_by_key(|partition| T::index(partition)));
+    let mut responses: BTreeMap<_, _> = responses
         .into_iter()
         .map(|(name, partitions)| (name, (vec![0; partitions.len()], partitions)))
         .collect();
-    let topics = asked.iter().map(|topic| {
-        let mut of_topic = answers.get_mut(topic.name());
+    let topics = requested.iter().map(|topic| {
+        let mut of_topic = responses.get_mut(topic.name());
         let partitions = topic.partitions().iter().filter_map(|partition| {
             let (used, sorted) = of_topic.as_mut()?;
             let index = A::index(partition);
-            let first = sorted.partition_point(|answer| T::index(answer) < index);
-            let answer = sorted.get(first + used.get(first)?).filter(|answer| T::index(answer) == index)?;
+            let first = sorted.partition_point(|response| T::index(response) < index);
+            let response = sorted.get(first + used.get(first)?).filter(|response| T::index(response) == index)?;
             used[first] += 1;
-            Some((*answer).clone())
+            Some((*response).clone())
         });
         T::with(topic.name(), partitions.collect())
     });
     topics.collect()
 }
 
-/// Implements [`Scatter`] for a request and a response that have nothing but topics to take apart.
-macro_rules! scatter_topics {
+/// Implements [`Split`] for a request and a response in which only the topics are split.
+macro_rules! split_by_topics {
     ($request:ty) => {
-        impl Scatter for $request {
+        impl Split for $request {
             fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
                 let parts = split(&self.topics, shards).into_iter();
                 let mut empty = self.clone();
@@ -134,13 +135,13 @@ macro_rules! scatter_topics {
     };
 }
 
-scatter_topics!(list_offsets_request::ListOffsetsRequest);
-scatter_topics!(offset_for_leader_epoch_request::OffsetForLeaderEpochRequest);
-scatter_topics!(describe_producers_request::DescribeProducersRequest);
+split_by_topics!(list_offsets_request::ListOffsetsRequest);
+split_by_topics!(offset_for_leader_epoch_request::OffsetForLeaderEpochRequest);
+split_by_topics!(describe_producers_request::DescribeProducersRequest);
 
-impl Scatter for delete_records_request::DeleteRecordsRequest {
+impl Split for delete_records_request::DeleteRecordsRequest {
     fn timeout(&self) -> Duration {
-        // It waits for the other replicas.
+        // The sub-requests wait for the other replicas.
         Duration::from_millis(u64::try_from(self.timeout_ms).unwrap_or(0)) + PARTS_TIMEOUT
     }
 
@@ -149,7 +150,7 @@ impl Scatter for delete_records_request::DeleteRecordsRequest {
         parts.map(|(shard, topics)| (shard, Self { topics, timeout_ms: self.timeout_ms })).collect()
     }
 
-    /// As one shard would answer: partitions by index, and no topic without any.
+    /// Sorts partitions by index and omits empty topics, as a single shard does.
     fn merge(&self, parts: Vec<Self::Response>) -> Self::Response {
         let topics = merge(&self.topics, parts.into_iter().map(|part| part.topics));
         let mut topics: Vec<delete_records_response::DeleteRecordsTopicResult> = topics;
@@ -161,7 +162,7 @@ impl Scatter for delete_records_request::DeleteRecordsRequest {
     }
 }
 
-/// Each topic once, by name, with its partitions by index.
+/// Merges duplicate topics, and sorts topics by name and partitions by index.
 pub(super) fn by_name<T: Topic>(topics: &[T]) -> Vec<T> {
     let mut all = BTreeMap::<String, Vec<T::Partition>>::new();
     for topic in topics {

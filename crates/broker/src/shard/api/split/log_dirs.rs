@@ -1,4 +1,4 @@
-//! The requests about log directories, taken apart: every shard has replicas in every directory.
+//! Splitting of the log directory APIs. Every shard has replicas in every directory.
 
 use std::collections::BTreeMap;
 
@@ -12,12 +12,12 @@ use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
 
 use super::topics::{self, by_name};
-use super::{Scatter, Shards};
+use super::{Split, Shards};
 use crate::request::ShardId;
 use crate::shard::api::alter_replica_log_dirs;
 use crate::shard::log_manager::dirs::WISHES_MAX;
 
-impl Scatter for DescribeLogDirsRequest {
+impl Split for DescribeLogDirsRequest {
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let mut topics = self.topics.as_ref().map(|topics| topics::split(topics, shards));
         let mut part =
@@ -44,8 +44,8 @@ impl Scatter for DescribeLogDirsRequest {
     }
 }
 
-impl Scatter for AlterReplicaLogDirsRequest {
-    /// Of a topic that does not exist yet, every shard may get partitions.
+impl Split for AlterReplicaLogDirsRequest {
+    /// The partitions of a topic that does not exist yet go to every shard, because their owner is not known.
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let mut parts = BTreeMap::<ShardId, Self>::new();
         // A shard keeps no more preferences than this, and copying the rest would multiply the request's memory.
@@ -79,11 +79,11 @@ impl Scatter for AlterReplicaLogDirsRequest {
 
     fn merge(&self, parts: Vec<AlterReplicaLogDirsResponse>) -> AlterReplicaLogDirsResponse {
         let topics = parts.into_iter().flat_map(|part| part.results);
-        let verdicts = topics.flat_map(|topic| {
+        let results = topics.flat_map(|topic| {
             let name = topic.topic_name;
-            let verdict = move |index, code| ((name.clone(), index), ErrorCode(code));
-            topic.partitions.into_iter().map(move |it| verdict(it.partition_index, it.error_code))
+            let result = move |index, code| ((name.clone(), index), ErrorCode(code));
+            topic.partitions.into_iter().map(move |it| result(it.partition_index, it.error_code))
         });
-        alter_replica_log_dirs::response(verdicts.collect())
+        alter_replica_log_dirs::response(results.collect())
     }
 }

@@ -9,7 +9,7 @@ use ottla_protocol::messages::list_transactions_request::ListTransactionsRequest
 use ottla_protocol::messages::list_transactions_response::{ListTransactionsResponse, TransactionState};
 use ottla_protocol::time::Now;
 
-use super::Gathered;
+use super::MergeState;
 use crate::config::internal_topics::TRANSACTION_STATE;
 use crate::request::RequestOrigin;
 use crate::shard::api::{Apis, coordinators};
@@ -40,7 +40,7 @@ pub(super) fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: ListTran
         states: request.state_filters.into_iter().collect(),
         pattern: request.transactional_id_pattern.unwrap_or_default(),
     };
-    coordinators::send_to_transactions(apis, origin, Gathered::List(filters), requests, now);
+    coordinators::send_to_transactions(apis, origin, MergeState::List(filters), requests, now);
 }
 
 /// Combines the coordinators' lists. A partition that has moved to another broker lists nothing; any other error is the

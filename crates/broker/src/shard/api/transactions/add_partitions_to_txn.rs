@@ -1,4 +1,4 @@
-//! AddPartitionsToTxn: partitions become part of a transaction, for clients; or are looked up in it, for brokers.
+//! AddPartitionsToTxn: adds partitions to a transaction, or verifies for a broker that they are part of it.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -16,20 +16,21 @@ use ottla_protocol::messages::add_partitions_to_txn_response::{
 use ottla_protocol::time::Now;
 use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
-use super::Gathered;
+use super::MergeState;
 use crate::request::RequestOrigin;
 use crate::shard::api::{Apis, cluster_action, coordinators};
 use crate::shard::context::ShardContext;
 
-/// First version of brokers: it has many transactions, and adds for the clients of transaction version 2.
+/// First version that brokers send. It batches transactions, and adds partitions for clients with transaction
+/// version 2.
 const BATCHED_FROM: i16 = 4;
 
 /// One transaction of a request.
-pub(crate) enum Adding {
-    /// It is refused as it is.
-    Refused(AddPartitionsToTxnResult),
-    /// Its coordinator is asked.
-    Asked(AddPartitionsToTxnTransaction),
+pub(crate) enum TransactionEntry {
+    /// Rejected without a request to its coordinator.
+    Rejected(AddPartitionsToTxnResult),
+    /// Sent to its coordinator.
+    Sent(AddPartitionsToTxnTransaction),
 }
 
 pub(super) fn partition(topic: &str, partition: i32) -> TopicPartition {
@@ -58,24 +59,24 @@ pub(super) fn add_partitions(
             topics: request.v3_and_below_topics,
         }]
     };
-    let mut adding = Vec::with_capacity(transactions.len());
+    let mut entries = Vec::with_capacity(transactions.len());
     let mut requests = Vec::with_capacity(transactions.len());
     for transaction in transactions {
-        if let Some(refused) = refuse_missing(apis.cx, &transaction) {
-            adding.push(Adding::Refused(refused));
+        if let Some(rejected) = reject_missing(apis.cx, &transaction) {
+            entries.push(TransactionEntry::Rejected(rejected));
             continue;
         }
         let client_transaction_version = if is_batched { 2 } else { 0 };
         requests.push((
             apis.cx.transaction_partition(&transaction.transactional_id),
-            ask(&transaction, client_transaction_version),
+            coordinator_request(&transaction, client_transaction_version),
         ));
-        adding.push(Adding::Asked(transaction));
+        entries.push(TransactionEntry::Sent(transaction));
     }
-    coordinators::send_to_transactions(apis, origin, Gathered::AddPartitions(adding), requests, now);
+    coordinators::send_to_transactions(apis, origin, MergeState::AddPartitions(entries), requests, now);
 }
 
-fn ask(transaction: &AddPartitionsToTxnTransaction, client_transaction_version: i16) -> TransactionRequest {
+fn coordinator_request(transaction: &AddPartitionsToTxnTransaction, client_transaction_version: i16) -> TransactionRequest {
     // Each partition gets a copy of its topic's name, so repeated ones are dropped first.
     let mut topics = BTreeMap::<&str, BTreeSet<i32>>::new();
     for topic in &transaction.topics {
@@ -96,8 +97,8 @@ fn ask(transaction: &AddPartitionsToTxnTransaction, client_transaction_version: 
     }
 }
 
-/// The result of a transaction of which some partition does not exist: none is added.
-fn refuse_missing(
+/// Returns the error result of a transaction with an unknown partition. None of its partitions is added.
+fn reject_missing(
     cx: &ShardContext,
     transaction: &AddPartitionsToTxnTransaction,
 ) -> Option<AddPartitionsToTxnResult> {
@@ -139,20 +140,20 @@ fn result(
     }
 }
 
-/// The answers of the coordinators, each in the place of its transaction.
+/// Merges the coordinators' responses in the order of the transactions, and sends the response.
 pub(super) fn finish(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    transactions: Vec<Adding>,
+    transactions: Vec<TransactionEntry>,
     parts: Vec<TransactionResponse>,
 ) {
     let mut parts = parts.into_iter();
     let results = transactions.into_iter().filter_map(|transaction| match transaction {
-        Adding::Refused(result) => Some(result),
-        Adding::Asked(transaction) => Some(match parts.next()? {
+        TransactionEntry::Rejected(result) => Some(result),
+        TransactionEntry::Sent(transaction) => Some(match parts.next()? {
             TransactionResponse::AddPartitions(error) => result(&transaction, |_, _| error),
             TransactionResponse::VerifyPartitions(verified) => verified_result(&transaction, &verified),
-            other => unreachable!("{other:?} does not answer AddPartitionsToTxn"),
+            other => unreachable!("{other:?} is not a response to AddPartitionsToTxn"),
         }),
     });
     let mut results: Vec<AddPartitionsToTxnResult> = results.collect();

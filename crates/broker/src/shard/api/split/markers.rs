@@ -1,4 +1,4 @@
-//! WriteTxnMarkers, taken apart by the shards of the partitions of each marker.
+//! Splitting of WriteTxnMarkers by the shards that own each marker's partitions.
 
 use std::collections::BTreeMap;
 
@@ -9,10 +9,10 @@ use ottla_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
 };
 
-use super::{Scatter, Shards};
+use super::{Split, Shards};
 use crate::request::ShardId;
 
-impl Scatter for WriteTxnMarkersRequest {
+impl Split for WriteTxnMarkersRequest {
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let mut parts = BTreeMap::<ShardId, Self>::new();
         for marker in &self.markers {
@@ -34,7 +34,7 @@ impl Scatter for WriteTxnMarkersRequest {
         parts
     }
 
-    /// As one shard would answer: each producer once, with each of its topics once.
+    /// Lists each producer once, with each of its topics once, as a single shard does.
     fn merge(&self, parts: Vec<WriteTxnMarkersResponse>) -> WriteTxnMarkersResponse {
         let mut producers = BTreeMap::<i64, BTreeMap<String, Vec<_>>>::new();
         for marker in parts.into_iter().flat_map(|part| part.markers) {

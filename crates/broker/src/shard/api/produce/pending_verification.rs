@@ -1,4 +1,4 @@
-//! Batches of transactions that wait until it is known that their partitions are part of them.
+//! Transactional batches that wait for verification that their partitions are part of the transaction.
 
 use std::sync::Arc;
 
@@ -11,19 +11,19 @@ use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId};
 use super::append::append;
 use super::{Pending, respond_if_done, update_outcome, validation};
 use crate::shard::api::Apis;
-use crate::shard::api::verification::{self, Held, Operation, Target, Verdict, Work};
+use crate::shard::api::verification::{self, PendingWrite, Operation, Target, VerificationResult, Work};
 use crate::shard::purgatory::ParkedId;
 use crate::shard::rpc::produce::{AppendParams, PeerBatch};
 
-/// Batches that are held.
-pub(crate) struct HeldBatches {
-    /// Who waits for the outcomes.
+/// The batches of one request that wait for verification.
+pub(crate) struct UnverifiedBatches {
+    /// The delayed Produce that waits for the outcomes.
     pub(in crate::shard::api) waiter: ParkedId,
     pub(super) params: AppendParams,
     pub(super) batches: Vec<PeerBatch>,
 }
 
-/// Who writes the transactional batches of a request, and in which way.
+/// The producer of a request's transactional batches, and the verification that its version requires.
 pub(super) struct Writer {
     pub(super) transactional_id: Arc<str>,
     producer_id: ProducerId,
@@ -32,7 +32,7 @@ pub(super) struct Writer {
 }
 
 impl Writer {
-    /// The producer of the transactional batches of a request, if there are any.
+    /// Returns the producer of a request's transactional batches, if there are any.
     ///
     /// Errors: `INVALID_PRODUCER_ID_MAPPING` if there are several.
     pub(super) fn of(request: &ProduceView<'_>, version: i16) -> Result<Option<Self>, ErrorCode> {
@@ -48,7 +48,7 @@ impl Writer {
         Ok(Some(Self { transactional_id: transactional_id.into(), producer_id, producer_epoch, operation }))
     }
 
-    /// The producer of another shard's batches.
+    /// Returns the producer of the transactional batches that another shard has sent.
     pub(super) fn of_batches(
         transactional_id: Arc<str>,
         batches: &[PeerBatch],
@@ -60,14 +60,14 @@ impl Writer {
         Some(Self { transactional_id, producer_id, producer_epoch, operation })
     }
 
-    /// Whether a batch must wait.
-    pub(super) fn must_hold(&self, apis: &Apis<'_>, id: PartitionId, records: &[u8]) -> bool {
+    /// Returns `true` if a batch must wait for verification.
+    pub(super) fn needs_verification(&self, apis: &Apis<'_>, id: PartitionId, records: &[u8]) -> bool {
         transactional(records).is_some()
-            && verification::must_hold(apis, self.operation, self.producer_id, self.producer_epoch, id)
+            && verification::needs_verification(apis, self.operation, self.producer_id, self.producer_epoch, id)
     }
 
-    /// Lets batches wait.
-    pub(super) fn hold(&self, apis: &mut Apis<'_>, batches: HeldBatches, now: Now) {
+    /// Queues batches for verification.
+    pub(super) fn verify(&self, apis: &mut Apis<'_>, batches: UnverifiedBatches, now: Now) {
         if batches.batches.is_empty() {
             return;
         }
@@ -75,7 +75,7 @@ impl Writer {
             let sequence = transactional(&batch.records).map_or(0, |(_, _, sequence)| sequence);
             Target { id: batch.id, sequence }
         });
-        let held = Held {
+        let unverified = PendingWrite {
             transactional_id: self.transactional_id.to_string(),
             producer_id: self.producer_id,
             producer_epoch: self.producer_epoch,
@@ -83,24 +83,24 @@ impl Writer {
             targets: targets.collect(),
             work: Work::Produce(batches),
         };
-        verification::hold(apis, held, now);
+        verification::enqueue(apis, unverified, now);
     }
 }
 
-/// Producer id, epoch and first sequence of a transactional batch.
+/// Returns the producer id, epoch and base sequence of a transactional batch.
 fn transactional(records: &[u8]) -> Option<(ProducerId, ProducerEpoch, i32)> {
     let header = BatchHeader::parse(records).ok()?;
     let is_transactional = header.attributes.is_transactional() && header.has_producer_id();
     is_transactional.then_some((header.producer_id, header.producer_epoch, header.base_sequence))
 }
 
-/// It is known of batches whether their partitions are part of the transaction: appends them if so.
-pub(crate) fn verified(apis: &mut Apis<'_>, held: HeldBatches, verdicts: &[Verdict], now: Now) {
-    let HeldBatches { waiter, mut params, batches } = held;
+/// Appends the batches that passed verification, and fails the others.
+pub(crate) fn verified(apis: &mut Apis<'_>, unverified: UnverifiedBatches, verification_results: &[VerificationResult], now: Now) {
+    let UnverifiedBatches { waiter, mut params, batches } = unverified;
     let mut queued = Vec::new();
-    for (batch, verdict) in batches.into_iter().zip(verdicts) {
-        match append(apis, batch.id, &mut params, &batch.records, *verdict, None, now) {
-            (_, Pending::Validation) => queued.push((batch, *verdict)),
+    for (batch, verification_result) in batches.into_iter().zip(verification_results) {
+        match append(apis, batch.id, &mut params, &batch.records, *verification_result, None, now) {
+            (_, Pending::Validation) => queued.push((batch, *verification_result)),
             outcome => update_outcome(apis, waiter, batch.place, outcome),
         }
     }
