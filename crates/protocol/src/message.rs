@@ -59,6 +59,10 @@ pub trait Request: Message {
 pub trait Response: Message {
     /// The API of the response.
     const API_KEY: ApiKey;
+
+    /// Sets the time for which a quota throttles the client, in milliseconds. Does nothing if the response
+    /// has no such field. Source: Kafka `AbstractResponse.maybeSetThrottleTimeMs`.
+    fn set_throttle_time_ms(&mut self, throttle_time_ms: i32);
 }
 
 /// A record of an internal topic, or the key or value of one.

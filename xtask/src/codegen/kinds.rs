@@ -2,9 +2,9 @@
 
 use std::fmt::Write;
 
-use super::message::{api_name, describe};
+use super::message::{api_name, describe, error_code};
 use super::names;
-use super::schema::{Kind, Message};
+use super::schema::{Kind, Message, Versions};
 
 fn of_kind(messages: &[Message], kind: Kind) -> Vec<&Message> {
     let mut chosen: Vec<_> = messages.iter().filter(|message| message.kind == kind).collect();
@@ -32,16 +32,49 @@ pub use crate::message::{Message, Request, Response, StoredRecord};
 /// Generates `messages/request.rs`, the enum of all requests.
 pub fn requests(messages: &[Message]) -> String {
     let requests = of_kind(messages, Kind::Request);
-    dispatch("request", "Request", &requests)
+    dispatch("request", "Request", &requests, "use crate::message::Message;", "")
 }
 
 /// Generates `messages/response.rs`, the enum of all responses.
 pub fn responses(messages: &[Message]) -> String {
     let responses = of_kind(messages, Kind::Response);
-    dispatch("response", "Response", &responses)
+    let (mut errors, mut throttles) = (String::new(), String::new());
+    for message in &responses {
+        let (api, name) = (api_name(message), &message.name);
+        if let Some(Versions { first, last }) = error_code(message).map(|field| field.versions) {
+            let versions = if first == last { first.to_string() } else { format!("{first}..={last}") };
+            writeln!(errors, "(ApiKey::{api}, {versions}) => Self::{api}({name}::from_error(error)),")
+                .expect("writing to a String cannot fail");
+        }
+        writeln!(throttles, "Self::{api}(body) => body.set_throttle_time_ms(throttle_time_ms),")
+            .expect("writing to a String cannot fail");
+    }
+    let methods = format!(
+        "
+    /// Creates the response that fails a whole request with `error`. Returns `None` if this version of the
+    /// response has no top-level error code.
+    #[must_use]
+    pub fn from_error(api: ApiKey, version: i16, error: ErrorCode) -> Option<Self> {{
+        Some(match (api, version) {{
+            {errors}
+            _ => return None,
+        }})
+    }}
+
+    /// Calls [`Response::set_throttle_time_ms`] on the body.
+    pub fn set_throttle_time_ms(&mut self, throttle_time_ms: i32) {{
+        match self {{
+            {throttles}
+        }}
+    }}
+"
+    );
+    let uses = "use crate::error::ErrorCode;\nuse crate::message::{Message, Response};";
+    dispatch("response", "Response", &responses, uses, &methods)
 }
 
-fn dispatch(word: &str, suffix: &str, messages: &[&Message]) -> String {
+/// Generates the enum of `messages`, with the additional imports `uses` and the additional `methods`.
+fn dispatch(word: &str, suffix: &str, messages: &[&Message], uses: &str, methods: &str) -> String {
     let arms = |arm: &dyn Fn(&str, &str) -> String| -> String {
         messages.iter().map(|message| arm(api_name(message), &message.name)).collect()
     };
@@ -69,7 +102,7 @@ fn dispatch(word: &str, suffix: &str, messages: &[&Message]) -> String {
 
 {imports}
 use crate::api::ApiKey;
-use crate::message::Message;
+{uses}
 use crate::wire::{{DecodeError, Reader, Writer}};
 
 /// The body of a {word}, by API.
@@ -99,7 +132,7 @@ impl {suffix}Kind {{
             {encodes}
         }}
     }}
-}}
+{methods}}}
 
 {froms}"
     )

@@ -48,6 +48,9 @@ fn imports(message: &Message) -> String {
     if matches!(message.kind, Kind::Request | Kind::Response) {
         text.push_str("use crate::api::ApiKey;\n");
     }
+    if error_code(message).is_some() {
+        text.push_str("use crate::error::ErrorCode;\n");
+    }
     text.push_str("use crate::message::{self, Message");
     text.push_str(match message.kind {
         Kind::Request => ", Request",
@@ -208,15 +211,49 @@ fn message_impl(text: &mut String, message: &Message, top: &Struct) {
             )
             .expect("writing to a String cannot fail");
         }
-        Kind::Response => {
-            let api = api_name(message);
-            write!(text, "impl Response for {name} {{\nconst API_KEY: ApiKey = ApiKey::{api};\n}}\n\n")
-                .expect("writing to a String cannot fail");
-        }
+        Kind::Response => response_impl(text, message, top),
         Kind::Header | Kind::Data => {}
         _ => write!(text, "impl StoredRecord for {name} {{\nconst RECORD_TYPE: i16 = {number};\n}}\n\n")
             .expect("writing to a String cannot fail"),
     }
+}
+
+fn response_impl(text: &mut String, message: &Message, top: &Struct) {
+    let (name, api) = (&message.name, api_name(message));
+    let setter = match top.fields.iter().any(|field| names::field(&field.name) == "throttle_time_ms") {
+        true => "(&mut self, throttle_time_ms: i32) { self.throttle_time_ms = throttle_time_ms; }",
+        false => "(&mut self, _: i32) {}",
+    };
+    write!(
+        text,
+        "impl Response for {name} {{
+            const API_KEY: ApiKey = ApiKey::{api};
+
+            fn set_throttle_time_ms{setter}
+        }}\n\n"
+    )
+    .expect("writing to a String cannot fail");
+    if error_code(message).is_none() {
+        return;
+    }
+    let rest = if top.fields.len() > 1 { ", ..Self::default()" } else { "" };
+    write!(
+        text,
+        "impl {name} {{
+            /// Creates a response with the top-level error code `error`, and defaults in all other fields.
+            #[must_use]
+            pub fn from_error(error: ErrorCode) -> Self {{
+                Self {{ error_code: error.into(){rest} }}
+            }}
+        }}\n\n"
+    )
+    .expect("writing to a String cannot fail");
+}
+
+/// Returns the top-level error code field of a response, if it has one.
+pub fn error_code(message: &Message) -> Option<&Field> {
+    let top = message.structs.first().filter(|_| message.kind == Kind::Response)?;
+    top.fields.iter().find(|field| names::field(&field.name) == "error_code")
 }
 
 /// Returns the API's name: the message's name without the `Request` or `Response` suffix.

@@ -42,6 +42,10 @@ impl Message for CreateAclsResponse {
 
 impl Response for CreateAclsResponse {
     const API_KEY: ApiKey = ApiKey::CreateAcls;
+
+    fn set_throttle_time_ms(&mut self, throttle_time_ms: i32) {
+        self.throttle_time_ms = throttle_time_ms;
+    }
 }
 
 /// `AclCreationResult` in `CreateAclsResponse`.

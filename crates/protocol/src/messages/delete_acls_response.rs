@@ -42,6 +42,10 @@ impl Message for DeleteAclsResponse {
 
 impl Response for DeleteAclsResponse {
     const API_KEY: ApiKey = ApiKey::DeleteAcls;
+
+    fn set_throttle_time_ms(&mut self, throttle_time_ms: i32) {
+        self.throttle_time_ms = throttle_time_ms;
+    }
 }
 
 /// `DeleteAclsFilterResult` in `DeleteAclsResponse`.

@@ -37,6 +37,8 @@ impl Message for DeleteShareGroupStateResponse {
 
 impl Response for DeleteShareGroupStateResponse {
     const API_KEY: ApiKey = ApiKey::DeleteShareGroupState;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
 /// `DeleteStateResult` in `DeleteShareGroupStateResponse`.

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use crate::api::ApiKey;
+use crate::error::ErrorCode;
 use crate::message::{self, Message, Response};
 use crate::types::Uuid;
 use crate::wire::{DecodeError, Reader, Writer};
@@ -61,6 +62,16 @@ impl Message for DescribeQuorumResponse {
 
 impl Response for DescribeQuorumResponse {
     const API_KEY: ApiKey = ApiKey::DescribeQuorum;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
+}
+
+impl DescribeQuorumResponse {
+    /// Creates a response with the top-level error code `error`, and defaults in all other fields.
+    #[must_use]
+    pub fn from_error(error: ErrorCode) -> Self {
+        Self { error_code: error.into(), ..Self::default() }
+    }
 }
 
 /// `TopicData` in `DescribeQuorumResponse`.

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::api::ApiKey;
+use crate::error::ErrorCode;
 use crate::message::{self, Message, Response};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -64,6 +65,18 @@ impl Message for FetchSnapshotResponse {
 
 impl Response for FetchSnapshotResponse {
     const API_KEY: ApiKey = ApiKey::FetchSnapshot;
+
+    fn set_throttle_time_ms(&mut self, throttle_time_ms: i32) {
+        self.throttle_time_ms = throttle_time_ms;
+    }
+}
+
+impl FetchSnapshotResponse {
+    /// Creates a response with the top-level error code `error`, and defaults in all other fields.
+    #[must_use]
+    pub fn from_error(error: ErrorCode) -> Self {
+        Self { error_code: error.into(), ..Self::default() }
+    }
 }
 
 /// `TopicSnapshot` in `FetchSnapshotResponse`.

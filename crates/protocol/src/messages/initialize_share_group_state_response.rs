@@ -37,6 +37,8 @@ impl Message for InitializeShareGroupStateResponse {
 
 impl Response for InitializeShareGroupStateResponse {
     const API_KEY: ApiKey = ApiKey::InitializeShareGroupState;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
 /// `InitializeStateResult` in `InitializeShareGroupStateResponse`.

@@ -37,6 +37,8 @@ impl Message for ReadShareGroupStateResponse {
 
 impl Response for ReadShareGroupStateResponse {
     const API_KEY: ApiKey = ApiKey::ReadShareGroupState;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
 /// `ReadStateResult` in `ReadShareGroupStateResponse`.

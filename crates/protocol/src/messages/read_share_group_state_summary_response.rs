@@ -37,6 +37,8 @@ impl Message for ReadShareGroupStateSummaryResponse {
 
 impl Response for ReadShareGroupStateSummaryResponse {
     const API_KEY: ApiKey = ApiKey::ReadShareGroupStateSummary;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
 /// `ReadStateSummaryResult` in `ReadShareGroupStateSummaryResponse`.

@@ -95,7 +95,8 @@ use super::write_share_group_state_response::WriteShareGroupStateResponse;
 use super::write_txn_markers_response::WriteTxnMarkersResponse;
 
 use crate::api::ApiKey;
-use crate::message::Message;
+use crate::error::ErrorCode;
+use crate::message::{Message, Response};
 use crate::wire::{DecodeError, Reader, Writer};
 
 /// The body of a response, by API.
@@ -694,6 +695,248 @@ impl ResponseKind {
             Self::DeleteShareGroupOffsets(body) => body.encode(writer, version),
             Self::StreamsGroupTopologyDescriptionUpdate(body) => body.encode(writer, version),
             Self::UnregisterController(body) => body.encode(writer, version),
+        }
+    }
+
+    /// Creates the response that fails a whole request with `error`. Returns `None` if this version of the
+    /// response has no top-level error code.
+    #[must_use]
+    pub fn from_error(api: ApiKey, version: i16, error: ErrorCode) -> Option<Self> {
+        Some(match (api, version) {
+            (ApiKey::Fetch, 7..=18) => Self::Fetch(FetchResponse::from_error(error)),
+            (ApiKey::Metadata, 13) => Self::Metadata(MetadataResponse::from_error(error)),
+            (ApiKey::OffsetFetch, 2..=7) => Self::OffsetFetch(OffsetFetchResponse::from_error(error)),
+            (ApiKey::FindCoordinator, 0..=3) => {
+                Self::FindCoordinator(FindCoordinatorResponse::from_error(error))
+            }
+            (ApiKey::JoinGroup, 0..=9) => Self::JoinGroup(JoinGroupResponse::from_error(error)),
+            (ApiKey::Heartbeat, 0..=4) => Self::Heartbeat(HeartbeatResponse::from_error(error)),
+            (ApiKey::LeaveGroup, 0..=5) => Self::LeaveGroup(LeaveGroupResponse::from_error(error)),
+            (ApiKey::SyncGroup, 0..=5) => Self::SyncGroup(SyncGroupResponse::from_error(error)),
+            (ApiKey::ListGroups, 0..=5) => Self::ListGroups(ListGroupsResponse::from_error(error)),
+            (ApiKey::SaslHandshake, 0..=1) => Self::SaslHandshake(SaslHandshakeResponse::from_error(error)),
+            (ApiKey::ApiVersions, 0..=5) => Self::ApiVersions(ApiVersionsResponse::from_error(error)),
+            (ApiKey::InitProducerId, 0..=6) => {
+                Self::InitProducerId(InitProducerIdResponse::from_error(error))
+            }
+            (ApiKey::AddPartitionsToTxn, 4..=5) => {
+                Self::AddPartitionsToTxn(AddPartitionsToTxnResponse::from_error(error))
+            }
+            (ApiKey::AddOffsetsToTxn, 0..=4) => {
+                Self::AddOffsetsToTxn(AddOffsetsToTxnResponse::from_error(error))
+            }
+            (ApiKey::EndTxn, 0..=5) => Self::EndTxn(EndTxnResponse::from_error(error)),
+            (ApiKey::DescribeAcls, 1..=3) => Self::DescribeAcls(DescribeAclsResponse::from_error(error)),
+            (ApiKey::DescribeLogDirs, 3..=5) => {
+                Self::DescribeLogDirs(DescribeLogDirsResponse::from_error(error))
+            }
+            (ApiKey::SaslAuthenticate, 0..=2) => {
+                Self::SaslAuthenticate(SaslAuthenticateResponse::from_error(error))
+            }
+            (ApiKey::CreateDelegationToken, 1..=3) => {
+                Self::CreateDelegationToken(CreateDelegationTokenResponse::from_error(error))
+            }
+            (ApiKey::RenewDelegationToken, 1..=2) => {
+                Self::RenewDelegationToken(RenewDelegationTokenResponse::from_error(error))
+            }
+            (ApiKey::ExpireDelegationToken, 1..=2) => {
+                Self::ExpireDelegationToken(ExpireDelegationTokenResponse::from_error(error))
+            }
+            (ApiKey::DescribeDelegationToken, 1..=3) => {
+                Self::DescribeDelegationToken(DescribeDelegationTokenResponse::from_error(error))
+            }
+            (ApiKey::ElectLeaders, 1..=2) => Self::ElectLeaders(ElectLeadersResponse::from_error(error)),
+            (ApiKey::AlterPartitionReassignments, 0..=1) => {
+                Self::AlterPartitionReassignments(AlterPartitionReassignmentsResponse::from_error(error))
+            }
+            (ApiKey::ListPartitionReassignments, 0) => {
+                Self::ListPartitionReassignments(ListPartitionReassignmentsResponse::from_error(error))
+            }
+            (ApiKey::OffsetDelete, 0) => Self::OffsetDelete(OffsetDeleteResponse::from_error(error)),
+            (ApiKey::DescribeClientQuotas, 0..=1) => {
+                Self::DescribeClientQuotas(DescribeClientQuotasResponse::from_error(error))
+            }
+            (ApiKey::DescribeUserScramCredentials, 0) => {
+                Self::DescribeUserScramCredentials(DescribeUserScramCredentialsResponse::from_error(error))
+            }
+            (ApiKey::Vote, 0..=2) => Self::Vote(VoteResponse::from_error(error)),
+            (ApiKey::BeginQuorumEpoch, 0..=1) => {
+                Self::BeginQuorumEpoch(BeginQuorumEpochResponse::from_error(error))
+            }
+            (ApiKey::EndQuorumEpoch, 0..=1) => {
+                Self::EndQuorumEpoch(EndQuorumEpochResponse::from_error(error))
+            }
+            (ApiKey::DescribeQuorum, 0..=2) => {
+                Self::DescribeQuorum(DescribeQuorumResponse::from_error(error))
+            }
+            (ApiKey::AlterPartition, 2..=3) => {
+                Self::AlterPartition(AlterPartitionResponse::from_error(error))
+            }
+            (ApiKey::UpdateFeatures, 0..=2) => {
+                Self::UpdateFeatures(UpdateFeaturesResponse::from_error(error))
+            }
+            (ApiKey::Envelope, 0) => Self::Envelope(EnvelopeResponse::from_error(error)),
+            (ApiKey::FetchSnapshot, 0..=1) => Self::FetchSnapshot(FetchSnapshotResponse::from_error(error)),
+            (ApiKey::DescribeCluster, 0..=2) => {
+                Self::DescribeCluster(DescribeClusterResponse::from_error(error))
+            }
+            (ApiKey::BrokerRegistration, 0..=4) => {
+                Self::BrokerRegistration(BrokerRegistrationResponse::from_error(error))
+            }
+            (ApiKey::BrokerHeartbeat, 0..=2) => {
+                Self::BrokerHeartbeat(BrokerHeartbeatResponse::from_error(error))
+            }
+            (ApiKey::UnregisterBroker, 0) => {
+                Self::UnregisterBroker(UnregisterBrokerResponse::from_error(error))
+            }
+            (ApiKey::ListTransactions, 0..=2) => {
+                Self::ListTransactions(ListTransactionsResponse::from_error(error))
+            }
+            (ApiKey::AllocateProducerIds, 0) => {
+                Self::AllocateProducerIds(AllocateProducerIdsResponse::from_error(error))
+            }
+            (ApiKey::ConsumerGroupHeartbeat, 0..=1) => {
+                Self::ConsumerGroupHeartbeat(ConsumerGroupHeartbeatResponse::from_error(error))
+            }
+            (ApiKey::ControllerRegistration, 0) => {
+                Self::ControllerRegistration(ControllerRegistrationResponse::from_error(error))
+            }
+            (ApiKey::GetTelemetrySubscriptions, 0) => {
+                Self::GetTelemetrySubscriptions(GetTelemetrySubscriptionsResponse::from_error(error))
+            }
+            (ApiKey::PushTelemetry, 0) => Self::PushTelemetry(PushTelemetryResponse::from_error(error)),
+            (ApiKey::AssignReplicasToDirs, 0) => {
+                Self::AssignReplicasToDirs(AssignReplicasToDirsResponse::from_error(error))
+            }
+            (ApiKey::ListConfigResources, 0..=1) => {
+                Self::ListConfigResources(ListConfigResourcesResponse::from_error(error))
+            }
+            (ApiKey::ShareGroupHeartbeat, 1) => {
+                Self::ShareGroupHeartbeat(ShareGroupHeartbeatResponse::from_error(error))
+            }
+            (ApiKey::ShareFetch, 1..=2) => Self::ShareFetch(ShareFetchResponse::from_error(error)),
+            (ApiKey::ShareAcknowledge, 1..=2) => {
+                Self::ShareAcknowledge(ShareAcknowledgeResponse::from_error(error))
+            }
+            (ApiKey::AddRaftVoter, 0..=1) => Self::AddRaftVoter(AddRaftVoterResponse::from_error(error)),
+            (ApiKey::RemoveRaftVoter, 0) => Self::RemoveRaftVoter(RemoveRaftVoterResponse::from_error(error)),
+            (ApiKey::UpdateRaftVoter, 0) => Self::UpdateRaftVoter(UpdateRaftVoterResponse::from_error(error)),
+            (ApiKey::StreamsGroupHeartbeat, 0..=1) => {
+                Self::StreamsGroupHeartbeat(StreamsGroupHeartbeatResponse::from_error(error))
+            }
+            (ApiKey::AlterShareGroupOffsets, 0) => {
+                Self::AlterShareGroupOffsets(AlterShareGroupOffsetsResponse::from_error(error))
+            }
+            (ApiKey::DeleteShareGroupOffsets, 0) => {
+                Self::DeleteShareGroupOffsets(DeleteShareGroupOffsetsResponse::from_error(error))
+            }
+            (ApiKey::StreamsGroupTopologyDescriptionUpdate, 0) => {
+                Self::StreamsGroupTopologyDescriptionUpdate(
+                    StreamsGroupTopologyDescriptionUpdateResponse::from_error(error),
+                )
+            }
+            (ApiKey::UnregisterController, 0) => {
+                Self::UnregisterController(UnregisterControllerResponse::from_error(error))
+            }
+
+            _ => return None,
+        })
+    }
+
+    /// Calls [`Response::set_throttle_time_ms`] on the body.
+    pub fn set_throttle_time_ms(&mut self, throttle_time_ms: i32) {
+        match self {
+            Self::Produce(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::Fetch(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ListOffsets(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::Metadata(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::OffsetCommit(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::OffsetFetch(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::FindCoordinator(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::JoinGroup(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::Heartbeat(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::LeaveGroup(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::SyncGroup(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeGroups(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ListGroups(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::SaslHandshake(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ApiVersions(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::CreateTopics(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DeleteTopics(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DeleteRecords(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::InitProducerId(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::OffsetForLeaderEpoch(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AddPartitionsToTxn(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AddOffsetsToTxn(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::EndTxn(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::WriteTxnMarkers(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::TxnOffsetCommit(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeAcls(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::CreateAcls(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DeleteAcls(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeConfigs(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterConfigs(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterReplicaLogDirs(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeLogDirs(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::SaslAuthenticate(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::CreatePartitions(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::CreateDelegationToken(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::RenewDelegationToken(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ExpireDelegationToken(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeDelegationToken(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DeleteGroups(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ElectLeaders(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::IncrementalAlterConfigs(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterPartitionReassignments(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ListPartitionReassignments(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::OffsetDelete(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeClientQuotas(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterClientQuotas(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeUserScramCredentials(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterUserScramCredentials(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::Vote(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::BeginQuorumEpoch(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::EndQuorumEpoch(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeQuorum(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterPartition(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::UpdateFeatures(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::Envelope(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::FetchSnapshot(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeCluster(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeProducers(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::BrokerRegistration(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::BrokerHeartbeat(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::UnregisterBroker(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeTransactions(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ListTransactions(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AllocateProducerIds(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ConsumerGroupHeartbeat(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ConsumerGroupDescribe(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ControllerRegistration(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::GetTelemetrySubscriptions(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::PushTelemetry(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AssignReplicasToDirs(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ListConfigResources(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeTopicPartitions(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ShareGroupHeartbeat(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ShareGroupDescribe(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ShareFetch(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ShareAcknowledge(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AddRaftVoter(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::RemoveRaftVoter(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::UpdateRaftVoter(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::InitializeShareGroupState(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ReadShareGroupState(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::WriteShareGroupState(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DeleteShareGroupState(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::ReadShareGroupStateSummary(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::StreamsGroupHeartbeat(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::StreamsGroupDescribe(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DescribeShareGroupOffsets(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::AlterShareGroupOffsets(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::DeleteShareGroupOffsets(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::StreamsGroupTopologyDescriptionUpdate(body) => body.set_throttle_time_ms(throttle_time_ms),
+            Self::UnregisterController(body) => body.set_throttle_time_ms(throttle_time_ms),
         }
     }
 }

@@ -7,6 +7,7 @@ use std::ops::RangeInclusive;
 use bytes::Bytes;
 
 use crate::api::ApiKey;
+use crate::error::ErrorCode;
 use crate::message::{self, Message, Response};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -65,4 +66,14 @@ impl Message for SaslAuthenticateResponse {
 
 impl Response for SaslAuthenticateResponse {
     const API_KEY: ApiKey = ApiKey::SaslAuthenticate;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
+}
+
+impl SaslAuthenticateResponse {
+    /// Creates a response with the top-level error code `error`, and defaults in all other fields.
+    #[must_use]
+    pub fn from_error(error: ErrorCode) -> Self {
+        Self { error_code: error.into(), ..Self::default() }
+    }
 }

@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use crate::api::ApiKey;
+use crate::error::ErrorCode;
 use crate::message::{self, Message, Response};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -36,4 +37,14 @@ impl Message for SaslHandshakeResponse {
 
 impl Response for SaslHandshakeResponse {
     const API_KEY: ApiKey = ApiKey::SaslHandshake;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
+}
+
+impl SaslHandshakeResponse {
+    /// Creates a response with the top-level error code `error`, and defaults in all other fields.
+    #[must_use]
+    pub fn from_error(error: ErrorCode) -> Self {
+        Self { error_code: error.into(), ..Self::default() }
+    }
 }

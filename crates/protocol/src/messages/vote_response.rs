@@ -5,6 +5,7 @@
 use std::ops::RangeInclusive;
 
 use crate::api::ApiKey;
+use crate::error::ErrorCode;
 use crate::message::{self, Message, Response};
 use crate::wire::{DecodeError, Reader, Writer};
 
@@ -58,6 +59,16 @@ impl Message for VoteResponse {
 
 impl Response for VoteResponse {
     const API_KEY: ApiKey = ApiKey::Vote;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
+}
+
+impl VoteResponse {
+    /// Creates a response with the top-level error code `error`, and defaults in all other fields.
+    #[must_use]
+    pub fn from_error(error: ErrorCode) -> Self {
+        Self { error_code: error.into(), ..Self::default() }
+    }
 }
 
 /// `TopicData` in `VoteResponse`.

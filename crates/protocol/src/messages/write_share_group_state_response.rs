@@ -37,6 +37,8 @@ impl Message for WriteShareGroupStateResponse {
 
 impl Response for WriteShareGroupStateResponse {
     const API_KEY: ApiKey = ApiKey::WriteShareGroupState;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
 /// `WriteStateResult` in `WriteShareGroupStateResponse`.

@@ -36,6 +36,8 @@ impl Message for WriteTxnMarkersResponse {
 
 impl Response for WriteTxnMarkersResponse {
     const API_KEY: ApiKey = ApiKey::WriteTxnMarkers;
+
+    fn set_throttle_time_ms(&mut self, _: i32) {}
 }
 
 /// `WritableTxnMarkerResult` in `WriteTxnMarkersResponse`.
