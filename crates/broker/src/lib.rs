@@ -22,4 +22,4 @@ pub mod security;
 pub mod shard;
 
 pub use ottla_metadata::image;
-pub use shard::is_served;
+pub use request::route::is_served;

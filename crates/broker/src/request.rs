@@ -2,16 +2,22 @@
 //! responses.
 
 use std::net::IpAddr;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use ottla_protocol::api::ApiKey;
+use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::messages::request::RequestKind;
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
+use crate::security::Principal;
+
 pub mod connection;
 pub(crate) mod describe_cluster;
+pub(crate) mod error_response;
 pub mod ordering;
 pub mod response;
+pub mod route;
 
 /// Index of a data-plane shard, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -50,6 +56,11 @@ impl ConnectionId {
     pub fn is_internal(self) -> bool {
         self.0 & Self::INTERNAL == Self::INTERNAL
     }
+
+    /// Returns the range of the ids of this connection's requests.
+    pub(crate) fn requests(self) -> RangeInclusive<RequestId> {
+        RequestId { connection: self, sequence: 0 }..=RequestId { connection: self, sequence: u64::MAX }
+    }
 }
 
 /// The id of a request on its connection.
@@ -77,6 +88,8 @@ pub struct RequestContext {
     pub client_address: IpAddr,
     /// Name of the listener on which the request arrived; empty for an internal request.
     pub listener: Arc<str>,
+    /// The authenticated sender of the request.
+    pub principal: Principal,
 }
 
 /// The id and the context of a request: everything needed to encode and deliver its response.
@@ -84,6 +97,27 @@ pub struct RequestContext {
 pub(crate) struct RequestOrigin {
     pub request: RequestId,
     pub context: RequestContext,
+}
+
+/// The body of a request, borrowed from its frame.
+pub(crate) struct RequestBody<'a> {
+    pub bytes: &'a [u8],
+    /// Kept so that the authorize stage and the handler decode a Fetch only once.
+    fetch: Option<FetchView<'a>>,
+}
+
+impl<'a> RequestBody<'a> {
+    pub fn new(bytes: &'a [u8]) -> Self {
+        Self { bytes, fetch: None }
+    }
+
+    /// Returns the body as a Fetch request. Errors: it is malformed.
+    pub fn as_fetch(&mut self, version: i16) -> Result<&FetchView<'a>, DecodeError> {
+        match &mut self.fetch {
+            Some(view) => Ok(view),
+            empty => Ok(empty.insert(FetchView::new(self.bytes, 0, version)?)),
+        }
+    }
 }
 
 /// Measures the body of a request without allocating its contents.

@@ -1,4 +1,34 @@
-//! Who a client is.
+//! Authentication and authorization: principals, the authorizer and SCRAM credentials.
 
+use std::fmt;
+use std::sync::Arc;
+
+pub(crate) mod authorizer;
 pub(crate) mod operations;
 pub mod scram;
+
+/// The identity on whose behalf a request is made. Source: Kafka `KafkaPrincipal`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Principal {
+    /// `User:ANONYMOUS`: a client that has not authenticated.
+    Anonymous,
+    /// `User:<name>`: an authenticated client.
+    User(Arc<str>),
+    /// This node itself. No connection has this principal, and it is allowed everything.
+    Internal,
+}
+
+impl Principal {
+    /// The user name of [`Self::Anonymous`].
+    pub const ANONYMOUS_NAME: &'static str = "ANONYMOUS";
+}
+
+impl fmt::Display for Principal {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Anonymous => write!(f, "User:{}", Self::ANONYMOUS_NAME),
+            Self::User(name) => write!(f, "User:{name}"),
+            Self::Internal => f.write_str("internal"),
+        }
+    }
+}

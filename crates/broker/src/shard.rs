@@ -34,7 +34,7 @@ use crate::config::source::ConfigResolver;
 use crate::message::{NodeMessage, NodeResponse, ProducerIdBlock};
 use crate::peer::{PeerResponse, PeerResponseBody};
 use crate::request::connection::ConnectionState;
-use crate::request::response::{Answer, ResponseSink};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, ShardId};
 use api::{ApiState, Apis, delayed};
 use context::ShardContext;
@@ -56,7 +56,6 @@ mod replica;
 mod rpc;
 mod share;
 
-pub use api::is_served;
 pub use context::Identity;
 pub use log_manager::dirs::LogDirs;
 pub use replica::status::ReplicaStanding;
@@ -190,8 +189,8 @@ impl Shard {
         frame: &[u8],
         sink: &mut ResponseSink,
         now: Now,
-    ) -> Answer {
-        let dispatch = api::dispatch(&mut self.apis(), connection, request, frame, sink, now);
+    ) -> Dispatch {
+        let dispatch = api::pipeline::process(&mut self.apis(), connection, request, frame, sink, now);
         self.dispatch_events(now);
         dispatch
     }
@@ -261,7 +260,7 @@ impl Shard {
     pub fn poll_effect(&mut self) -> Option<ShardEffect> {
         let effect = self.cx.rpc.poll_effect()?;
         if let ShardEffect::Respond { request, .. } = effect {
-            self.api.complete(request);
+            api::pipeline::complete(&mut self.api, request, Dispatch::Deferred);
         }
         Some(effect)
     }
@@ -341,7 +340,9 @@ impl Shard {
         let apis = &mut self.apis();
         match event {
             RpcEvent::Message { from, message } => self.on_message(from, message, now),
-            RpcEvent::InternalRequest { origin, body } => api::scatter::serve_own(apis, origin, &body, now),
+            RpcEvent::InternalRequest { origin, body } => {
+                api::pipeline::handle_internal(apis, origin, &body, now)
+            }
             RpcEvent::FanOutCompleted { id, purpose, responses } => match purpose {
                 FanOutPurpose::Delayed(waiter) => delayed::on_fan_out_completed(apis, waiter, responses, now),
                 FanOutPurpose::Coordinators => api::coordinators::finish(apis, id, responses),
@@ -358,7 +359,12 @@ impl Shard {
         match message {
             InterShardMessage::Request { id, request } => match *request {
                 SubRequest::Api { context, body } => {
-                    api::scatter::serve_part(apis, RequestOrigin { request: id, context }, &body, now);
+                    api::pipeline::handle_sub_request(
+                        apis,
+                        RequestOrigin { request: id, context },
+                        &body,
+                        now,
+                    );
                 }
                 SubRequest::Coordinator { partition, request } => {
                     apis.coordinators.handle_request(apis.cx, apis.replicas, id, partition, request, now);

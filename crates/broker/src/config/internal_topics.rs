@@ -7,6 +7,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::request::RequestContext;
+use crate::security::Principal;
 
 pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, is_internal};
 
@@ -87,18 +88,16 @@ pub fn auto_created(name: &str, config: &BrokerConfig) -> CreatableTopic {
     }
 }
 
-/// The listener of what a broker asks of itself: none has this name.
-pub const OWN_LISTENER: &str = "";
-
-/// Who asks if the broker does, in the newest version.
+/// Returns the context of a request that the broker sends to itself, in the newest version of the API.
 #[must_use]
-pub fn own_context(api_key: ApiKey) -> RequestContext {
+pub fn internal_context(api_key: ApiKey) -> RequestContext {
     RequestContext {
         api_key,
         api_version: api_key.max_version(),
         correlation_id: 0,
         client_id: None,
         client_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
-        listener: OWN_LISTENER.into(),
+        listener: "".into(),
+        principal: Principal::Internal,
     }
 }

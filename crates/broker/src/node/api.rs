@@ -4,7 +4,6 @@
 mod acls;
 mod cluster;
 mod configs;
-mod error_response;
 mod features;
 mod limits;
 mod quorum;
@@ -36,8 +35,9 @@ use super::controller::with_context;
 use super::{Node, NodeEffect, NodeFailure, Phase};
 use crate::message::{NodeRequest, NodeResponse, ProducerIdBlock};
 use crate::node::forward::envelope;
-use crate::node::metadata_log::MetadataLog;
-use crate::request::ShardId;
+use crate::request::response::{Dispatch, ResponseSink};
+use crate::request::route::{Handler, NodeApi, is_served_by_node, route};
+use crate::request::{ShardId, error_response};
 use crate::security::scram;
 
 /// Commit timeout of a request that has no timeout field.
@@ -121,7 +121,7 @@ impl DelayedResponse {
     pub(super) fn into_error(self, code: ErrorCode) -> NodeEffect {
         match self.completion {
             Completion::Respond { request, .. } => {
-                let frame = error_response::frame(&request, code);
+                let frame = error_frame(&request, code);
                 respond(&request, frame)
             }
             Completion::ProducerIds { shard, .. } => NodeEffect::ProducerIds { shard, block: Err(code) },
@@ -140,9 +140,24 @@ pub(super) fn forwarded(request: &NodeRequest, result: Result<Vec<u8>, ErrorCode
     let frame = match result {
         Ok(frame) => Some(frame),
         Err(ErrorCode::UNSUPPORTED_VERSION) => None,
-        Err(code) => error_response::frame(request, code),
+        Err(code) => error_frame(request, code),
     };
     respond(request, frame)
+}
+
+/// Returns the response frame that fails the whole request with `code`. `None` closes the connection.
+fn error_frame(request: &NodeRequest, code: ErrorCode) -> Option<Vec<u8>> {
+    let context = &request.context;
+    // The senders of these requests get a closed connection instead of an error code.
+    if matches!(
+        context.api_key,
+        ApiKey::Envelope | ApiKey::ListPartitionReassignments | ApiKey::UpdateRaftVoter
+    ) {
+        return None;
+    }
+    let mut sink = ResponseSink::default();
+    let dispatch = error_response::respond(&mut sink, context, &request.body, code);
+    (dispatch == Dispatch::Done && !sink.is_broken).then_some(sink.bytes)
 }
 
 /// Returns `true` if every node serves the API from its committed state.
@@ -162,53 +177,6 @@ fn response_frame<M: Message>(request: &NodeRequest, response: &M) -> Option<Vec
 }
 
 impl Node {
-    /// Returns `true` if the control plane serves `api` on this kind of listener. Shards pass such requests
-    /// on as [`NodeMessage::Request`](super::NodeInput).
-    #[must_use]
-    pub fn serves(api: ApiKey, listener: Listener) -> bool {
-        if listener == Listener::Controller && (MetadataLog::answers(api) || Self::serves_nodes(api)) {
-            return true;
-        }
-        matches!(
-            api,
-            ApiKey::CreateTopics
-                | ApiKey::DeleteTopics
-                | ApiKey::CreatePartitions
-                | ApiKey::AlterConfigs
-                | ApiKey::IncrementalAlterConfigs
-                | ApiKey::ElectLeaders
-                | ApiKey::DescribeAcls
-                | ApiKey::CreateAcls
-                | ApiKey::DeleteAcls
-                | ApiKey::DescribeClientQuotas
-                | ApiKey::AlterClientQuotas
-                | ApiKey::AlterUserScramCredentials
-                | ApiKey::UpdateFeatures
-                | ApiKey::UnregisterBroker
-                | ApiKey::DescribeQuorum
-                | ApiKey::AddRaftVoter
-                | ApiKey::RemoveRaftVoter
-                | ApiKey::AlterPartitionReassignments
-                | ApiKey::ListPartitionReassignments
-        )
-    }
-
-    /// Returns `true` for the APIs that other nodes call on the active controller, and for DescribeCluster,
-    /// which every controller serves.
-    fn serves_nodes(api: ApiKey) -> bool {
-        matches!(
-            api,
-            ApiKey::BrokerRegistration
-                | ApiKey::BrokerHeartbeat
-                | ApiKey::ControllerRegistration
-                | ApiKey::AlterPartition
-                | ApiKey::AssignReplicasToDirs
-                | ApiKey::AllocateProducerIds
-                | ApiKey::Envelope
-                | ApiKey::DescribeCluster
-        )
-    }
-
     pub(super) fn request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let api = request.context.api_key;
         let is_on_controller_listener =
@@ -218,11 +186,11 @@ impl Node {
             return Ok(());
         };
         if limits::is_too_large(&request, &mut self.rejection_log, self.now.mono) {
-            let frame = error_response::frame(&request, ErrorCode::POLICY_VIOLATION);
+            let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         }
-        if is_on_controller_listener && MetadataLog::answers(api) {
+        if is_on_controller_listener && route(api).handler(Listener::Controller) == Some(Handler::Quorum) {
             control.metadata_log.know_controllers(self.published.cluster.controllers.keys().copied());
             return Ok(control.metadata_log.request(request, self.now)?);
         }
@@ -242,46 +210,50 @@ impl Node {
             || (is_from_client && self.responds_without_controller(&request));
         if !is_served_here {
             if is_on_controller_listener {
-                let frame = error_response::frame(&request, ErrorCode::NOT_CONTROLLER);
+                let frame = error_frame(&request, ErrorCode::NOT_CONTROLLER);
                 self.effects.push_back(respond(&request, frame));
             } else {
                 self.forward(request);
             }
             return Ok(());
         }
-        match request.context.api_key {
-            ApiKey::CreateTopics => {
+        let Some(handler) = route(api).node_api() else {
+            self.effects.push_back(respond(&request, None));
+            return Ok(());
+        };
+        match handler {
+            NodeApi::CreateTopics => {
                 let timeout = |request: &CreateTopicsRequest| request.timeout_ms;
                 self.decide_within(request, timeout, Controller::create_topics)
             }
-            ApiKey::DeleteTopics => {
+            NodeApi::DeleteTopics => {
                 let timeout = |request: &DeleteTopicsRequest| request.timeout_ms;
                 self.decide_within(request, timeout, Controller::delete_topics)
             }
-            ApiKey::CreatePartitions => {
+            NodeApi::CreatePartitions => {
                 let timeout = |request: &CreatePartitionsRequest| request.timeout_ms;
                 self.decide_within(request, timeout, Controller::create_partitions)
             }
-            ApiKey::ElectLeaders => {
+            NodeApi::ElectLeaders => {
                 let timeout = |request: &ElectLeadersRequest| request.timeout_ms;
                 self.decide_within(request, timeout, |controller, request, _| {
                     controller.elect_leaders(request)
                 })
             }
-            ApiKey::AlterPartitionReassignments => {
+            NodeApi::AlterPartitionReassignments => {
                 let timeout = |request: &AlterPartitionReassignmentsRequest| request.timeout_ms;
                 self.decide_within(request, timeout, |controller, request, _| {
                     controller.alter_partition_reassignments(request)
                 })
             }
-            ApiKey::UpdateFeatures => self.update_features(request),
-            ApiKey::AlterConfigs => {
+            NodeApi::UpdateFeatures => self.update_features(request),
+            NodeApi::AlterConfigs => {
                 let local = self.local_configs(is_from_client);
                 self.decide(request, |controller, request, context| {
                     configs::alter_configs(controller, &local, request, context)
                 })
             }
-            ApiKey::IncrementalAlterConfigs => {
+            NodeApi::IncrementalAlterConfigs => {
                 let local = self.local_configs(is_from_client);
                 let decided = self.decide(request, |controller, request, context| {
                     configs::incremental_alter_configs(controller, &local, request, context)
@@ -289,48 +261,60 @@ impl Node {
                 self.effects.extend(self.log_levels.take_directives().map(NodeEffect::SetLogFilter));
                 decided
             }
-            ApiKey::AlterClientQuotas => {
+            NodeApi::AlterClientQuotas => {
                 self.decide(request, |controller, request, _| controller.alter_client_quotas(request))
             }
-            ApiKey::AlterUserScramCredentials => self.decide(request, |controller, request, _| {
+            NodeApi::AlterUserScramCredentials => self.decide(request, |controller, request, _| {
                 controller.alter_user_scram_credentials(request, scram::credential_of_upsertion)
             }),
-            ApiKey::CreateAcls => self.decide(request, Controller::create_acls),
-            ApiKey::DeleteAcls => {
+            NodeApi::CreateAcls => self.decide(request, Controller::create_acls),
+            NodeApi::DeleteAcls => {
                 self.decide(request, |controller, request, _| controller.delete_acls(request))
             }
-            ApiKey::DescribeAcls => {
+            NodeApi::DescribeAcls => {
                 self.describe_acls(&request);
                 Ok(())
             }
-            ApiKey::UnregisterBroker => {
+            NodeApi::UnregisterBroker => {
                 self.decide(request, |controller, request, _| controller.unregister_broker(request))
             }
-            ApiKey::DescribeClientQuotas => {
+            NodeApi::DescribeClientQuotas => {
                 self.describe_client_quotas(&request);
                 Ok(())
             }
-            ApiKey::DescribeQuorum => {
+            NodeApi::DescribeQuorum => {
                 self.describe_quorum(&request);
                 Ok(())
             }
-            ApiKey::AddRaftVoter | ApiKey::RemoveRaftVoter => {
+            NodeApi::AddRaftVoter | NodeApi::RemoveRaftVoter => {
                 let now = self.now;
                 Ok(self.control().metadata_log.request(request, now)?)
             }
-            ApiKey::DescribeCluster => {
+            NodeApi::DescribeCluster => {
                 self.describe_controllers(&request);
                 Ok(())
             }
-            ApiKey::ListPartitionReassignments => {
+            NodeApi::ListPartitionReassignments => {
                 let image = Arc::clone(&self.published);
                 self.read(&request, |body: &ListPartitionReassignmentsRequest| {
                     reassignments::list(&image, body)
                 });
                 Ok(())
             }
-            ApiKey::Envelope => self.open_envelope(&request),
-            _ => self.cluster_request(request),
+            NodeApi::Envelope => self.open_envelope(&request),
+            NodeApi::BrokerRegistration => self.register_broker(request),
+            NodeApi::BrokerHeartbeat => self.broker_heartbeat(request),
+            NodeApi::ControllerRegistration => {
+                self.decide(request, |controller, request, _| controller.register_controller(request))
+            }
+            NodeApi::AlterPartition => self
+                .decide(request, |controller, request, context| controller.alter_partition(request, context)),
+            NodeApi::AssignReplicasToDirs => {
+                self.decide(request, |controller, request, _| controller.assign_replicas_to_dirs(request))
+            }
+            NodeApi::AllocateProducerIds => {
+                self.decide(request, |controller, request, _| controller.allocate_producer_ids(request))
+            }
         }
     }
 
@@ -364,7 +348,7 @@ impl Node {
             return Ok(());
         };
         match envelope::open(&sealed, &request.context.listener) {
-            Ok((context, body)) if Self::serves(context.api_key, Listener::Broker) => {
+            Ok((context, body)) if is_served_by_node(context.api_key, Listener::Broker) => {
                 let envelope = Some(Box::new(request.context.clone()));
                 self.request(NodeRequest { context, body, envelope, ..request.clone() })
             }
@@ -423,7 +407,7 @@ impl Node {
             return Ok(());
         };
         let Ok(timeout_ms @ 1..) = u64::try_from(timeout_ms(&body)) else {
-            let frame = error_response::frame(&request, ErrorCode::REQUEST_TIMED_OUT);
+            let frame = error_frame(&request, ErrorCode::REQUEST_TIMED_OUT);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };
@@ -432,7 +416,7 @@ impl Node {
         let outcome = with_context(now, seed, version, |context| decide(controller, &body, context));
         let is_allowed = self.size_limit.allows(&outcome.records, &self.published);
         let Some((response, end_offset)) = is_allowed.then(|| self.append(outcome)).flatten() else {
-            let frame = error_response::frame(&request, ErrorCode::POLICY_VIOLATION);
+            let frame = error_frame(&request, ErrorCode::POLICY_VIOLATION);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };

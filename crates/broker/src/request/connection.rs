@@ -4,6 +4,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::request::ConnectionId;
+use crate::security::Principal;
 
 /// The identity of a connection: its id, remote address, listener and principal.
 #[derive(Clone, Debug)]
@@ -11,6 +12,7 @@ pub struct ConnectionState {
     id: ConnectionId,
     remote_addr: SocketAddr,
     listener: Arc<str>,
+    principal: Principal,
     /// The client id of the last request, kept so that equal ones share one allocation.
     client_id: Option<Arc<str>>,
 }
@@ -19,7 +21,7 @@ impl ConnectionState {
     /// Creates the state of a connection that was just accepted on `listener`.
     #[must_use]
     pub fn new(id: ConnectionId, remote_addr: SocketAddr, listener: Arc<str>) -> Self {
-        Self { id, remote_addr, listener, client_id: None }
+        Self { id, remote_addr, listener, principal: Principal::Anonymous, client_id: None }
     }
 
     /// Returns the connection's id.
@@ -38,6 +40,12 @@ impl ConnectionState {
     #[must_use]
     pub fn listener(&self) -> &Arc<str> {
         &self.listener
+    }
+
+    /// Returns the connection's principal. No listener authenticates, so it is always anonymous.
+    #[must_use]
+    pub fn principal(&self) -> &Principal {
+        &self.principal
     }
 
     /// Returns `client_id` as a shared string, which is allocated only if it differs from that of the

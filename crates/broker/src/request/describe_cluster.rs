@@ -99,9 +99,5 @@ fn rejected(endpoint_type: i8, here: &str) -> DescribeClusterResponse {
         }
         None => (ErrorCode::UNSUPPORTED_ENDPOINT_TYPE, format!("Unsupported endpoint type {endpoint_type}")),
     };
-    DescribeClusterResponse {
-        error_code: error.into(),
-        error_message: Some(message),
-        ..DescribeClusterResponse::default()
-    }
+    DescribeClusterResponse { error_message: Some(message), ..DescribeClusterResponse::from_error(error) }
 }

@@ -5,7 +5,6 @@
 //! [may overlap](RequestClass::may_overlap) every request that is in flight on its connection
 //! (docs/decisions/0035). Source: Kafka `SocketServer`, which mutes a channel until its response is sent.
 
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
 use ottla_protocol::message::Message;
 use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
@@ -13,6 +12,8 @@ use ottla_protocol::produce_view::ProduceView;
 use ottla_protocol::record::BatchHeader;
 use ottla_protocol::types::ProducerId;
 use ottla_protocol::wire::Reader;
+
+use crate::request::route::{Overlap, route};
 
 /// Size in bytes of the largest AddPartitionsToTxn body that is decoded to classify it.
 const ADD_PARTITIONS_BYTES_MAX: usize = 4096;
@@ -50,101 +51,14 @@ impl RequestClass {
         let head = frame::decode_request_head(frame).ok().filter(|head| head.is_version_known());
         let Some(head) = head else { return Self::Exclusive };
         let version = head.api_version;
-        // No catch-all arm: a new API does not compile until it has a row.
-        match head.api_key {
-            ApiKey::Produce => produce(frame, head.body_start, version).unwrap_or(Self::Exclusive),
-            ApiKey::AddPartitionsToTxn => {
+        match route(head.api_key).overlap {
+            Overlap::Never => Self::Exclusive,
+            Overlap::Produce => produce(frame, head.body_start, version).unwrap_or(Self::Exclusive),
+            Overlap::AddPartitionsToTxn => {
                 add_partitions(&frame[head.body_start..], version).unwrap_or(Self::Exclusive)
             }
-            ApiKey::WriteTxnMarkers => Self::WriteTxnMarkers,
-            ApiKey::WriteShareGroupState => Self::WriteShareGroupState,
-            ApiKey::Fetch
-            | ApiKey::ListOffsets
-            | ApiKey::Metadata
-            | ApiKey::OffsetCommit
-            | ApiKey::OffsetFetch
-            | ApiKey::FindCoordinator
-            | ApiKey::JoinGroup
-            | ApiKey::Heartbeat
-            | ApiKey::LeaveGroup
-            | ApiKey::SyncGroup
-            | ApiKey::DescribeGroups
-            | ApiKey::ListGroups
-            | ApiKey::SaslHandshake
-            | ApiKey::ApiVersions
-            | ApiKey::CreateTopics
-            | ApiKey::DeleteTopics
-            | ApiKey::DeleteRecords
-            | ApiKey::InitProducerId
-            | ApiKey::OffsetForLeaderEpoch
-            | ApiKey::AddOffsetsToTxn
-            | ApiKey::EndTxn
-            | ApiKey::TxnOffsetCommit
-            | ApiKey::DescribeAcls
-            | ApiKey::CreateAcls
-            | ApiKey::DeleteAcls
-            | ApiKey::DescribeConfigs
-            | ApiKey::AlterConfigs
-            | ApiKey::AlterReplicaLogDirs
-            | ApiKey::DescribeLogDirs
-            | ApiKey::SaslAuthenticate
-            | ApiKey::CreatePartitions
-            | ApiKey::CreateDelegationToken
-            | ApiKey::RenewDelegationToken
-            | ApiKey::ExpireDelegationToken
-            | ApiKey::DescribeDelegationToken
-            | ApiKey::DeleteGroups
-            | ApiKey::ElectLeaders
-            | ApiKey::IncrementalAlterConfigs
-            | ApiKey::AlterPartitionReassignments
-            | ApiKey::ListPartitionReassignments
-            | ApiKey::OffsetDelete
-            | ApiKey::DescribeClientQuotas
-            | ApiKey::AlterClientQuotas
-            | ApiKey::DescribeUserScramCredentials
-            | ApiKey::AlterUserScramCredentials
-            | ApiKey::Vote
-            | ApiKey::BeginQuorumEpoch
-            | ApiKey::EndQuorumEpoch
-            | ApiKey::DescribeQuorum
-            | ApiKey::AlterPartition
-            | ApiKey::UpdateFeatures
-            | ApiKey::Envelope
-            | ApiKey::FetchSnapshot
-            | ApiKey::DescribeCluster
-            | ApiKey::DescribeProducers
-            | ApiKey::BrokerRegistration
-            | ApiKey::BrokerHeartbeat
-            | ApiKey::UnregisterBroker
-            | ApiKey::DescribeTransactions
-            | ApiKey::ListTransactions
-            | ApiKey::AllocateProducerIds
-            | ApiKey::ConsumerGroupHeartbeat
-            | ApiKey::ConsumerGroupDescribe
-            | ApiKey::ControllerRegistration
-            | ApiKey::GetTelemetrySubscriptions
-            | ApiKey::PushTelemetry
-            | ApiKey::AssignReplicasToDirs
-            | ApiKey::ListConfigResources
-            | ApiKey::DescribeTopicPartitions
-            | ApiKey::ShareGroupHeartbeat
-            | ApiKey::ShareGroupDescribe
-            | ApiKey::ShareFetch
-            | ApiKey::ShareAcknowledge
-            | ApiKey::AddRaftVoter
-            | ApiKey::RemoveRaftVoter
-            | ApiKey::UpdateRaftVoter
-            | ApiKey::InitializeShareGroupState
-            | ApiKey::ReadShareGroupState
-            | ApiKey::DeleteShareGroupState
-            | ApiKey::ReadShareGroupStateSummary
-            | ApiKey::StreamsGroupHeartbeat
-            | ApiKey::StreamsGroupDescribe
-            | ApiKey::DescribeShareGroupOffsets
-            | ApiKey::AlterShareGroupOffsets
-            | ApiKey::DeleteShareGroupOffsets
-            | ApiKey::StreamsGroupTopologyDescriptionUpdate
-            | ApiKey::UnregisterController => Self::Exclusive,
+            Overlap::WriteTxnMarkers => Self::WriteTxnMarkers,
+            Overlap::WriteShareGroupState => Self::WriteShareGroupState,
         }
     }
 

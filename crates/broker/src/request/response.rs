@@ -10,6 +10,9 @@ use ottla_storage::io::DiskFile;
 
 use crate::request::RequestContext;
 
+/// The throttle time of every response, in milliseconds: client quotas are not enforced.
+pub(crate) const THROTTLE_TIME_MS: i32 = 0;
+
 /// Initial buffer capacity in bytes, enough for most Produce and Fetch responses without their records.
 const USUAL_SIZE: usize = 192;
 
@@ -90,6 +93,17 @@ pub(crate) fn encode<M: Response>(sink: &mut ResponseSink, context: &RequestCont
     let mut frame = FrameWriter::begin(sink, context);
     message.encode(&mut frame.writer, context.api_version);
     frame.end();
+}
+
+/// Sets the throttle time of a response, and appends its frame to the sink.
+pub(crate) fn respond<M: Response>(
+    sink: &mut ResponseSink,
+    context: &RequestContext,
+    mut message: M,
+) -> Dispatch {
+    message.set_throttle_time_ms(THROTTLE_TIME_MS);
+    encode(sink, context, &message);
+    Dispatch::Done
 }
 
 /// Writer of one response frame into a sink.

@@ -1,34 +1,44 @@
-//! The operations that a client may do, as a bit field: bit n is the ACL operation with code n.
+//! ACL operations, and the `AuthorizedOperations` bit fields of responses: bit n is the operation with code
+//! n.
 //!
-//! Without an authorizer everybody may do everything that a kind of resource knows.
+//! Without an authorizer, every operation that a resource type supports is allowed.
 //! Source: KIP-430; Kafka `AclEntry.supportedOperations`, `Utils.to32BitField`.
 
-const READ: u8 = 3;
-const WRITE: u8 = 4;
-const CREATE: u8 = 5;
-const DELETE: u8 = 6;
-const ALTER: u8 = 7;
-const DESCRIBE: u8 = 8;
-const CLUSTER_ACTION: u8 = 9;
-const DESCRIBE_CONFIGS: u8 = 10;
-const ALTER_CONFIGS: u8 = 11;
-const IDEMPOTENT_WRITE: u8 = 12;
+use AclOperation::{
+    Alter, AlterConfigs, ClusterAction, Create, Delete, Describe, DescribeConfigs, IdempotentWrite, Read,
+    Write,
+};
 
-/// The value that says "not asked for".
+/// An operation that ACLs allow or deny, with its code on the wire. Source: Kafka `AclOperation`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum AclOperation {
+    Read = 3,
+    Write = 4,
+    Create = 5,
+    Delete = 6,
+    Alter = 7,
+    Describe = 8,
+    ClusterAction = 9,
+    DescribeConfigs = 10,
+    AlterConfigs = 11,
+    IdempotentWrite = 12,
+}
+
+/// The value of the bit field if the client did not request it.
 pub const NOT_REQUESTED: i32 = i32::MIN;
-/// Everything that can be done to a topic.
-pub const TOPIC: i32 = bits(&[READ, WRITE, CREATE, DELETE, ALTER, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
-/// Everything that can be done to a group.
-pub const GROUP: i32 = bits(&[READ, DELETE, DESCRIBE, DESCRIBE_CONFIGS, ALTER_CONFIGS]);
-/// Everything that can be done to the cluster.
+/// All operations on a topic.
+pub const TOPIC: i32 = bits(&[Read, Write, Create, Delete, Alter, Describe, DescribeConfigs, AlterConfigs]);
+/// All operations on a group.
+pub const GROUP: i32 = bits(&[Read, Delete, Describe, DescribeConfigs, AlterConfigs]);
+/// All operations on the cluster.
 pub const CLUSTER: i32 =
-    bits(&[CREATE, ALTER, DESCRIBE, CLUSTER_ACTION, DESCRIBE_CONFIGS, ALTER_CONFIGS, IDEMPOTENT_WRITE]);
+    bits(&[Create, Alter, Describe, ClusterAction, DescribeConfigs, AlterConfigs, IdempotentWrite]);
 
-const fn bits(operations: &[u8]) -> i32 {
+const fn bits(operations: &[AclOperation]) -> i32 {
     let mut field = 0;
     let mut index = 0;
     while index < operations.len() {
-        field |= 1 << operations[index];
+        field |= 1 << operations[index] as u8;
         index += 1;
     }
     field

@@ -1,27 +1,19 @@
-//! From a request frame to the handler of its API.
+//! The API layer of a shard: the request [`pipeline`], the handlers, and the state that they keep.
 //!
-//! Each API has a file of its own. Hot ones (Produce, Fetch) read the frame without copying it; all others are decoded
-//! into plain values. Source for the order of the checks: Kafka `SocketServer.Processor`, `KafkaApis.handle`.
+//! Each API has its own module. Produce and Fetch read the frame without copying it; all other requests are
+//! decoded into owned values.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 
-use ottla_protocol::api::{ApiKey, Listener};
-use ottla_protocol::frame::{self, RequestHeadError};
+use ottla_protocol::api::Listener;
 use ottla_protocol::message::Request;
-use ottla_protocol::messages::{
-    delete_records_request, describe_log_dirs_request, describe_producers_request, list_offsets_request,
-    offset_for_leader_epoch_request, *,
-};
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::{DecodeError, Reader};
 
 use crate::log_throttle::LogThrottle;
-use crate::message::{NodeMessage, NodeRequest};
-use crate::node::Node;
-use crate::request::connection::ConnectionState;
-use crate::request::response::{self, Dispatch, ResponseSink};
-use crate::request::{ConnectionId, RequestContext, RequestId, RequestOrigin, describe_cluster};
+use crate::message::NodeMessage;
+use crate::request::{ConnectionId, RequestContext, RequestId};
+use crate::security::authorizer::{AllowAll, Authorizer};
 use crate::shard::context::ShardContext;
 use crate::shard::coordinator::CoordinatorRuntime;
 use crate::shard::purgatory::Purgatory;
@@ -40,7 +32,7 @@ use verification::PendingVerifications;
 
 pub(crate) mod alter_replica_log_dirs;
 pub(crate) mod api_versions;
-mod cluster_action;
+mod authorization;
 pub(crate) mod coordinators;
 pub(crate) mod delayed;
 pub(crate) mod delete_records;
@@ -55,16 +47,18 @@ mod fetch_response;
 mod fetch_session;
 mod find_coordinator;
 pub(crate) mod groups;
+mod handlers;
 pub(crate) mod init_producer_id;
 mod list_config_resources;
 pub(crate) mod list_offsets;
 pub(crate) mod metadata;
 mod offset_for_leader_epoch;
+pub(crate) mod pipeline;
 pub(crate) mod produce;
 pub(crate) mod request_memory;
 mod sasl;
-pub(crate) mod split;
 pub(crate) mod share;
+mod split;
 mod telemetry;
 pub(crate) mod transactions;
 pub(crate) mod verification;
@@ -84,6 +78,9 @@ pub(crate) struct ApiState {
     /// Connections on which other brokers send heartbeats to this node's controller.
     heartbeat_connections: BTreeSet<ConnectionId>,
     rejection_log: LogThrottle,
+    authorizer: Box<dyn Authorizer>,
+    /// The requests in flight, for the request log. Empty unless trace logging is enabled.
+    traced_requests: BTreeMap<RequestId, RequestContext>,
 }
 
 /// The components that handlers with several steps use, borrowed for one call. Source: Kafka `KafkaApis`.
@@ -112,6 +109,8 @@ impl ApiState {
             api_versions: ApiVersionsCache::default(),
             heartbeat_connections: BTreeSet::new(),
             rejection_log: LogThrottle::default(),
+            authorizer: Box::new(AllowAll),
+            traced_requests: BTreeMap::new(),
         }
     }
 
@@ -121,14 +120,15 @@ impl ApiState {
         purgatory.min(self.request_memory.next_deadline()).min(self.validation_queue.next_deadline())
     }
 
-    /// Completes a request whose response leaves the shard as an effect.
-    pub fn complete(&mut self, request: RequestId) {
-        self.request_memory.release(request);
+    /// Replaces the authorizer.
+    #[cfg(test)]
+    pub fn set_authorizer(&mut self, authorizer: Box<dyn Authorizer>) {
+        self.authorizer = authorizer;
     }
 
     /// Drops the cached responses that depend on the metadata image.
     pub fn on_metadata(&mut self) {
-        self.api_versions.forget();
+        self.api_versions.invalidate();
     }
 
     /// Drops a member's share session, because the member has opened a new one on another shard.
@@ -149,7 +149,7 @@ pub(crate) fn tick(apis: &mut Apis<'_>, now: Now) {
     produce::start_validation(apis, now);
 }
 
-/// Frees what idle or stuck clients hold. Runs once per checkpoint interval.
+/// Releases the memory and the sessions of idle or stuck clients. Runs once per checkpoint interval.
 pub(crate) fn evict_idle(apis: &mut Apis<'_>, now: Now) {
     request_memory::evict_overdue(apis, now);
     apis.state.sessions.evict_idle(now.mono);
@@ -168,6 +168,7 @@ pub(crate) fn on_half_closed(apis: &mut Apis<'_>, connection: ConnectionId, now:
 pub(crate) fn on_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     apis.state.purgatory.forget(connection);
     apis.state.request_memory.disconnected(connection);
+    apis.state.traced_requests.extract_if(connection.requests(), |_, _| true).for_each(drop);
     on_broker_disconnected(apis, connection, now);
     for member in apis.state.share_sessions.disconnected(connection) {
         share::fetch::close_session(apis.cx, &member);
@@ -182,316 +183,13 @@ fn on_broker_disconnected(apis: &mut Apis<'_>, connection: ConnectionId, now: No
     }
 }
 
-/// Passes a client's request to the control plane.
-fn forward_to_node(apis: &mut Apis<'_>, RequestOrigin { request, context }: RequestOrigin, body: &[u8]) {
-    if context.api_key == ApiKey::BrokerHeartbeat {
-        apis.state.heartbeat_connections.insert(request.connection);
-    }
-    let body = apis.state.request_memory.copy_body(request, body);
-    let request = NodeRequest { shard: apis.cx.id, request, context, body, envelope: None };
-    apis.cx.rpc.push(ShardEffect::ToNode(NodeMessage::Request(request)));
-}
-
-/// The APIs that a shard answers by itself.
-const SERVED_BY_SHARDS: &[ApiKey] = &[
-    ApiKey::Produce,
-    ApiKey::Fetch,
-    ApiKey::ListOffsets,
-    ApiKey::Metadata,
-    ApiKey::OffsetCommit,
-    ApiKey::OffsetFetch,
-    ApiKey::FindCoordinator,
-    ApiKey::JoinGroup,
-    ApiKey::Heartbeat,
-    ApiKey::LeaveGroup,
-    ApiKey::SyncGroup,
-    ApiKey::DescribeGroups,
-    ApiKey::ListGroups,
-    ApiKey::SaslHandshake,
-    ApiKey::ApiVersions,
-    ApiKey::DeleteRecords,
-    ApiKey::InitProducerId,
-    ApiKey::OffsetForLeaderEpoch,
-    ApiKey::AddPartitionsToTxn,
-    ApiKey::AddOffsetsToTxn,
-    ApiKey::EndTxn,
-    ApiKey::WriteTxnMarkers,
-    ApiKey::TxnOffsetCommit,
-    ApiKey::DescribeConfigs,
-    ApiKey::AlterReplicaLogDirs,
-    ApiKey::DescribeLogDirs,
-    ApiKey::SaslAuthenticate,
-    ApiKey::DeleteGroups,
-    ApiKey::OffsetDelete,
-    ApiKey::DescribeUserScramCredentials,
-    ApiKey::DescribeCluster,
-    ApiKey::DescribeProducers,
-    ApiKey::DescribeTransactions,
-    ApiKey::ListTransactions,
-    ApiKey::GetTelemetrySubscriptions,
-    ApiKey::PushTelemetry,
-    ApiKey::ListConfigResources,
-    ApiKey::DescribeTopicPartitions,
-    ApiKey::ConsumerGroupHeartbeat,
-    ApiKey::ConsumerGroupDescribe,
-    ApiKey::StreamsGroupHeartbeat,
-    ApiKey::StreamsGroupDescribe,
-    ApiKey::ShareGroupHeartbeat,
-    ApiKey::ShareGroupDescribe,
-    ApiKey::ShareFetch,
-    ApiKey::ShareAcknowledge,
-    ApiKey::InitializeShareGroupState,
-    ApiKey::ReadShareGroupState,
-    ApiKey::WriteShareGroupState,
-    ApiKey::DeleteShareGroupState,
-    ApiKey::ReadShareGroupStateSummary,
-    ApiKey::DescribeShareGroupOffsets,
-    ApiKey::AlterShareGroupOffsets,
-    ApiKey::DeleteShareGroupOffsets,
-];
-
-/// What of it is answered on a controller's listener too.
-const SERVED_TO_CONTROLLERS: &[ApiKey] = &[
-    ApiKey::SaslHandshake,
-    ApiKey::ApiVersions,
-    ApiKey::DescribeConfigs,
-    ApiKey::SaslAuthenticate,
-    ApiKey::DescribeCluster,
-];
-
-/// Whether this node answers the API on a listener of this kind.
-#[must_use]
-pub fn is_served(api: ApiKey, listener: Listener) -> bool {
-    let by_shards = match listener {
-        Listener::Broker => SERVED_BY_SHARDS,
-        Listener::Controller => SERVED_TO_CONTROLLERS,
-    };
-    api.is_served_on(listener) && (by_shards.contains(&api) || Node::serves(api, listener))
-}
-
-/// What kind of listener this name is.
-fn kind_of(cx: &ShardContext, listener: &str) -> Listener {
+/// Returns the kind of the listener with this name.
+fn listener_kind(cx: &ShardContext, listener: &str) -> Listener {
     let is_controller = cx.config.node.controller_listener_names.iter().any(|name| name == listener);
     if is_controller { Listener::Controller } else { Listener::Broker }
 }
 
-/// Handles one frame. `Dispatch::Close` for whatever Kafka closes the connection on: a frame that cannot be read, an API or
-/// version that is not served.
-pub(crate) fn dispatch(
-    apis: &mut Apis<'_>,
-    connection: &mut ConnectionState,
-    request: RequestId,
-    frame: &[u8],
-    sink: &mut ResponseSink,
-    now: Now,
-) -> Dispatch {
-    match try_dispatch(apis, connection, request, frame, sink, now) {
-        Ok(answer) => answer,
-        Err(error) => {
-            if let Some(suppressed) = apis.state.rejection_log.allow(now.mono) {
-                let peer = connection.peer();
-                tracing::warn!(%peer, %error, suppressed, "request rejected; closing the connection");
-            }
-            Dispatch::Close
-        }
-    }
-}
-
-/// Why a request is not even answered.
-#[derive(Debug, thiserror::Error)]
-enum Refused {
-    #[error(transparent)]
-    Head(#[from] RequestHeadError),
-    #[error("{0}")]
-    Malformed(#[from] DecodeError),
-    #[error("{0} is not served")]
-    NotServed(ApiKey),
-    #[error("{api} request needs about {estimate} bytes of memory, and the limit is {limit}")]
-    TooLarge { api: ApiKey, estimate: usize, limit: usize },
-}
-
-fn try_dispatch(
-    apis: &mut Apis<'_>,
-    connection: &mut ConnectionState,
-    request: RequestId,
-    frame: &[u8],
-    sink: &mut ResponseSink,
-    now: Now,
-) -> Result<Dispatch, Refused> {
-    let head = frame::decode_request_head(frame)?;
-    let api = head.api_key;
-    let kind = kind_of(apis.cx, connection.listener());
-    if !is_served(api, kind) {
-        return Err(Refused::NotServed(api));
-    }
-    if !head.is_version_known() {
-        api_versions::refuse_version(sink, head.correlation_id);
-        return Ok(Dispatch::Done);
-    }
-    let context = RequestContext {
-        api_key: api,
-        api_version: head.api_version,
-        correlation_id: head.correlation_id,
-        client_id: connection.share_client_id(head.client_id.as_deref()),
-        client_address: connection.peer().ip(),
-        listener: Arc::clone(connection.listener()),
-    };
-    request_memory::admit(apis, RequestOrigin { request, context }, &frame[head.body_start..], sink, now)
-}
-
-/// Passes an admitted request to its handler.
-fn route(
-    apis: &mut Apis<'_>,
-    origin: RequestOrigin,
-    body: &[u8],
-    sink: &mut ResponseSink,
-    now: Now,
-) -> Result<Dispatch, Refused> {
-    match origin.context.api_key {
-        api if Node::serves(api, kind_of(apis.cx, &origin.context.listener)) => {
-            forward_to_node(apis, origin, body);
-            Ok(Dispatch::Deferred)
-        }
-        ApiKey::Produce => Ok(produce::handle(apis, origin, body, 0, sink, now)?),
-        ApiKey::Fetch => Ok(fetch::handle(apis, origin, body, 0, sink, now)?),
-        _ => dispatch_owned(apis, origin, body, sink, now),
-    }
-}
-
-/// Decodes a request of this connection's version. Bytes behind it are passed over, as Kafka does.
+/// Decodes a request body. Trailing bytes are ignored, as in Kafka.
 fn decode<R: Request>(body: &[u8], version: i16) -> Result<R, DecodeError> {
     R::decode(&mut Reader::new(body), version)
-}
-
-fn dispatch_owned(
-    apis: &mut Apis<'_>,
-    origin: RequestOrigin,
-    body: &[u8],
-    sink: &mut ResponseSink,
-    now: Now,
-) -> Result<Dispatch, Refused> {
-    if origin.context.api_key == ApiKey::WriteTxnMarkers
-        && let Err(error) = cluster_action::authorize(apis.cx, &origin.context)
-    {
-        let request = decode(body, origin.context.api_version)?;
-        response::encode(sink, &origin.context, &cluster_action::refuse_markers(request, error));
-        return Ok(Dispatch::Done);
-    }
-    if split::begin(apis, &origin, body, now)? {
-        return Ok(Dispatch::Deferred);
-    }
-    let context = origin.context.clone();
-    let version = context.api_version;
-    /// Decodes, answers with the expression, encodes.
-    macro_rules! reply {
-        ($request:ty, |$name:ident| $answer:expr) => {{
-            let $name: $request = decode(body, version)?;
-            response::encode(sink, &context, &$answer);
-            Ok(Dispatch::Done)
-        }};
-    }
-    match context.api_key {
-        ApiKey::ApiVersions => {
-            let request: api_versions_request::ApiVersionsRequest = decode(body, version)?;
-            api_versions::answer(apis, &context, &request, sink);
-            Ok(Dispatch::Done)
-        }
-        ApiKey::SaslHandshake => {
-            reply!(sasl_handshake_request::SaslHandshakeRequest, |_request| sasl::refuse_handshake())
-        }
-        ApiKey::SaslAuthenticate => {
-            reply!(sasl_authenticate_request::SaslAuthenticateRequest, |_request| sasl::refuse_authenticate())
-        }
-        ApiKey::Metadata => reply!(metadata_request::MetadataRequest, |request| {
-            if metadata::is_malformed(version, &request) {
-                metadata::malformed(request)
-            } else {
-                metadata::answer(apis.cx, &context, request)
-            }
-        }),
-        ApiKey::DescribeCluster => reply!(describe_cluster_request::DescribeClusterRequest, |request| {
-            describe_cluster::brokers(&apis.cx.identity.cluster_id, &apis.cx.image, &context, &request)
-        }),
-        ApiKey::DescribeUserScramCredentials => {
-            reply!(describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest, |request| {
-                describe_scram::answer(&apis.cx.image.scram, request)
-            })
-        }
-        ApiKey::DescribeTopicPartitions => {
-            reply!(describe_topic_partitions_request::DescribeTopicPartitionsRequest, |request| {
-                describe_topic_partitions::answer(apis.cx, &context, &request)
-            })
-        }
-        ApiKey::FindCoordinator => reply!(find_coordinator_request::FindCoordinatorRequest, |request| {
-            find_coordinator::answer(apis.cx, &context, request)
-        }),
-        ApiKey::ListOffsets => {
-            let request: list_offsets_request::ListOffsetsRequest = decode(body, version)?;
-            Ok(ready_or_later(sink, &context, list_offsets::answer(apis, origin, &request, now)))
-        }
-        ApiKey::OffsetForLeaderEpoch => {
-            reply!(offset_for_leader_epoch_request::OffsetForLeaderEpochRequest, |request| {
-                offset_for_leader_epoch::answer(apis.cx, apis.replicas, request, now)
-            })
-        }
-        ApiKey::DeleteRecords => {
-            let request: delete_records_request::DeleteRecordsRequest = decode(body, version)?;
-            Ok(ready_or_later(sink, &context, delete_records::answer(apis, origin, request, now)))
-        }
-        ApiKey::InitProducerId => {
-            let request: init_producer_id_request::InitProducerIdRequest = decode(body, version)?;
-            Ok(ready_or_later(sink, &context, init_producer_id::answer(apis, origin, &request, now)))
-        }
-        ApiKey::DescribeConfigs => Ok(describe_configs::handle(apis, origin, decode(body, version)?, sink)),
-        ApiKey::DescribeLogDirs => reply!(describe_log_dirs_request::DescribeLogDirsRequest, |request| {
-            describe_log_dirs::answer(apis.cx, apis.replicas, request, now)
-        }),
-        ApiKey::AlterReplicaLogDirs => {
-            reply!(alter_replica_log_dirs_request::AlterReplicaLogDirsRequest, |request| {
-                alter_replica_log_dirs::answer(apis.cx, apis.replicas, &request, now)
-            })
-        }
-        ApiKey::DescribeProducers => {
-            reply!(describe_producers_request::DescribeProducersRequest, |request| {
-                describe_producers::answer(apis.cx, apis.replicas, request, now)
-            })
-        }
-        ApiKey::ListConfigResources => {
-            reply!(list_config_resources_request::ListConfigResourcesRequest, |request| {
-                list_config_resources::answer(apis.cx, version, &request)
-            })
-        }
-        ApiKey::GetTelemetrySubscriptions => {
-            reply!(get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest, |request| {
-                telemetry::subscriptions(apis.cx, &request)
-            })
-        }
-        ApiKey::PushTelemetry => {
-            reply!(push_telemetry_request::PushTelemetryRequest, |request| telemetry::push(&request))
-        }
-        ApiKey::AddPartitionsToTxn
-        | ApiKey::AddOffsetsToTxn
-        | ApiKey::EndTxn
-        | ApiKey::WriteTxnMarkers
-        | ApiKey::TxnOffsetCommit
-        | ApiKey::DescribeTransactions
-        | ApiKey::ListTransactions => Ok(transactions::handle(apis, origin, body, now)?),
-        api if share::answers(api) => Ok(share::handle(apis, origin, body, now)?),
-        _ => Ok(groups::handle(apis, origin, body, sink, now)?),
-    }
-}
-
-/// Encodes the response if it is there.
-fn ready_or_later<M: ottla_protocol::message::Response>(
-    sink: &mut ResponseSink,
-    context: &RequestContext,
-    response: Option<M>,
-) -> Dispatch {
-    match response {
-        Some(message) => {
-            response::encode(sink, context, &message);
-            Dispatch::Done
-        }
-        None => Dispatch::Deferred,
-    }
 }

@@ -4,7 +4,6 @@
 //! Source: Kafka `ControllerApis`.
 
 use ottla_metadata::controller::{Controller, Outcome, RequestContext};
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::Request;
 use ottla_protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -12,36 +11,13 @@ use ottla_protocol::messages::broker_registration_request::BrokerRegistrationReq
 use ottla_protocol::types::{BrokerId, Offset};
 use ottla_protocol::wire::Reader;
 
-use super::{Completion, DelayedResponse, TIMEOUT_DEFAULT, error_response, respond, response_frame};
+use super::{Completion, DelayedResponse, TIMEOUT_DEFAULT, error_frame, respond, response_frame};
 use crate::message::NodeRequest;
 use crate::node::controller::with_context;
 use crate::node::{Node, NodeFailure};
 
 impl Node {
-    /// Handles a request from another node.
-    pub(super) fn cluster_request(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
-        match request.context.api_key {
-            ApiKey::BrokerRegistration => self.register_broker(request),
-            ApiKey::BrokerHeartbeat => self.broker_heartbeat(request),
-            ApiKey::ControllerRegistration => {
-                self.decide(request, |controller, request, _| controller.register_controller(request))
-            }
-            ApiKey::AlterPartition => self
-                .decide(request, |controller, request, context| controller.alter_partition(request, context)),
-            ApiKey::AssignReplicasToDirs => {
-                self.decide(request, |controller, request, _| controller.assign_replicas_to_dirs(request))
-            }
-            ApiKey::AllocateProducerIds => {
-                self.decide(request, |controller, request, _| controller.allocate_producer_ids(request))
-            }
-            _ => {
-                self.effects.push_back(respond(&request, None));
-                Ok(())
-            }
-        }
-    }
-
-    fn register_broker(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+    pub(super) fn register_broker(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let now = self.now.mono;
         let mut registered = None;
         let (origin, mut cluster_id) = (request.context.clone(), None);
@@ -70,7 +46,7 @@ impl Node {
         Ok(())
     }
 
-    fn broker_heartbeat(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
+    pub(super) fn broker_heartbeat(&mut self, request: NodeRequest) -> Result<(), NodeFailure> {
         let connection = request.request.connection;
         let mut sender = None;
         self.decide_mut(request, |controller, _, body: &BrokerHeartbeatRequest, context| {
@@ -103,7 +79,7 @@ impl Node {
         let outcome =
             with_context(now, seed, version, |context| decide(controller, next_offset, &body, context));
         let Some((response, end_offset)) = self.append(outcome) else {
-            let frame = error_response::frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
+            let frame = error_frame(&request, ErrorCode::UNKNOWN_SERVER_ERROR);
             self.effects.push_back(respond(&request, frame));
             return Ok(());
         };

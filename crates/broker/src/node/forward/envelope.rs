@@ -18,9 +18,12 @@ use ottla_protocol::wire::{Reader, Writer};
 
 use crate::message::{NodeRequest, NodeResponse};
 use crate::request::RequestContext;
+use crate::security::Principal;
 
 /// The only version of the serialized principal.
 const PRINCIPAL_VERSION: i16 = 0;
+/// The type of every principal that Ottla creates.
+const USER_TYPE: &str = "User";
 
 /// Wraps a request in an envelope, exactly as its client sent it.
 #[must_use]
@@ -37,19 +40,32 @@ pub fn seal(request: &NodeRequest) -> EnvelopeRequest {
     };
     EnvelopeRequest {
         request_data: Bytes::from(data.into_vec()).slice(FRAME_LENGTH_SIZE..),
-        request_principal: Some(anonymous()),
+        request_principal: Some(encode_principal(&context.principal)),
         client_host_address,
     }
 }
 
-/// Returns the serialized principal `User:ANONYMOUS`, which every unauthenticated client has.
-fn anonymous() -> Bytes {
-    let mut principal = Writer::new();
-    principal.i16(PRINCIPAL_VERSION);
+/// Serializes a principal. The internal principal is valid only inside a node, and is sent as anonymous.
+fn encode_principal(principal: &Principal) -> Bytes {
+    let name = match principal {
+        Principal::User(name) => name,
+        Principal::Anonymous | Principal::Internal => Principal::ANONYMOUS_NAME,
+    };
     let data =
-        DefaultPrincipalData { r#type: "User".into(), name: "ANONYMOUS".into(), token_authenticated: false };
-    data.encode(&mut principal, PRINCIPAL_VERSION);
-    Bytes::from(principal.into_vec())
+        DefaultPrincipalData { r#type: USER_TYPE.into(), name: name.into(), token_authenticated: false };
+    let mut writer = Writer::new();
+    writer.i16(PRINCIPAL_VERSION);
+    data.encode(&mut writer, PRINCIPAL_VERSION);
+    Bytes::from(writer.into_vec())
+}
+
+/// Deserializes a principal, or returns `None` if it is malformed. One that is not a user is anonymous.
+fn decode_principal(bytes: &[u8]) -> Option<Principal> {
+    let mut reader = Reader::new(bytes);
+    let version = reader.i16().ok().filter(|version| *version == PRINCIPAL_VERSION)?;
+    let data = DefaultPrincipalData::decode(&mut reader, version).ok()?;
+    let is_named_user = data.r#type == USER_TYPE && data.name != Principal::ANONYMOUS_NAME;
+    Some(if is_named_user { Principal::User(data.name.into()) } else { Principal::Anonymous })
 }
 
 /// Unwraps an envelope that arrived on `listener`. Returns the inner request's context and body.
@@ -57,13 +73,8 @@ fn anonymous() -> Bytes {
 /// Errors: `PRINCIPAL_DESERIALIZATION_FAILURE`; `INVALID_REQUEST` if anything else cannot be decoded or the
 /// API is not forwardable.
 pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestContext, Bytes), ErrorCode> {
-    let principal = envelope.request_principal.as_deref().unwrap_or_default();
-    let mut reader = Reader::new(principal);
-    let is_known = reader.i16().is_ok_and(|version| version == PRINCIPAL_VERSION)
-        && DefaultPrincipalData::decode(&mut reader, PRINCIPAL_VERSION).is_ok();
-    if !is_known {
-        return Err(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE);
-    }
+    let principal = envelope.request_principal.as_deref().and_then(decode_principal);
+    let principal = principal.ok_or(ErrorCode::PRINCIPAL_DESERIALIZATION_FAILURE)?;
     let client_address = match *envelope.client_host_address {
         [a, b, c, d] => IpAddr::from([a, b, c, d]),
         _ => {
@@ -82,6 +93,7 @@ pub fn open(envelope: &EnvelopeRequest, listener: &Arc<str>) -> Result<(RequestC
         client_id: head.client_id.map(Into::into),
         client_address,
         listener: Arc::clone(listener),
+        principal,
     };
     Ok((context, envelope.request_data.slice(head.body_start..)))
 }

@@ -41,6 +41,7 @@ use crate::node::messages::BrokerStart;
 use crate::node::{Node, NodeEffect, NodeFailure, Phase};
 use crate::peer::{PeerAddress, PeerBody, PeerChannel, PeerRequest, PeerResponse, PeerResponseBody};
 use crate::request::{ConnectionId, RequestContext, RequestId, ShardId};
+use crate::security::Principal;
 
 /// Backoff between attempts to register the controller.
 const REGISTRATION_BACKOFF: Duration = Duration::from_millis(100);
@@ -496,6 +497,7 @@ impl Node {
                 client_id: None,
                 client_address: std::net::Ipv4Addr::LOCALHOST.into(),
                 listener: Arc::from(""),
+                principal: Principal::Internal,
             },
             body: Bytes::from(request.to_vec(version)),
             envelope: None,

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::frame;
 use ottla_protocol::time::Now;
@@ -45,22 +44,6 @@ impl InboundRequests {
 }
 
 impl MetadataLog {
-    /// Returns `true` if the quorum serves this API on a controller listener.
-    pub(crate) fn answers(api: ApiKey) -> bool {
-        matches!(
-            api,
-            ApiKey::Vote
-                | ApiKey::BeginQuorumEpoch
-                | ApiKey::EndQuorumEpoch
-                | ApiKey::Fetch
-                | ApiKey::FetchSnapshot
-                | ApiKey::DescribeQuorum
-                | ApiKey::AddRaftVoter
-                | ApiKey::RemoveRaftVoter
-                | ApiKey::UpdateRaftVoter
-        )
-    }
-
     /// Handles a request from another node or an administrator.
     pub(crate) fn request(&mut self, request: NodeRequest, now: Now) -> Result<(), QuorumError> {
         let context = &request.context;

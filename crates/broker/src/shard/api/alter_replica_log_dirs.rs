@@ -33,7 +33,8 @@ pub(crate) fn handle(
     for dir in &request.dirs {
         for topic in &dir.topics {
             // If a partition is listed twice, the last directory wins.
-            destinations.extend(topic.partitions.iter().map(|index| ((topic.name.clone(), *index), &*dir.path)));
+            destinations
+                .extend(topic.partitions.iter().map(|index| ((topic.name.clone(), *index), &*dir.path)));
         }
     }
     let results = destinations.into_iter().map(|((topic, partition), path)| {

@@ -13,9 +13,10 @@ use ottla_protocol::messages::api_versions_response::{
 };
 use ottla_protocol::wire::Writer;
 
-use super::{Apis, is_served, kind_of};
+use super::{Apis, listener_kind};
 use crate::request::RequestContext;
 use crate::request::response::{self, FrameWriter, ResponseSink};
+use crate::request::route::is_served;
 use crate::shard::context::ShardContext;
 
 /// APIs that are served but not advertised: clients would push metrics that no plugin collects.
@@ -47,11 +48,11 @@ pub(crate) fn handle(
 ) {
     let version = context.api_version;
     if let Err(error) = check(apis.cx, version, request) {
-        let response = ApiVersionsResponse { error_code: error.into(), ..ApiVersionsResponse::default() };
+        let response = ApiVersionsResponse::from_error(error);
         return response::encode(sink, context, &response);
     }
     let (listener, kraft_version) =
-        (kind_of(apis.cx, &context.listener), apis.cx.identity.kraft_version.get());
+        (listener_kind(apis.cx, &context.listener), apis.cx.identity.kraft_version.get());
     let is_match = |cached: &CachedResponse| {
         (cached.listener, cached.version, cached.kraft_version) == (listener, version, kraft_version)
     };
@@ -69,7 +70,8 @@ pub(crate) fn handle(
 
 fn check(cx: &ShardContext, version: i16, request: &ApiVersionsRequest) -> Result<(), ErrorCode> {
     if version >= 3
-        && !(is_valid_software(&request.client_software_name) && is_valid_software(&request.client_software_version))
+        && !(is_valid_software(&request.client_software_name)
+            && is_valid_software(&request.client_software_version))
     {
         return Err(ErrorCode::INVALID_REQUEST);
     }

@@ -11,7 +11,8 @@ use super::{Apis, groups, share, transactions};
 use crate::request::{RequestContext, RequestOrigin};
 use crate::shard::rpc::fan_out::{CoordinatorRequest, FanOutPurpose, SubRequest, SubResponse};
 
-/// A request that waits for coordinators. It has no deadline: a coordinator always responds, also when it is unloaded.
+/// A request that waits for coordinators. It has no deadline: a coordinator always responds, also when it is
+/// unloaded.
 pub(crate) struct CoordinatorFanOut {
     origin: RequestOrigin,
     merge: Merge,
@@ -93,7 +94,9 @@ fn send<R>(
 
 /// Builds the response to the request of a completed fan-out, and sends it.
 pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubResponse>) {
-    let Some(CoordinatorFanOut { origin, merge }) = apis.state.coordinator_fan_outs.remove(&fan_out) else { return };
+    let Some(CoordinatorFanOut { origin, merge }) = apis.state.coordinator_fan_outs.remove(&fan_out) else {
+        return;
+    };
     let responses = responses.into_iter();
     match merge {
         Merge::Group(kind) => {
@@ -119,7 +122,8 @@ pub(crate) fn finish(apis: &mut Apis<'_>, fan_out: u64, responses: Vec<SubRespon
 }
 
 fn group_context(context: &RequestContext) -> group::RequestContext {
-    // The context is copied for each sub-request, and only these APIs, which have a single one, store the client id.
+    // The context is copied for each sub-request, and only these APIs, which have a single one, store the
+    // client id.
     let stores_client_id = matches!(
         context.api_key,
         ApiKey::JoinGroup

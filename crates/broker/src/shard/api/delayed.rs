@@ -10,7 +10,7 @@ use ottla_protocol::types::{PartitionId, ProducerId};
 use ottla_storage::StorageError;
 
 use super::{
-    Apis, delete_records, fetch, init_producer_id, list_offsets, produce, split, share, transactions,
+    Apis, delete_records, fetch, init_producer_id, list_offsets, produce, share, split, transactions,
     verification,
 };
 use crate::request::{ConnectionId, RequestOrigin};
@@ -89,7 +89,9 @@ fn expire(apis: &mut Apis<'_>, id: ParkedId, now: Now) {
 pub(crate) fn shorten_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) {
     for waiter in apis.state.purgatory.ids_of(connection) {
         match apis.state.purgatory.get_mut(waiter) {
-            Some(DelayedOperation::Fetch(_)) => fetch::limit_wait(apis, waiter, now.mono + HALF_CLOSED_WAIT, now),
+            Some(DelayedOperation::Fetch(_)) => {
+                fetch::limit_wait(apis, waiter, now.mono + HALF_CLOSED_WAIT, now)
+            }
             // A member that is gone must not acquire the records that arrive later.
             Some(DelayedOperation::Share(_)) => share::fetch::end_wait(apis, waiter, now),
             Some(DelayedOperation::ShareSessionLimit(_)) => expire(apis, waiter, now),
@@ -100,7 +102,8 @@ pub(crate) fn shorten_long_polls(apis: &mut Apis<'_>, connection: ConnectionId, 
 
 /// Completes the InitProducerId requests that waited for a block of ids.
 pub(crate) fn complete_producer_ids(apis: &mut Apis<'_>) {
-    for id in apis.state.purgatory.ids_where(|operation| matches!(operation, DelayedOperation::ProducerId(_))) {
+    for id in apis.state.purgatory.ids_where(|operation| matches!(operation, DelayedOperation::ProducerId(_)))
+    {
         if let Some(DelayedOperation::ProducerId(origin)) = apis.state.purgatory.take(id) {
             init_producer_id::complete_delayed(apis, &origin);
         }
@@ -146,7 +149,8 @@ pub(crate) fn complete_flushed(apis: &mut Apis<'_>, id: PartitionId) {
     }
 }
 
-/// Completes the operations that the current offsets of a partition satisfy. Source: Kafka `checkAndComplete`.
+/// Completes the operations that the current offsets of a partition satisfy. Source: Kafka
+/// `checkAndComplete`.
 pub(crate) fn check_and_complete(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     complete_produces(apis, id);
     wake_fetches(apis, id, now);

@@ -1,5 +1,6 @@
-//! DeleteRecords: raises the log start offset. The response waits until the new offset is on the disk of every replica
-//! that is alive or could be elected, so that neither a crash nor a leader change brings the records back.
+//! DeleteRecords: raises the log start offset. The response waits until the new offset is on the disk of
+//! every replica that is alive or could be elected, so that neither a crash nor a leader change brings the
+//! records back.
 //!
 //! Source: KIP-107; Kafka `ReplicaManager.deleteRecords`, `Partition.deleteRecordsOnLeader`.
 
@@ -26,7 +27,8 @@ use crate::shard::replica::partition::{LogState, Partition};
 /// The offset that stands for the high watermark.
 const HIGH_WATERMARK: i64 = -1;
 
-/// Minimum wait for the sync of a partition without followers, which Kafka acknowledges whatever the timeout is.
+/// Minimum wait for the sync of a partition without followers, which Kafka acknowledges whatever the timeout
+/// is.
 const LOCAL_SYNC_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A DeleteRecords that waits until every live replica has raised its log start offset.
@@ -88,7 +90,8 @@ pub(crate) fn handle(
     }
     let (connection, deadline) = (origin.request.connection, now.mono + timeout);
     let delayed = Box::new(DelayedDeleteRecords { origin, response, waiting });
-    let waiter = apis.state.purgatory.park(DelayedOperation::DeleteRecords(delayed), deadline, Some(connection));
+    let waiter =
+        apis.state.purgatory.park(DelayedOperation::DeleteRecords(delayed), deadline, Some(connection));
     for (id, log_start) in needs {
         if let Some(partition) = apis.replicas.partition_mut(id) {
             // Requests that have timed out must not accumulate while a replica is down.
@@ -126,7 +129,13 @@ pub(crate) fn fail(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, error
     complete_partition(apis, waiter, id, -1, error);
 }
 
-fn complete_partition(apis: &mut Apis<'_>, waiter: ParkedId, id: PartitionId, low_watermark: i64, error: ErrorCode) {
+fn complete_partition(
+    apis: &mut Apis<'_>,
+    waiter: ParkedId,
+    id: PartitionId,
+    low_watermark: i64,
+    error: ErrorCode,
+) {
     let Some(DelayedOperation::DeleteRecords(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
     let Some((topic, partition)) = delayed.waiting.remove(&id) else { return };
     let slot = &mut delayed.response.topics[topic].partitions[partition];
@@ -184,7 +193,8 @@ fn delete(
     Ok(log_start)
 }
 
-/// Completes the followers' pending fetches, so that they learn the log start offset without waiting for records.
+/// Completes the followers' pending fetches, so that they learn the log start offset without waiting for
+/// records.
 fn notify_followers(apis: &mut Apis<'_>, id: PartitionId, now: Now) {
     let replicas = apis.replicas.partition(id).and_then(|partition| partition.replicas.as_ref());
     for waiter in replicas.map(|replicas| replicas.waiters.clone()).unwrap_or_default() {

@@ -1,6 +1,7 @@
 //! DescribeTopicPartitions: topics and partitions in pages.
 //!
-//! Source: KIP-966; Kafka `DescribeTopicPartitionsRequestHandler`, `KRaftMetadataCache.describeTopicResponse`.
+//! Source: KIP-966; Kafka `DescribeTopicPartitionsRequestHandler`,
+//! `KRaftMetadataCache.describeTopicResponse`.
 
 use std::collections::BTreeSet;
 

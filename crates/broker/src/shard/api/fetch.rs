@@ -8,15 +8,15 @@
 use std::time::Duration;
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::PartitionId;
-use ottla_protocol::wire::DecodeError;
 use ottla_storage::log::ColdRead;
 
 use super::delayed::DelayedOperation;
 use super::fetch_session::{FetchContext, entry_bytes};
-use super::{Apis, cluster_action, decode, fetch_request, fetch_response, request_memory};
-use crate::request::response::{self, Dispatch, ResponseSink};
+use super::{Apis, fetch_request, fetch_response, request_memory};
+use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::job::Job;
@@ -30,7 +30,7 @@ use read::{Access, Read, Reader, failed, read_one};
 mod inter_shard;
 mod read;
 
-pub(crate) use inter_shard::{Watch, changed, on_read_done, read_for_shard, notify_watcher, watch_for_shard};
+pub(crate) use inter_shard::{Watch, changed, notify_watcher, on_read_done, read_for_shard, watch_for_shard};
 pub(crate) use read::resolve;
 
 /// A delayed Fetch, or this shard's part of another shard's Fetch.
@@ -63,7 +63,8 @@ const SHARD_WAIT: Duration = Duration::from_secs(35);
 /// Maximum record bytes in one response, regardless of the config: the response must fit into a frame.
 const RESPONSE_BYTES_MAX: i32 = 1 << 30;
 
-/// Maximum number of unknown partitions in a fetch that waits. Every append to one of its partitions visits all of them.
+/// Maximum number of unknown partitions in a fetch that waits. Every append to one of its partitions visits
+/// all of them.
 const UNKNOWN_PARTITIONS_MAX: usize = 1_000;
 
 /// The result of reading all partitions of a fetch.
@@ -76,24 +77,17 @@ struct ReadAll {
     cold: Option<ColdRead>,
 }
 
-/// Handles a Fetch. Errors: the body is malformed.
+/// Handles a Fetch.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    frame: &[u8],
-    body_start: usize,
+    request: &FetchView<'_>,
     sink: &mut ResponseSink,
     now: Now,
-) -> Result<Dispatch, DecodeError> {
+) -> Dispatch {
     let connection = origin.request.connection;
-    let (mut params, session) =
-        fetch_request::read(frame, body_start, origin.context.api_version, connection)?;
+    let (mut params, session) = fetch_request::read(request, origin.context.api_version, connection);
     if params.reader() == ReaderKind::Follower {
-        if cluster_action::authorize(apis.cx, &origin.context).is_err() {
-            let request = decode(&frame[body_start..], params.version)?;
-            response::encode(sink, &origin.context, &cluster_action::reject_fetch(request));
-            return Ok(Dispatch::Done);
-        }
         apis.replicas.note_follower(connection);
     }
     params.bytes_max = params.bytes_max.min(apis.cx.config.network.fetch_bytes_max).min(RESPONSE_BYTES_MAX);
@@ -105,7 +99,7 @@ pub(crate) fn handle(
         Ok(begun) => begun,
         Err(error) => {
             fetch_response::encode_error(&origin, error, sink);
-            return Ok(Dispatch::Done);
+            return Dispatch::Done;
         }
     };
     // An incremental request is small, but it holds all partitions of its session while it waits.
@@ -117,11 +111,12 @@ pub(crate) fn handle(
     let shard_parts = inter_shard::parts(apis.cx, apis.replicas, &targets);
     let requester = Requester::Client(origin, context);
     let (refilled_at, is_warming) = (Monotonic::NEVER, false);
-    let mut delayed = DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming };
+    let mut delayed =
+        DelayedFetch { requester, params, targets, shard_parts, deadline, refilled_at, is_warming };
     if !delayed.shard_parts.is_empty() {
         let waiter = park(apis, delayed, None, now);
         inter_shard::send_reads(apis, waiter);
-        return Ok(Dispatch::Deferred);
+        return Dispatch::Deferred;
     }
     let read = read_all(apis.cx, apis.replicas, &mut delayed, Access::Cached, now);
     if read.cold.is_none()
@@ -130,10 +125,10 @@ pub(crate) fn handle(
     {
         record_throttled_bytes(apis.cx, &read, now);
         fetch_response::encode(apis, origin, context, &delayed.targets, read.fetched, sink);
-        return Ok(Dispatch::Done);
+        return Dispatch::Done;
     }
     park(apis, delayed, read.cold, now);
-    Ok(Dispatch::Deferred)
+    Dispatch::Deferred
 }
 
 /// Returns `true` if the fetch can complete with `read`.
@@ -187,7 +182,11 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedFetch, cold: Option<ColdRead>, 
     waiter
 }
 
-fn local_partitions(cx: &ShardContext, replicas: &ReplicaManager, targets: &[FetchTarget]) -> Vec<PartitionId> {
+fn local_partitions(
+    cx: &ShardContext,
+    replicas: &ReplicaManager,
+    targets: &[FetchTarget],
+) -> Vec<PartitionId> {
     let ids = targets.iter().filter_map(|target| resolve(cx, replicas, target).ok());
     ids.filter(|id| cx.is_owner(*id)).collect()
 }
@@ -202,7 +201,7 @@ pub(crate) fn warmed(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
 
 /// Completes a delayed fetch if it is satisfied, or triggers a watch. Returns `true` if it still waits.
 pub(crate) fn retry(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) -> bool {
-    let index = match apis.state.purgatory.get_mut(waiter) {
+    let entry = match apis.state.purgatory.get_mut(waiter) {
         Some(DelayedOperation::Fetch(entry)) => entry,
         Some(DelayedOperation::Watch(_)) => {
             if let Some(DelayedOperation::Watch(watch)) = apis.state.purgatory.take(waiter) {
@@ -387,6 +386,11 @@ fn read_all(
 }
 
 /// Returns the result for a partition whose shard did not respond. The error is retriable.
-fn missing_result(cx: &ShardContext, replicas: &ReplicaManager, version: i16, target: &FetchTarget) -> Fetched {
+fn missing_result(
+    cx: &ShardContext,
+    replicas: &ReplicaManager,
+    version: i16,
+    target: &FetchTarget,
+) -> Fetched {
     failed(cx, replicas, version, target, ErrorCode::NOT_LEADER_OR_FOLLOWER)
 }

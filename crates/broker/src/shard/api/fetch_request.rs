@@ -5,7 +5,6 @@ use std::sync::Arc;
 use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
-use ottla_protocol::wire::DecodeError;
 
 use super::fetch_session::SessionRequest;
 use crate::request::ConnectionId;
@@ -16,12 +15,10 @@ const TOPIC_IDS_FROM: i16 = 13;
 
 /// Converts a decoded request.
 pub(super) fn read(
-    frame: &[u8],
-    body_start: usize,
+    view: &FetchView<'_>,
     version: i16,
     connection: ConnectionId,
-) -> Result<(FetchParams, SessionRequest), DecodeError> {
-    let view = FetchView::new(frame, body_start, version)?;
+) -> (FetchParams, SessionRequest) {
     let params = FetchParams {
         version,
         replica_id: view.replica_id,
@@ -60,7 +57,7 @@ pub(super) fn read(
         targets,
         forgotten,
     };
-    Ok((params, session))
+    (params, session)
 }
 
 fn target(topic: TopicKey, partition: &FetchPartition) -> FetchTarget {

@@ -123,8 +123,8 @@ impl FetchSessions {
         Self { slots_max, bytes_max, slots, bytes, sessions: BTreeMap::new(), random: Random::new(seed | 1) }
     }
 
-    /// Evicts idle sessions if a budget is more than half used. Another shard may need their share, and it can evict
-    /// only its own sessions.
+    /// Evicts idle sessions if a budget is more than half used. Another shard may need their share, and it
+    /// can evict only its own sessions.
     pub fn evict_idle(&mut self, now: Monotonic) {
         if self.slots.used() > self.slots_max / 2 || self.bytes.used() > self.bytes_max / 2 {
             self.sessions.retain(|_, session| now.since(session.last_used) <= EVICTABLE_AFTER);
@@ -306,8 +306,8 @@ impl Session {
     }
 }
 
-/// Estimated bytes for one partition of a session. The name counts for every partition: each may have arrived with a
-/// copy of its own.
+/// Estimated bytes for one partition of a session. The name counts for every partition: each may have arrived
+/// with a copy of its own.
 pub(crate) fn entry_bytes(topic: &TopicKey) -> usize {
     BYTES_PER_PARTITION + topic.name().len()
 }

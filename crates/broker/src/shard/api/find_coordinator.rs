@@ -7,7 +7,6 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
-use super::cluster_action;
 use crate::config::internal_topics;
 use crate::request::RequestContext;
 use crate::shard::context::ShardContext;
@@ -20,6 +19,11 @@ const TRANSACTION: i8 = 1;
 const SHARE: i8 = 2;
 /// First version that supports share partitions.
 const SHARE_FROM: i16 = 6;
+
+/// Returns `true` if a request looks up share coordinators. In these versions `KeyType` is the first field.
+pub(super) fn is_for_share_partitions(version: i16, body: &[u8]) -> bool {
+    version >= SHARE_FROM && body.first().is_some_and(|key_type| key_type.cast_signed() == SHARE)
+}
 
 pub(crate) fn handle(
     cx: &mut ShardContext,
@@ -52,8 +56,9 @@ fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: Stri
     let result = match key_type {
         GROUP => leader_of(cx, context, internal_topics::CONSUMER_OFFSETS, &key),
         TRANSACTION => leader_of(cx, context, internal_topics::TRANSACTION_STATE, &key),
-        SHARE if context.api_version >= SHARE_FROM => cluster_action::authorize(cx, context)
-            .and_then(|()| leader_of(cx, context, internal_topics::SHARE_GROUP_STATE, &key)),
+        SHARE if context.api_version >= SHARE_FROM => {
+            leader_of(cx, context, internal_topics::SHARE_GROUP_STATE, &key)
+        }
         _ => Err(ErrorCode::INVALID_REQUEST),
     };
     match result {

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ottla_coordinator::group::{GroupRequest, GroupResponse, reduce_list_filters};
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use ottla_protocol::messages::delete_groups_response::DeleteGroupsResponse;
@@ -28,7 +27,8 @@ use super::transactions::{markers, offsets as txn_offsets};
 use super::{Apis, coordinators, decode};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
-use crate::request::response::{Dispatch, ResponseSink};
+use crate::request::response::Dispatch;
+use crate::request::route::GroupApi;
 use crate::security::operations;
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -73,48 +73,49 @@ pub(crate) enum MergeState {
 /// Handles a request for group coordinators. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
+    api: GroupApi,
     origin: RequestOrigin,
     body: &[u8],
-    _sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
-    match origin.context.api_key {
-        ApiKey::JoinGroup => {
+    match api {
+        GroupApi::JoinGroup => {
             let request: JoinGroupRequest = decode(body, version)?;
             let group = request.group_id.clone();
             send_to_group(apis, origin, &group, GroupRequest::JoinGroup(request), now);
         }
-        ApiKey::SyncGroup => {
+        GroupApi::SyncGroup => {
             let request: SyncGroupRequest = decode(body, version)?;
             let group = request.group_id.clone();
             send_to_group(apis, origin, &group, GroupRequest::SyncGroup(request), now);
         }
-        ApiKey::Heartbeat => {
+        GroupApi::Heartbeat => {
             let request: HeartbeatRequest = decode(body, version)?;
             let group = request.group_id.clone();
             send_to_group(apis, origin, &group, GroupRequest::Heartbeat(request), now);
         }
-        ApiKey::ConsumerGroupHeartbeat => consumer::heartbeat(apis, origin, decode(body, version)?, now),
-        ApiKey::ConsumerGroupDescribe => consumer::describe(apis, origin, decode(body, version)?, now),
-        ApiKey::StreamsGroupHeartbeat => streams::heartbeat(apis, origin, decode(body, version)?, now),
-        ApiKey::StreamsGroupDescribe => streams::describe(apis, origin, decode(body, version)?, now),
-        ApiKey::ShareGroupHeartbeat => share::heartbeat(apis, origin, decode(body, version)?, now),
-        ApiKey::ShareGroupDescribe => share::describe(apis, origin, decode(body, version)?, now),
-        ApiKey::AlterShareGroupOffsets => share::alter_offsets(apis, origin, decode(body, version)?, now),
-        ApiKey::DeleteShareGroupOffsets => share::delete_offsets(apis, origin, decode(body, version)?, now),
-        ApiKey::LeaveGroup => {
+        GroupApi::ConsumerGroupHeartbeat => consumer::heartbeat(apis, origin, decode(body, version)?, now),
+        GroupApi::ConsumerGroupDescribe => {
+            consumer::handle_describe(apis, origin, decode(body, version)?, now)
+        }
+        GroupApi::StreamsGroupHeartbeat => streams::heartbeat(apis, origin, decode(body, version)?, now),
+        GroupApi::StreamsGroupDescribe => streams::handle_describe(apis, origin, decode(body, version)?, now),
+        GroupApi::ShareGroupHeartbeat => share::heartbeat(apis, origin, decode(body, version)?, now),
+        GroupApi::ShareGroupDescribe => share::handle_describe(apis, origin, decode(body, version)?, now),
+        GroupApi::AlterShareGroupOffsets => share::alter_offsets(apis, origin, decode(body, version)?, now),
+        GroupApi::DeleteShareGroupOffsets => share::delete_offsets(apis, origin, decode(body, version)?, now),
+        GroupApi::LeaveGroup => {
             let request: LeaveGroupRequest = decode(body, version)?;
             let group = request.group_id.clone();
             send_to_group(apis, origin, &group, GroupRequest::LeaveGroup(request), now);
         }
-        ApiKey::OffsetDelete => offsets::delete(apis, origin, decode(body, version)?, now),
-        ApiKey::OffsetCommit => offsets::commit(apis, origin, decode(body, version)?, now),
-        ApiKey::OffsetFetch => offsets::fetch(apis, origin, decode(body, version)?, now),
-        ApiKey::DescribeGroups => describe(apis, origin, decode(body, version)?, now),
-        ApiKey::ListGroups => list(apis, origin, &decode(body, version)?, now),
-        ApiKey::DeleteGroups => delete(apis, origin, decode(body, version)?, now),
-        other => unreachable!("{other} is not an API of groups"),
+        GroupApi::OffsetDelete => offsets::delete(apis, origin, decode(body, version)?, now),
+        GroupApi::OffsetCommit => offsets::commit(apis, origin, decode(body, version)?, now),
+        GroupApi::OffsetFetch => offsets::fetch(apis, origin, decode(body, version)?, now),
+        GroupApi::DescribeGroups => describe(apis, origin, decode(body, version)?, now),
+        GroupApi::ListGroups => list(apis, origin, &decode(body, version)?, now),
+        GroupApi::DeleteGroups => delete(apis, origin, decode(body, version)?, now),
     }
     Ok(Dispatch::Deferred)
 }
@@ -165,7 +166,12 @@ fn delete(apis: &mut Apis<'_>, origin: RequestOrigin, request: DeleteGroupsReque
 }
 
 /// Merges the parts into the response, and sends it.
-pub(crate) fn finish(apis: &mut Apis<'_>, origin: &RequestOrigin, kind: MergeState, parts: Vec<GroupResponse>) {
+pub(crate) fn finish(
+    apis: &mut Apis<'_>,
+    origin: &RequestOrigin,
+    kind: MergeState,
+    parts: Vec<GroupResponse>,
+) {
     match kind {
         MergeState::Single => finish_single(apis.cx, origin, parts),
         MergeState::OffsetCommit(rejected) => offsets::finish_commit(apis.cx, origin, rejected, parts),
@@ -254,7 +260,7 @@ fn list_response(parts: Vec<GroupResponse>) -> ListGroupsResponse {
             ErrorCode::NONE => response.groups.extend(part.groups),
             ErrorCode::NOT_COORDINATOR => {}
             error => {
-                return ListGroupsResponse { error_code: error.into(), ..ListGroupsResponse::default() };
+                return ListGroupsResponse::from_error(error);
             }
         }
     }

@@ -27,10 +27,7 @@ pub(crate) fn handle(
     let requested: Result<BTreeSet<_>, ()> =
         request.resource_types.iter().map(|id| ConfigResourceType::from_id(*id).ok_or(())).collect();
     let types = match requested {
-        Err(()) => {
-            let error_code = ErrorCode::UNSUPPORTED_VERSION.into();
-            return ListConfigResourcesResponse { error_code, ..ListConfigResourcesResponse::default() };
-        }
+        Err(()) => return ListConfigResourcesResponse::from_error(ErrorCode::UNSUPPORTED_VERSION),
         Ok(_) if version == 0 => BTreeSet::from([ConfigResourceType::ClientMetrics]),
         Ok(types) if types.is_empty() => BTreeSet::from(ALL),
         Ok(types) => types,

@@ -1,7 +1,8 @@
 //! ListOffsets: offsets by timestamp, and the earliest and latest offsets.
 //!
 //! A search by timestamp reads batches, so it runs as a job. The request waits for all its searches.
-//! Source: Kafka `KafkaApis.handleListOffsetRequest`, `ReplicaManager.fetchOffset`, `Partition.fetchOffsetForTimestamp`.
+//! Source: Kafka `KafkaApis.handleListOffsetRequest`, `ReplicaManager.fetchOffset`,
+//! `Partition.fetchOffsetForTimestamp`.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,7 +106,8 @@ pub(crate) fn handle(
     let connection = origin.request.connection;
     let delayed = Box::new(DelayedListOffsets { origin, response, waiting });
     let deadline = now.mono + SEARCH_TIMEOUT;
-    let waiter = apis.state.purgatory.park(DelayedOperation::ListOffsets(delayed), deadline, Some(connection));
+    let waiter =
+        apis.state.purgatory.park(DelayedOperation::ListOffsets(delayed), deadline, Some(connection));
     for (index, lookup, _) in searches {
         apis.cx.rpc.push(ShardEffect::Run(Job::Search { waiter, place: index, lookup }));
     }

@@ -43,7 +43,9 @@ pub(crate) fn handle(
     };
     let view = View { image: &image, context, topic_operations };
     match requested_topics(context.api_version, request.topics) {
-        RequestedTopics::All => response.topics = image.topics.iter().map(|topic| view.topic(topic)).collect(),
+        RequestedTopics::All => {
+            response.topics = image.topics.iter().map(|topic| view.topic(topic)).collect()
+        }
         RequestedTopics::Ids(ids) => response.topics = view.by_id(&ids),
         RequestedTopics::Names(names) => {
             let may_create = request.allow_auto_topic_creation && cx.config.topics.auto_create;

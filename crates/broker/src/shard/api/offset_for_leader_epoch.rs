@@ -60,7 +60,8 @@ fn find(
         return Err(ErrorCode::NOT_LEADER_OR_FOLLOWER);
     }
     let end = partition.log(&disk, now)?.end_offset_for_epoch(LeaderEpoch(requested.leader_epoch));
-    if let Some(error) = cx.beyond_log_end_error(now).filter(|_| end.is_none() && requested.leader_epoch >= 0) {
+    if let Some(error) = cx.beyond_log_end_error(now).filter(|_| end.is_none() && requested.leader_epoch >= 0)
+    {
         return Err(error);
     }
     Ok(end.map_or((-1, -1), |end| (end.epoch.0, end.end_offset.0)))

@@ -23,7 +23,7 @@ use super::delayed::DelayedOperation;
 use super::metadata::{self, LeaderEndpoint};
 use super::verification::VerificationResult;
 use crate::config::internal_topics;
-use crate::request::response::{Dispatch, FrameWriter, ResponseSink};
+use crate::request::response::{Dispatch, FrameWriter, ResponseSink, THROTTLE_TIME_MS};
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -105,15 +105,15 @@ enum Pending {
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
-    frame: &[u8],
-    body_start: usize,
+    body: &[u8],
     sink: &mut ResponseSink,
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
-    let request = ProduceView::new(frame, body_start, version)?;
+    let request = ProduceView::new(body, 0, version)?;
     let is_authorized = request.transactional_id.is_some() || !has_transactional_batch(&request);
-    let topics: Vec<ResolvedTopic> = request.topics().map(|topic| find_topic(apis.cx, &topic, version)).collect();
+    let topics: Vec<ResolvedTopic> =
+        request.topics().map(|topic| find_topic(apis.cx, &topic, version)).collect();
     let writer = match Writer::of(&request, version) {
         Ok(writer) => writer,
         Err(error) => return Ok(reject_all(apis.cx, &origin, &request, &topics, error, sink)),
@@ -142,11 +142,19 @@ pub(crate) fn handle(
             Err(error) => (Rejection::Code(error).response(apis.cx, apis.replicas, id), Pending::Nothing),
             Ok(()) if !apis.cx.is_owner(id) => {
                 let records = Bytes::copy_from_slice(records);
-                by_shard.entry(apis.cx.owner(id)).or_default().push(PeerBatch { place: request_index, id, records });
+                by_shard.entry(apis.cx.owner(id)).or_default().push(PeerBatch {
+                    place: request_index,
+                    id,
+                    records,
+                });
                 (PartitionProduceResponse::default(), Pending::Shard)
             }
             Ok(()) if writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, records)) => {
-                unverified.push(PeerBatch { place: request_index, id, records: Bytes::copy_from_slice(records) });
+                unverified.push(PeerBatch {
+                    place: request_index,
+                    id,
+                    records: Bytes::copy_from_slice(records),
+                });
                 (PartitionProduceResponse::default(), Pending::Verification)
             }
             Ok(()) => append(apis, id, &mut params, records, VerificationResult::Unchecked, None, now),
@@ -234,13 +242,16 @@ pub(crate) fn append_for_shard(apis: &mut Apis<'_>, from: ShardId, request: Peer
     let (mut unverified, mut queued) = (Vec::new(), Vec::new());
     for batch in batches {
         let (request_index, id) = (batch.place, batch.id);
-        let needs_verification = writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
+        let needs_verification =
+            writer.as_ref().is_some_and(|writer| writer.needs_verification(apis, id, &batch.records));
         let (response, pending) = if needs_verification {
             unverified.push(batch);
             (PartitionProduceResponse::default(), Pending::Verification)
         } else {
-            let outcome = append(apis, id, &mut params, &batch.records, VerificationResult::Unchecked, None, now);
-            queued.extend((outcome.1 == Pending::Validation).then_some((batch, VerificationResult::Unchecked)));
+            let outcome =
+                append(apis, id, &mut params, &batch.records, VerificationResult::Unchecked, None, now);
+            queued
+                .extend((outcome.1 == Pending::Validation).then_some((batch, VerificationResult::Unchecked)));
             outcome
         };
         outcomes.push(Outcome { request_index, topic: TopicKey::Id(id.topic_id), id, response, pending });
@@ -290,7 +301,10 @@ fn update_outcome(
     (response, pending): (PartitionProduceResponse, Pending),
 ) {
     let Some(DelayedOperation::Produce(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let Ok(index) = delayed.outcomes.binary_search_by_key(&request_index, |outcome| outcome.request_index) else { return };
+    let Ok(index) = delayed.outcomes.binary_search_by_key(&request_index, |outcome| outcome.request_index)
+    else {
+        return;
+    };
     let outcome = &mut delayed.outcomes[index];
     debug_assert!(matches!(outcome.pending, Pending::Verification | Pending::Validation), "appended twice");
     (outcome.response, outcome.pending) = (response, pending);
@@ -310,7 +324,10 @@ fn has_transactional_batch(request: &ProduceView<'_>) -> bool {
 
 /// Returns the distinct partitions of a request, each with the index of its topic. As in Kafka, a duplicate
 /// keeps the position of its first entry and the records of its last.
-fn distinct_partitions<'a>(request: &ProduceView<'a>, topics: &[ResolvedTopic]) -> Vec<(usize, ProducePartition<'a>)> {
+fn distinct_partitions<'a>(
+    request: &ProduceView<'a>,
+    topics: &[ResolvedTopic],
+) -> Vec<(usize, ProducePartition<'a>)> {
     let mut all =
         request.topics().enumerate().flat_map(|(at, topic)| topic.partitions().map(move |p| (at, p)));
     if let (Some(only), None) = (all.next(), all.next()) {
@@ -397,7 +414,8 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedProduce, deadline: Monotonic) -
         Requester::Client(origin) => Some(origin.request.connection),
         Requester::Shard(..) => None,
     };
-    let waiter = apis.state.purgatory.park(DelayedOperation::Produce(Box::new(delayed)), deadline, connection);
+    let waiter =
+        apis.state.purgatory.park(DelayedOperation::Produce(Box::new(delayed)), deadline, connection);
     for (id, needed) in needs {
         match apis.replicas.partition_mut(id) {
             Some(partition) if partition.is_online() => partition.await_durability(needed, waiter),
@@ -493,11 +511,14 @@ fn respond(cx: &mut ShardContext, delayed: DelayedProduce) {
             match build_response(cx, &origin, delayed.acks, &delayed.outcomes, &mut sink) {
                 Dispatch::Close => cx.rpc.close(origin.request.connection),
                 // An empty response is sent too, because it unblocks the connection's next response.
-                Dispatch::Done | Dispatch::NoResponse | Dispatch::Deferred => cx.respond(origin.request, sink),
+                Dispatch::Done | Dispatch::NoResponse | Dispatch::Deferred => {
+                    cx.respond(origin.request, sink)
+                }
             }
         }
         Requester::Shard(other, waiter) => {
-            let results = delayed.outcomes.into_iter().map(|outcome| (outcome.request_index, outcome.response));
+            let results =
+                delayed.outcomes.into_iter().map(|outcome| (outcome.request_index, outcome.response));
             cx.rpc.send_to_shard(other, InterShardMessage::Appended { waiter, results: results.collect() });
         }
     }
@@ -527,6 +548,6 @@ fn encode(cx: &ShardContext, origin: &RequestOrigin, outcomes: &[Outcome], sink:
     let endpoints: Vec<NodeEndpoint> = endpoints
         .map(|LeaderEndpoint { node_id, host, port, rack }| NodeEndpoint { node_id, host, port, rack })
         .collect();
-    encoder.finish(0, &endpoints);
+    encoder.finish(THROTTLE_TIME_MS, &endpoints);
     frame.end();
 }

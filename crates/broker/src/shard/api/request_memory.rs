@@ -1,8 +1,8 @@
 //! Admission of requests by the memory that handling them needs (docs/decisions/0032).
 //!
-//! Every request is measured before it is decoded. A small one is handled at once. Any other reserves its estimate
-//! from a broker-wide budget until its response is built; if the budget is exhausted, it waits, and so do the later
-//! requests of its connection.
+//! Every request is measured before it is decoded. A small one is handled at once. Any other reserves its
+//! estimate from a broker-wide budget until its response is built; if the budget is exhausted, it waits, and
+//! so do the later requests of its connection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,14 +14,14 @@ use ottla_protocol::frame;
 use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::wire::{DecodeError, Footprint, Reader};
 
-use super::{Apis, Refused, describe_configs, route};
+use super::pipeline::{self, AuthorizedRequest, RequestError};
+use super::{Apis, describe_configs};
 use crate::budget::Reservation;
-use crate::request::response::{Dispatch, ResponseSink};
 use crate::request::{ConnectionId, RequestId, RequestOrigin, footprint};
 use crate::shard::context::ShardContext;
 
-/// Bytes for one array element of a request: the decoded element, the handler's state for it, and its part of the
-/// response. The `amplification` fuzz target checks the estimate against real allocations.
+/// Bytes for one array element of a request: the decoded element, the handler's state for it, and its part of
+/// the response. The `amplification` fuzz target checks the estimate against real allocations.
 pub(crate) const BYTES_PER_ELEMENT: usize = 512;
 /// Largest estimate that needs no reservation. Heartbeats and ordinary requests therefore never wait.
 const UNRESERVED_MAX: usize = 128 << 10;
@@ -50,7 +50,7 @@ struct Admitted {
 }
 
 struct WaitingRequest {
-    origin: RequestOrigin,
+    request: AuthorizedRequest,
     body: Bytes,
     estimate: usize,
     since: Monotonic,
@@ -82,8 +82,7 @@ impl RequestMemory {
     /// Drops the reservations and the waiting requests of a closed connection.
     pub fn disconnected(&mut self, connection: ConnectionId) {
         self.waiting.remove(&connection);
-        let all = RequestId { connection, sequence: 0 }..=RequestId { connection, sequence: u64::MAX };
-        self.admitted.extract_if(all, |_, _| true).for_each(drop);
+        self.admitted.extract_if(connection.requests(), |_, _| true).for_each(drop);
     }
 
     /// Returns the reservation of a request, for work that continues even if the connection closes.
@@ -100,64 +99,60 @@ impl RequestMemory {
     }
 }
 
-/// Handles a request now if its memory can be reserved, and queues it otherwise.
+/// The result of the admission stage.
+pub(super) enum Admission {
+    /// The request has its memory, and can be handled now.
+    Admitted(AuthorizedRequest),
+    /// The request waits for memory. [`retry_waiting`] resumes it.
+    Queued,
+    /// The request would have to wait, but the shard is stopping.
+    Stopping,
+}
+
+/// Reserves the memory for a request, or queues the request if the budget is exhausted.
 ///
 /// Errors: the body is malformed, or the request needs more memory than any request may use.
 pub(super) fn admit(
     apis: &mut Apis<'_>,
-    origin: RequestOrigin,
+    request: AuthorizedRequest,
     body: &[u8],
-    sink: &mut ResponseSink,
     now: Now,
-) -> Result<Dispatch, Refused> {
+) -> Result<Admission, RequestError> {
+    let origin = &request.origin;
     let (api, connection) = (origin.context.api_key, origin.request.connection);
     let estimate = estimate(api, origin.context.api_version, body)?;
     let limit = apis.cx.budgets.process_memory.for_one_request();
     if estimate > limit {
-        return Err(Refused::TooLarge { api, estimate, limit });
+        return Err(RequestError::TooLarge { api, estimate, limit });
     }
-    if !apis.state.request_memory.waiting.contains_key(&connection) && reserve(apis, &origin, estimate, now) {
-        return run(apis, origin, body, sink, now);
+    if !apis.state.request_memory.waiting.contains_key(&connection) && reserve(apis, origin, estimate, now) {
+        return Ok(Admission::Admitted(request));
     }
     if apis.cx.is_stopping {
-        return Ok(Dispatch::Close);
+        return Ok(Admission::Stopping);
     }
-    let waiting = WaitingRequest { origin, body: Bytes::copy_from_slice(body), estimate, since: now.mono };
+    let waiting = WaitingRequest { request, body: Bytes::copy_from_slice(body), estimate, since: now.mono };
     apis.state.request_memory.waiting.entry(connection).or_default().push_back(waiting);
-    Ok(Dispatch::Deferred)
+    Ok(Admission::Queued)
 }
 
-fn run(
-    apis: &mut Apis<'_>,
-    origin: RequestOrigin,
-    body: &[u8],
-    sink: &mut ResponseSink,
-    now: Now,
-) -> Result<Dispatch, Refused> {
-    let request = origin.request;
-    let answer = route(apis, origin, body, sink, now);
-    if !matches!(answer, Ok(Dispatch::Deferred)) {
-        apis.state.request_memory.release(request);
-    }
-    answer
-}
-
-/// Replaces the reservation of a request by one of `bytes`. Returns `false`, and keeps the old one, if the budget is
-/// exhausted. For fetches, whose size depends on their session.
+/// Replaces the reservation of a request by one of `bytes`. Returns `false`, and keeps the old one, if the
+/// budget is exhausted. For fetches, whose size depends on their session.
 pub(crate) fn reserve(apis: &mut Apis<'_>, origin: &RequestOrigin, bytes: usize, now: Now) -> bool {
     if bytes <= UNRESERVED_MAX {
         apis.state.request_memory.release(origin.request);
         return true;
     }
-    // Large requests cannot starve medium ones. Produce requests cannot starve the fetches of the followers that
-    // they wait for.
+    // Large requests cannot starve medium ones. Produce requests cannot starve the fetches of the followers
+    // that they wait for.
     let large = large_limit(apis.cx);
     let limit = match origin.context.api_key {
         _ if bytes > MEDIUM_MAX => large,
         ApiKey::Produce => large + large / 8,
         _ => large + large / 4,
     };
-    let replaced = apis.state.request_memory.reservation(origin.request).map_or(0, |reserved| reserved.amount());
+    let replaced =
+        apis.state.request_memory.reservation(origin.request).map_or(0, |reserved| reserved.amount());
     let limit = if bytes <= replaced { usize::MAX } else { limit + replaced };
     let Some(reservation) = apis.cx.budgets.request_bytes.try_reserve(bytes, limit) else { return false };
     let admitted = Admitted { reservation: Arc::new(reservation), since: now.mono };
@@ -171,8 +166,8 @@ pub(crate) fn large_limit(cx: &ShardContext) -> usize {
     (memory.0 / 4).max(memory.for_one_request())
 }
 
-/// Handles the waiting requests of one connection, the oldest for which there is memory. Other connections are served
-/// before the next one.
+/// Handles the waiting requests of one connection, the oldest for which there is memory. Other connections
+/// are served before the next one.
 pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
     if apis.state.request_memory.next_deadline() > now.mono {
         return;
@@ -193,19 +188,16 @@ pub(crate) fn retry_waiting(apis: &mut Apis<'_>, now: Now) {
     }
 }
 
-/// Handles a connection's waiting requests in order, as far as there is memory. Returns `true` if it handled any.
+/// Handles a connection's waiting requests in order, as far as there is memory. Returns `true` if it handled
+/// any.
 fn resume(apis: &mut Apis<'_>, connection: ConnectionId, now: Now) -> bool {
     let Some(mut queue) = apis.state.request_memory.waiting.remove(&connection) else { return false };
     let count = queue.len();
-    while let Some(next) = queue.pop_front_if(|next| reserve(apis, &next.origin, next.estimate, now)) {
-        let (request, mut sink) = (next.origin.request, ResponseSink::default());
-        match run(apis, next.origin, &next.body, &mut sink, now) {
-            Ok(Dispatch::Done | Dispatch::NoResponse) => apis.cx.respond(request, sink),
-            Ok(Dispatch::Deferred) => {}
-            Ok(Dispatch::Close) | Err(_) => {
-                close(apis, connection);
-                return true;
-            }
+    while let Some(next) = queue.pop_front_if(|next| reserve(apis, &next.request.origin, next.estimate, now))
+    {
+        if !pipeline::resume(apis, next.request, &next.body, now) {
+            close(apis, connection);
+            return true;
         }
     }
     let has_handled = queue.len() < count;
@@ -241,8 +233,8 @@ fn close(apis: &mut Apis<'_>, connection: ConnectionId) {
     apis.cx.rpc.close(connection);
 }
 
-/// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the connection
-/// accounts for, or the part of a response that depends on the size of the cluster alone.
+/// Estimates the peak memory for handling a request, in bytes. It does not include the frame, which the
+/// connection accounts for, or the part of a response that depends on the size of the cluster alone.
 pub(crate) fn estimate(api: ApiKey, version: i16, body: &[u8]) -> Result<usize, DecodeError> {
     let Footprint { elements, text_bytes, repeated_text_bytes } = footprint(api, version, body)?;
     let bytes_per_element = match api {

@@ -4,17 +4,18 @@
 //! Source: Kafka `KafkaApis.handleSaslHandshakeRequest`, `handleSaslAuthenticateRequest`.
 
 use ottla_protocol::error::ErrorCode;
+use ottla_protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use ottla_protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
+use ottla_protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use ottla_protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 
-pub(crate) fn reject_handshake() -> SaslHandshakeResponse {
-    SaslHandshakeResponse { error_code: ErrorCode::ILLEGAL_SASL_STATE.into(), mechanisms: Vec::new() }
+pub(crate) fn reject_handshake(_: &SaslHandshakeRequest) -> SaslHandshakeResponse {
+    SaslHandshakeResponse::from_error(ErrorCode::ILLEGAL_SASL_STATE)
 }
 
-pub(crate) fn reject_authenticate() -> SaslAuthenticateResponse {
+pub(crate) fn reject_authenticate(_: &SaslAuthenticateRequest) -> SaslAuthenticateResponse {
     SaslAuthenticateResponse {
-        error_code: ErrorCode::ILLEGAL_SASL_STATE.into(),
         error_message: Some("SaslAuthenticate request received after successful authentication".to_owned()),
-        ..SaslAuthenticateResponse::default()
+        ..SaslAuthenticateResponse::from_error(ErrorCode::ILLEGAL_SASL_STATE)
     }
 }

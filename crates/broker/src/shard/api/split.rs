@@ -7,7 +7,6 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::frame;
 use ottla_protocol::message::{Message, Request};
 use ottla_protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
@@ -22,8 +21,9 @@ use ottla_protocol::types::PartitionId;
 use ottla_protocol::wire::{DecodeError, Reader};
 
 use super::delayed::DelayedOperation;
-use super::{Apis, decode, dispatch_owned};
-use crate::request::response::{Dispatch, ResponseSink};
+use super::{Apis, decode};
+use crate::request::response::ResponseSink;
+use crate::request::route::SplitApi;
 use crate::request::{RequestOrigin, ShardId};
 use crate::shard::context::ShardContext;
 use crate::shard::purgatory::ParkedId;
@@ -73,42 +73,44 @@ impl Shards<'_> {
 
 /// A request that waits for the responses to its sub-requests.
 pub(crate) struct DelayedSplit {
+    api: SplitApi,
     origin: RequestOrigin,
     body: Bytes,
 }
 
 /// Calls a generic function with the request type of a [`SplitApi`].
 macro_rules! for_request_of {
-    ($api:expr, $call:ident($($argument:expr),*), else $otherwise:expr) => {
+    ($api:expr, $call:ident($($argument:expr),*)) => {
         match $api {
-            ApiKey::ListOffsets => $call::<ListOffsetsRequest>($($argument),*),
-            ApiKey::OffsetForLeaderEpoch => $call::<OffsetForLeaderEpochRequest>($($argument),*),
-            ApiKey::DeleteRecords => $call::<DeleteRecordsRequest>($($argument),*),
-            ApiKey::DescribeProducers => $call::<DescribeProducersRequest>($($argument),*),
-            ApiKey::AlterReplicaLogDirs => $call::<AlterReplicaLogDirsRequest>($($argument),*),
-            ApiKey::DescribeLogDirs => $call::<DescribeLogDirsRequest>($($argument),*),
-            ApiKey::WriteTxnMarkers => $call::<WriteTxnMarkersRequest>($($argument),*),
-            _ => $otherwise,
+            SplitApi::ListOffsets => $call::<ListOffsetsRequest>($($argument),*),
+            SplitApi::OffsetForLeaderEpoch => $call::<OffsetForLeaderEpochRequest>($($argument),*),
+            SplitApi::DeleteRecords => $call::<DeleteRecordsRequest>($($argument),*),
+            SplitApi::DescribeProducers => $call::<DescribeProducersRequest>($($argument),*),
+            SplitApi::AlterReplicaLogDirs => $call::<AlterReplicaLogDirsRequest>($($argument),*),
+            SplitApi::DescribeLogDirs => $call::<DescribeLogDirsRequest>($($argument),*),
+            SplitApi::WriteTxnMarkers => $call::<WriteTxnMarkersRequest>($($argument),*),
         }
     };
 }
 
 /// Sends the parts of a request to the shards that own its partitions. Returns `false` if this shard owns
 /// them all, and must handle the request itself.
-pub(crate) fn begin(
+pub(super) fn begin(
     apis: &mut Apis<'_>,
+    api: SplitApi,
     origin: &RequestOrigin,
     body: &[u8],
     now: Now,
 ) -> Result<bool, DecodeError> {
-    if apis.cx.shard_count == 1 || origin.request.connection.is_internal() {
+    if apis.cx.shard_count == 1 {
         return Ok(false);
     }
-    for_request_of!(origin.context.api_key, send_parts(apis, origin, body, now), else Ok(false))
+    for_request_of!(api, send_parts(apis, api, origin, body, now))
 }
 
 fn send_parts<R: Split>(
     apis: &mut Apis<'_>,
+    api: SplitApi,
     origin: &RequestOrigin,
     body: &[u8],
     now: Now,
@@ -120,7 +122,7 @@ fn send_parts<R: Split>(
         return Ok(false);
     }
 
-    let delayed = DelayedSplit { origin: origin.clone(), body: Bytes::copy_from_slice(body) };
+    let delayed = DelayedSplit { api, origin: origin.clone(), body: Bytes::copy_from_slice(body) };
     let (deadline, connection) = (now.mono + request.timeout(), Some(origin.request.connection));
     let waiter = apis.state.purgatory.park(DelayedOperation::Split(Box::new(delayed)), deadline, connection);
     let sub_request =
@@ -130,38 +132,11 @@ fn send_parts<R: Split>(
     Ok(true)
 }
 
-/// Answers a request that this shard sends on its own account, like one of a client.
-pub(crate) fn serve_own(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8], now: Now) {
-    if apis.cx.shard_count > 1 {
-        let api = origin.context.api_key;
-        let is_scattered = for_request_of!(api, split(apis, &origin, body, now), else Ok(false));
-        if is_scattered.unwrap_or(false) {
-            return;
-        }
-    }
-    serve_part(apis, origin, body, now);
-}
-
-/// Answers a part of a request.
-pub(crate) fn serve_part(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8], now: Now) {
-    let request = origin.request;
-    let mut sink = ResponseSink::default();
-    match dispatch_owned(apis, origin, body, &mut sink, now) {
-        Ok(Dispatch::Done) => apis.cx.respond(request, sink),
-        Ok(Dispatch::NoResponse | Dispatch::Deferred) => {}
-        Ok(Dispatch::Close) | Err(_) => {
-            debug_assert!(false, "parts are made of requests that were read");
-            // What cannot be read ends the request.
-            apis.cx.respond(request, ResponseSink::default());
-        }
-    }
-}
-
 /// Merges the shards' responses, and sends the result.
 pub(super) fn finish(apis: &mut Apis<'_>, waiter: ParkedId, frames: &[ResponseSink]) {
     let Some(DelayedOperation::Split(delayed)) = apis.state.purgatory.take(waiter) else { return };
     let api = delayed.origin.context.api_key;
-    let merged = for_request_of!(api, merge(apis.cx, &delayed, frames), else Ok(()));
+    let merged = for_request_of!(delayed.api, merge(apis.cx, &delayed, frames));
     if let Err(error) = merged {
         tracing::error!(%api, %error, "failed to decode the response to a sub-request; this is a bug in Ottla");
         apis.cx.rpc.close(delayed.origin.request.connection);

@@ -50,5 +50,5 @@ pub(crate) fn push(request: &PushTelemetryRequest) -> PushTelemetryResponse {
     } else {
         ErrorCode::NONE
     };
-    PushTelemetryResponse { error_code: error.into(), ..PushTelemetryResponse::default() }
+    PushTelemetryResponse::from_error(error)
 }

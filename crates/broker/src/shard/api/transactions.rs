@@ -8,7 +8,6 @@ use std::collections::BTreeMap;
 
 use ottla_coordinator::partitioner::partition_for;
 use ottla_coordinator::transaction::{TransactionRequest, TransactionResponse, TxnPartitions};
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use ottla_protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
@@ -25,6 +24,7 @@ use super::{Apis, coordinators, decode};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
 use crate::request::response::Dispatch;
+use crate::request::route::TransactionApi;
 use crate::shard::context::ShardContext;
 use add_partitions_to_txn::TransactionEntry;
 
@@ -50,25 +50,29 @@ pub(crate) enum MergeState {
 /// Handles a request of a transaction API. Errors: the body is malformed.
 pub(crate) fn handle(
     apis: &mut Apis<'_>,
+    api: TransactionApi,
     origin: RequestOrigin,
     body: &[u8],
     now: Now,
 ) -> Result<Dispatch, DecodeError> {
     let version = origin.context.api_version;
-    match origin.context.api_key {
-        ApiKey::AddPartitionsToTxn => add_partitions_to_txn::add_partitions(apis, origin, decode(body, version)?, now),
-        ApiKey::AddOffsetsToTxn => add_offsets(apis, origin, decode(body, version)?, now),
-        ApiKey::EndTxn => {
+    match api {
+        TransactionApi::AddPartitionsToTxn => {
+            add_partitions_to_txn::add_partitions(apis, origin, decode(body, version)?, now)
+        }
+        TransactionApi::AddOffsetsToTxn => add_offsets(apis, origin, decode(body, version)?, now),
+        TransactionApi::EndTxn => {
             let request: EndTxnRequest = decode(body, version)?;
             let partition = apis.cx.transaction_partition(&request.transactional_id);
             let requests = vec![(partition, TransactionRequest::EndTxn(request))];
             coordinators::send_to_transactions(apis, origin, MergeState::Single, requests, now);
         }
-        ApiKey::WriteTxnMarkers => markers::write(apis, origin, &decode(body, version)?, now),
-        ApiKey::TxnOffsetCommit => offsets::commit(apis, origin, body, decode(body, version)?, now),
-        ApiKey::DescribeTransactions => describe(apis, origin, decode(body, version)?, now),
-        ApiKey::ListTransactions => list_transactions::list(apis, origin, decode(body, version)?, now),
-        other => unreachable!("{other} is not an API of transactions"),
+        TransactionApi::WriteTxnMarkers => markers::write(apis, origin, &decode(body, version)?, now),
+        TransactionApi::TxnOffsetCommit => offsets::commit(apis, origin, body, decode(body, version)?, now),
+        TransactionApi::DescribeTransactions => describe(apis, origin, decode(body, version)?, now),
+        TransactionApi::ListTransactions => {
+            list_transactions::list(apis, origin, decode(body, version)?, now)
+        }
     }
     Ok(Dispatch::Deferred)
 }
@@ -132,12 +136,14 @@ pub(crate) fn finish(
         MergeState::AddOffsets => {
             for part in parts {
                 if let TransactionResponse::AddPartitions(error) = part {
-                    let response = AddOffsetsToTxnResponse { error_code: error.into(), ..Default::default() };
+                    let response = AddOffsetsToTxnResponse::from_error(error);
                     cx.respond_with(origin, &response);
                 }
             }
         }
-        MergeState::AddPartitions(transactions) => add_partitions_to_txn::finish(cx, origin, transactions, parts),
+        MergeState::AddPartitions(transactions) => {
+            add_partitions_to_txn::finish(cx, origin, transactions, parts)
+        }
         MergeState::Describe(order) => {
             let mut described = BTreeMap::new();
             for part in parts {

@@ -2,10 +2,12 @@
 //! partitions are part of the transaction.
 //!
 //! ```text
-//!   enqueue ► (oldest of its producer) ► guards, AddPartitionsToTxn ──► response ──► complete, start the next
-//!                     │                              ▲        └── CONCURRENT_TRANSACTIONS: retry after a backoff
-//!                     └── all partitions open ───────┘
+//! enqueue ─► oldest write ─► guards, AddPartitionsToTxn ─► response ─► complete, start the next
+//!                │                ▲                           │           ▲
+//!                │                └─ CONCURRENT_TRANSACTIONS ─┘           │
+//!                └─ transaction already open on all partitions ───────────┘
 //! ```
+//!
 //! A producer's writes are processed in arrival order. With transaction version 2 the broker adds the
 //! partitions to the transaction; for older clients it only verifies them.
 //! Source: KIP-890; Kafka `AddPartitionsToTxnManager`, `ReplicaManager.handleProduceAppend`.
@@ -129,7 +131,8 @@ impl PendingVerifications {
     pub fn contains(&self, producer_id: ProducerId, id: PartitionId) -> bool {
         let targets = |write: &PendingWrite| write.targets.iter().any(|target| target.id == id);
         self.0.get(&producer_id).is_some_and(|producer| {
-            producer.in_flight.iter().any(|in_flight| targets(&in_flight.write)) || producer.waiting.iter().any(targets)
+            producer.in_flight.iter().any(|in_flight| targets(&in_flight.write))
+                || producer.waiting.iter().any(targets)
         })
     }
 }
@@ -186,10 +189,21 @@ fn process_queue(apis: &mut Apis<'_>, producer_id: ProducerId, now: Now) {
 
 /// Checks a write's partitions locally. Returns the write if it needs the coordinator, and otherwise
 /// completes it.
-fn begin(apis: &mut Apis<'_>, write: PendingWrite, since: Monotonic, now: Now) -> Option<InFlightVerification> {
-    let verification_results: Vec<VerificationResult> =
-        write.targets.iter().map(|target| check_locally(apis.cx, apis.replicas, &write, target, now)).collect();
-    if verification_results.iter().any(|verification_result| matches!(verification_result, VerificationResult::Verified(_))) {
+fn begin(
+    apis: &mut Apis<'_>,
+    write: PendingWrite,
+    since: Monotonic,
+    now: Now,
+) -> Option<InFlightVerification> {
+    let verification_results: Vec<VerificationResult> = write
+        .targets
+        .iter()
+        .map(|target| check_locally(apis.cx, apis.replicas, &write, target, now))
+        .collect();
+    if verification_results
+        .iter()
+        .any(|verification_result| matches!(verification_result, VerificationResult::Verified(_)))
+    {
         return Some(InFlightVerification { write, verification_results, since });
     }
     finish(apis, write, &verification_results, now);
@@ -276,8 +290,12 @@ pub(crate) fn on_response(
     response: Option<&AddPartitionsToTxnResponse>,
     now: Now,
 ) {
-    let Some(in_flight) =
-        apis.state.pending_verifications.0.get_mut(&producer_id).and_then(|producer| producer.in_flight.take())
+    let Some(in_flight) = apis
+        .state
+        .pending_verifications
+        .0
+        .get_mut(&producer_id)
+        .and_then(|producer| producer.in_flight.take())
     else {
         return;
     };
@@ -371,7 +389,8 @@ fn finish(apis: &mut Apis<'_>, write: PendingWrite, verification_results: &[Veri
     match write.work {
         Work::Produce(batches) => super::produce::verified(apis, batches, verification_results, now),
         Work::Commit(commit) => {
-            if let Some((target, verification_result)) = write.targets.iter().zip(verification_results).next() {
+            if let Some((target, verification_result)) = write.targets.iter().zip(verification_results).next()
+            {
                 offsets::verified(apis, commit, target, *verification_result, now);
             }
         }

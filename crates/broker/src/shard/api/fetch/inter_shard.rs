@@ -14,7 +14,7 @@ use ottla_protocol::time::{Monotonic, Now};
 use ottla_protocol::types::{Offset, PartitionId};
 
 use super::read::{Access, resolve};
-use super::{Requester, DelayedFetch, read_all, respond, retry, missing_result};
+use super::{DelayedFetch, Requester, missing_result, read_all, respond, retry};
 use crate::request::ShardId;
 use crate::shard::api::Apis;
 use crate::shard::api::delayed::DelayedOperation;
@@ -59,9 +59,12 @@ pub(super) fn parts(cx: &ShardContext, replicas: &ReplicaManager, targets: &[Fet
         }
         match parts.iter_mut().find(|part| part.shard == owner) {
             Some(part) => part.indexes.push(index),
-            None => {
-                parts.push(ShardPart { shard: owner, indexes: vec![index], fetched: None, is_watching: false })
-            }
+            None => parts.push(ShardPart {
+                shard: owner,
+                indexes: vec![index],
+                fetched: None,
+                is_watching: false,
+            }),
         }
     }
     parts
@@ -70,7 +73,8 @@ pub(super) fn parts(cx: &ShardContext, replicas: &ReplicaManager, targets: &[Fet
 /// Sends a `Read` to every other shard that has partitions of a delayed fetch.
 pub(super) fn send_reads(apis: &mut Apis<'_>, waiter: ParkedId) {
     let Some(DelayedOperation::Fetch(delayed)) = apis.state.purgatory.get_mut(waiter) else { return };
-    let reads: Vec<_> = delayed.shard_parts.iter().map(|part| (part.shard, part.read(waiter, delayed))).collect();
+    let reads: Vec<_> =
+        delayed.shard_parts.iter().map(|part| (part.shard, part.read(waiter, delayed))).collect();
     for (other, read) in reads {
         apis.cx.rpc.send_to_shard(other, InterShardMessage::Read(Box::new(read)));
     }

@@ -136,7 +136,8 @@ pub(super) fn read_one(
         };
         return Ok(Read::Done(Fetched { partition, end, ..Fetched::default() }));
     }
-    if let Some(preferred) = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params) {
+    if let Some(preferred) = preferred_read_replica(&cx.image, partition, target.fetch_offset, reader.params)
+    {
         let partition = PartitionData {
             partition_index: target.partition,
             high_watermark: high_watermark.0,

@@ -12,7 +12,7 @@ use ottla_protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHea
 use ottla_protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{MergeState, send_to_group, describe, distinct};
+use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::context::ShardContext;
@@ -31,9 +31,8 @@ pub(super) fn heartbeat(
     if !is_enabled(apis.cx) {
         let error = ErrorCode::UNSUPPORTED_VERSION;
         let response = ConsumerGroupHeartbeatResponse {
-            error_code: error.into(),
             error_message: Some(error.message().to_owned()),
-            ..ConsumerGroupHeartbeatResponse::default()
+            ..ConsumerGroupHeartbeatResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
@@ -41,7 +40,7 @@ pub(super) fn heartbeat(
     send_to_group(apis, origin, &group, GroupRequest::ConsumerGroupHeartbeat(Box::new(request)), now);
 }
 
-pub(super) fn describe(
+pub(super) fn handle_describe(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: ConsumerGroupDescribeRequest,

@@ -1,6 +1,6 @@
 //! The share group APIs: heartbeats, descriptions, and altering and deleting offsets.
-//! Source: Kafka `KafkaApis.handleShareGroupHeartbeat`, `handleShareGroupDescribe`, `handleAlterShareGroupOffsetsRequest`,
-//! `handleDeleteShareGroupOffsetsRequest`.
+//! Source: Kafka `KafkaApis.handleShareGroupHeartbeat`, `handleShareGroupDescribe`,
+//! `handleAlterShareGroupOffsetsRequest`, `handleDeleteShareGroupOffsetsRequest`.
 
 use ottla_coordinator::group::GroupRequest;
 use ottla_protocol::error::ErrorCode;
@@ -14,7 +14,7 @@ use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use ottla_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{MergeState, send_to_group, describe, distinct};
+use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::api::share::is_member_id;
@@ -36,9 +36,8 @@ pub(super) fn heartbeat(
     };
     if let Some((error, text)) = error {
         let response = ShareGroupHeartbeatResponse {
-            error_code: error.into(),
             error_message: Some(text.to_owned()),
-            ..ShareGroupHeartbeatResponse::default()
+            ..ShareGroupHeartbeatResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
@@ -55,9 +54,8 @@ pub(super) fn alter_offsets(
     if !apis.cx.has_share_groups() {
         let error = ErrorCode::UNSUPPORTED_VERSION;
         let response = AlterShareGroupOffsetsResponse {
-            error_code: error.into(),
             error_message: Some(error.message().to_owned()),
-            ..AlterShareGroupOffsetsResponse::default()
+            ..AlterShareGroupOffsetsResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
@@ -74,9 +72,8 @@ pub(super) fn delete_offsets(
     if !apis.cx.has_share_groups() {
         let error = ErrorCode::UNSUPPORTED_VERSION;
         let response = DeleteShareGroupOffsetsResponse {
-            error_code: error.into(),
             error_message: Some(error.message().to_owned()),
-            ..DeleteShareGroupOffsetsResponse::default()
+            ..DeleteShareGroupOffsetsResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
@@ -84,7 +81,7 @@ pub(super) fn delete_offsets(
     send_to_group(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
 }
 
-pub(super) fn describe(
+pub(super) fn handle_describe(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: ShareGroupDescribeRequest,

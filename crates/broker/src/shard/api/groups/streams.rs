@@ -16,7 +16,7 @@ use ottla_protocol::messages::streams_group_heartbeat_request::{StreamsGroupHear
 use ottla_protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{MergeState, send_to_group, describe, distinct};
+use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::context::ShardContext;
@@ -36,9 +36,8 @@ fn is_enabled(cx: &ShardContext) -> bool {
 
 fn rejection(error: ErrorCode, message: String) -> StreamsGroupHeartbeatResponse {
     StreamsGroupHeartbeatResponse {
-        error_code: error.into(),
         error_message: Some(message),
-        ..StreamsGroupHeartbeatResponse::default()
+        ..StreamsGroupHeartbeatResponse::from_error(error)
     }
 }
 
@@ -113,7 +112,7 @@ pub(super) fn finish_heartbeat(cx: &mut ShardContext, origin: &RequestOrigin, he
     cx.respond_with(origin, &response);
 }
 
-pub(super) fn describe(
+pub(super) fn handle_describe(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: StreamsGroupDescribeRequest,

@@ -112,8 +112,8 @@ fn append_to(
     }
     let topic = Arc::clone(&partition.topic);
     let is_empty = partition.log(&disk, now).map_err(Rejection::Code)?.log_end_offset().0 == 0;
-    // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the producers
-    // of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
+    // An empty log has forgotten no producer, so an earlier batch is still in flight (KAFKA-15591). Only the
+    // producers of a recreated topic continue their sequences, and librdkafka would treat the error as fatal.
     if is_empty && header.has_producer_id() && header.base_sequence != 0 && !apis.replicas.was_deleted(&topic)
     {
         return Err(Rejection::Code(ErrorCode::OUT_OF_ORDER_SEQUENCE_NUMBER));
@@ -167,8 +167,7 @@ fn check_verified(
     {
         return Ok(());
     }
-    let holds =
-        matches!(verification_result, VerificationResult::Verified(guard) if partition.verifications.holds(producer_id, guard));
+    let holds = matches!(verification_result, VerificationResult::Verified(guard) if partition.verifications.holds(producer_id, guard));
     if verifies && !holds {
         return Err(Rejection::Code(ErrorCode::INVALID_TXN_STATE));
     }

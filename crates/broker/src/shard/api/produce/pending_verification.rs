@@ -11,7 +11,7 @@ use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId};
 use super::append::append;
 use super::{Pending, respond_if_done, update_outcome, validation};
 use crate::shard::api::Apis;
-use crate::shard::api::verification::{self, PendingWrite, Operation, Target, VerificationResult, Work};
+use crate::shard::api::verification::{self, Operation, PendingWrite, Target, VerificationResult, Work};
 use crate::shard::purgatory::ParkedId;
 use crate::shard::rpc::produce::{AppendParams, PeerBatch};
 
@@ -63,7 +63,13 @@ impl Writer {
     /// Returns `true` if a batch must wait for verification.
     pub(super) fn needs_verification(&self, apis: &Apis<'_>, id: PartitionId, records: &[u8]) -> bool {
         transactional(records).is_some()
-            && verification::needs_verification(apis, self.operation, self.producer_id, self.producer_epoch, id)
+            && verification::needs_verification(
+                apis,
+                self.operation,
+                self.producer_id,
+                self.producer_epoch,
+                id,
+            )
     }
 
     /// Queues batches for verification.
@@ -95,7 +101,12 @@ fn transactional(records: &[u8]) -> Option<(ProducerId, ProducerEpoch, i32)> {
 }
 
 /// Appends the batches that passed verification, and fails the others.
-pub(crate) fn verified(apis: &mut Apis<'_>, unverified: UnverifiedBatches, verification_results: &[VerificationResult], now: Now) {
+pub(crate) fn verified(
+    apis: &mut Apis<'_>,
+    unverified: UnverifiedBatches,
+    verification_results: &[VerificationResult],
+    now: Now,
+) {
     let UnverifiedBatches { waiter, mut params, batches } = unverified;
     let mut queued = Vec::new();
     for (batch, verification_result) in batches.into_iter().zip(verification_results) {

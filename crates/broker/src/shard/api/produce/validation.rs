@@ -13,7 +13,7 @@ use ottla_protocol::record::{BatchHeader, Compression};
 use ottla_protocol::time::{Monotonic, Now, Timestamp};
 use ottla_storage::validation::{BatchRejection, BatchRules};
 
-use super::append::{append};
+use super::append::append;
 use super::{Pending, respond_if_done, update_outcome};
 use crate::budget::Reservation;
 use crate::config::source::EffectiveTopicConfig;
@@ -147,7 +147,8 @@ pub(crate) fn start_validation(apis: &mut Apis<'_>, now: Now) {
         let connection = queue.ready[index];
         let batches = &queue.batches[&connection];
         let (count, reservation) = if batches[0].is_large {
-            // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt records.
+            // The decoder's window; for recompression also the growing buffers of decompressed and rebuilt
+            // records.
             let rules = &batches[0].settings.rules;
             let copies = if rules.compression.is_some() { 5 } else { 2 };
             let bytes_max = rules.decompressed_bytes_max.min(request_bytes_max / copies);
@@ -179,7 +180,8 @@ pub(crate) fn validated(apis: &mut Apis<'_>, validated: Validated, now: Now) {
     let count = results.len();
     for (result, it) in results.into_iter().zip(queued.drain(..count)) {
         let QueuedBatch { waiter, mut params, batch, verification_result, .. } = it;
-        let outcome = append(apis, batch.id, &mut params, &batch.records, verification_result, Some(result), now);
+        let outcome =
+            append(apis, batch.id, &mut params, &batch.records, verification_result, Some(result), now);
         update_outcome(apis, waiter, batch.place, outcome);
         respond_if_done(apis, waiter);
     }

@@ -132,8 +132,10 @@ fn try_fetch(
     let targets = match apis.state.share_sessions.fetch(session, sessions_max) {
         Ok(targets) => targets,
         Err(error @ ErrorCode::SHARE_SESSION_LIMIT_REACHED) => {
-            let rejection =
-                DelayedOperation::ShareSessionLimit(Box::new(SessionLimitRejection { origin: origin.clone(), error }));
+            let rejection = DelayedOperation::ShareSessionLimit(Box::new(SessionLimitRejection {
+                origin: origin.clone(),
+                error,
+            }));
             apis.state.purgatory.park(rejection, deadline, Some(origin.request.connection));
             return Ok(());
         }
@@ -149,8 +151,8 @@ fn try_fetch(
     let targets = if is_renewal { Vec::new() } else { targets };
     // An incremental request is small, but it holds all partitions of its session while it waits.
     let delayed_bytes = targets.len() * BYTES_PER_ELEMENT;
-    let is_covered =
-        delayed_bytes <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
+    let is_covered = delayed_bytes
+        <= apis.state.request_memory.reservation(origin.request).map_or(0, |held| held.amount());
     let may_wait = is_covered || request_memory::reserve(apis, origin, delayed_bytes, now);
     let deadline = if may_wait { deadline } else { now.mono };
     let fetch = Fetch::new(apis.cx, request, targets);
@@ -367,7 +369,8 @@ fn advance(apis: &mut Apis<'_>, waiter: ParkedId, now: Now) {
             bytes_max: if fetch.is_probe { fetch.params.bytes_min } else { fetch.params.bytes_max }
                 .saturating_sub(fetch.bytes()),
             targets: targets.clone(),
-            at: 0, given: Vec::new(),
+            at: 0,
+            given: Vec::new(),
         };
         let owner = *owner;
         fetch.is_visiting = true;

@@ -133,7 +133,11 @@ pub(super) fn describe(
         groups.push(group);
     }
     let connection = Some(origin.request.connection);
-    let delayed = DelayedOperation::ShareOffsets(Box::new(DelayedShareOffsets { origin: origin.clone(), groups, missing: 0 }));
+    let delayed = DelayedOperation::ShareOffsets(Box::new(DelayedShareOffsets {
+        origin: origin.clone(),
+        groups,
+        missing: 0,
+    }));
     let waiter =
         apis.state.purgatory.park(delayed, now.mono + apis.cx.config.inter_node.request_timeout, connection);
     if requests.is_empty() {

@@ -152,20 +152,13 @@ fn lock_timeout_ms(cx: &ShardContext, group: &str) -> i32 {
 
 /// Sends the response to a ShareFetch that failed as a whole.
 pub(super) fn reject_fetch(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
-    let response = ShareFetchResponse {
-        error_code: error.into(),
-        error_message: Some(text),
-        ..ShareFetchResponse::default()
-    };
+    let response = ShareFetchResponse { error_message: Some(text), ..ShareFetchResponse::from_error(error) };
     cx.respond_with(origin, &response);
 }
 
 /// Sends the response to a ShareAcknowledge that failed as a whole.
 pub(super) fn reject_acknowledge(cx: &mut ShardContext, origin: &RequestOrigin, (error, text): Refused) {
-    let response = ShareAcknowledgeResponse {
-        error_code: error.into(),
-        error_message: Some(text),
-        ..ShareAcknowledgeResponse::default()
-    };
+    let response =
+        ShareAcknowledgeResponse { error_message: Some(text), ..ShareAcknowledgeResponse::from_error(error) };
     cx.respond_with(origin, &response);
 }

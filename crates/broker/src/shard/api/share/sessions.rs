@@ -34,8 +34,8 @@ struct Session {
     _slot: Reservation,
 }
 
-/// The sessions of the members on one shard's connections. Their number and size count against budgets that all
-/// shards share.
+/// The sessions of the members on one shard's connections. Their number and size count against budgets that
+/// all shards share.
 pub(crate) struct ShareSessions {
     sessions: BTreeMap<Member, Session>,
     bytes_max: usize,
@@ -66,9 +66,9 @@ impl ShareSessions {
     /// Opens, updates or closes the session of a ShareFetch. Returns the partitions to fetch: none if the
     /// request closes the session.
     ///
-    /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for acknowledgements before there
-    /// is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has `sessions_max` already, or no memory for this
-    /// one.
+    /// Errors: `SHARE_SESSION_NOT_FOUND`, `INVALID_SHARE_SESSION_EPOCH`, `INVALID_REQUEST` for
+    /// acknowledgements before there is a session, `SHARE_SESSION_LIMIT_REACHED` if the broker has
+    /// `sessions_max` already, or no memory for this one.
     pub fn fetch(
         &mut self,
         request: SessionRequest,
@@ -83,8 +83,8 @@ impl ShareSessions {
             session.add(request.added);
             session.forget(request.forgotten);
             if !session.reserve(&request.member, bytes_max) {
-                // The client opens a new session after this error. Until then the empty entry remains, so that closing
-                // the connection still releases the member's records.
+                // The client opens a new session after this error. Until then the empty entry remains, so
+                // that closing the connection still releases the member's records.
                 session.forget(session.partitions.clone());
                 session.epoch = INITIAL_EPOCH;
                 session.reserve(&request.member, bytes_max);

@@ -8,7 +8,6 @@ use ottla_coordinator::share_state::{
     Operation, PartitionState, SharePartitionKey, ShareStateRequest, ShareStateResponse, StateBatch,
     StateSummary, StateWrite,
 };
-use ottla_protocol::api::ApiKey;
 use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::{
     delete_share_group_state_request as delete_request, delete_share_group_state_response as delete_response,
@@ -25,11 +24,13 @@ use ottla_protocol::wire::DecodeError;
 
 use crate::config::internal_topics::SHARE_GROUP_STATE;
 use crate::request::RequestOrigin;
-use crate::shard::api::{Apis, cluster_action, coordinators, decode};
+use crate::request::response::Dispatch;
+use crate::request::route::ShareStateApi;
+use crate::shard::api::{Apis, coordinators, decode};
 use crate::shard::context::ShardContext;
 
 /// The API of a request and its partitions by topic, in request order, which the response repeats.
-pub(crate) struct Layout(Vec<(Uuid, Vec<i32>)>);
+pub(crate) struct Layout(ShareStateApi, Vec<(Uuid, Vec<i32>)>);
 
 /// The operation that a request has for each partition.
 struct Operations {
@@ -38,17 +39,17 @@ struct Operations {
 }
 
 /// Handles a request for share coordinators. Errors: the body is malformed.
-pub(super) fn handle(
+pub(crate) fn handle(
     apis: &mut Apis<'_>,
+    api: ShareStateApi,
     origin: RequestOrigin,
     body: &[u8],
     now: Now,
-) -> Result<(), DecodeError> {
-    let Operations { group, topics } = read(origin.context.api_key, body, origin.context.api_version)?;
+) -> Result<Dispatch, DecodeError> {
+    let Operations { group, topics } = read(api, body, origin.context.api_version)?;
     // Kafka returns an empty response for an empty group id.
     let topics = if group.is_empty() { Vec::new() } else { topics };
-    let authorized = cluster_action::authorize(apis.cx, &origin.context);
-    if authorized.is_ok() && apis.cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
+    if apis.cx.image.topics.by_name(SHARE_GROUP_STATE).is_none() {
         apis.cx.create_missing_topic(SHARE_GROUP_STATE);
     }
     let group: Arc<str> = group.into();
@@ -57,19 +58,19 @@ pub(super) fn handle(
         layout.push((topic_id, partitions.iter().map(|(partition, _)| *partition).collect()));
         for (partition, operation) in partitions {
             let key = SharePartitionKey { group: Arc::clone(&group), topic_id: TopicId(topic_id), partition };
-            // Each operation may copy the partition's whole state, so a request may have only one for each partition.
+            // Each operation may copy the partition's whole state, so a request may have only one for each
+            // partition.
             let is_first = seen.insert((topic_id, partition));
-            let coordinator = authorized.and_then(|()| {
-                if is_first { apis.cx.share_state_partition(&key) } else { Err(ErrorCode::INVALID_REQUEST) }
-            });
+            let coordinator =
+                if is_first { apis.cx.share_state_partition(&key) } else { Err(ErrorCode::INVALID_REQUEST) };
             requests.push((coordinator, ShareStateRequest { key, operation }));
         }
     }
-    coordinators::send_to_share_states(apis, origin, Layout(layout), requests, now);
-    Ok(())
+    coordinators::send_to_share_states(apis, origin, Layout(api, layout), requests, now);
+    Ok(Dispatch::Deferred)
 }
 
-fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Operations, DecodeError> {
+fn read(api: ShareStateApi, body: &[u8], version: i16) -> Result<Operations, DecodeError> {
     /// Decodes the request, and converts each partition into an operation.
     macro_rules! operations {
         ($request:ty, |$partition:ident| $operation:expr) => {{
@@ -82,7 +83,7 @@ fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Operations, DecodeErro
         }};
     }
     Ok(match api {
-        ApiKey::InitializeShareGroupState => {
+        ShareStateApi::InitializeShareGroupState => {
             operations!(initialize_request::InitializeShareGroupStateRequest, |partition| {
                 Operation::Initialize {
                     state_epoch: partition.state_epoch,
@@ -90,23 +91,24 @@ fn read(api: ApiKey, body: &[u8], version: i16) -> Result<Operations, DecodeErro
                 }
             })
         }
-        ApiKey::ReadShareGroupState => {
+        ShareStateApi::ReadShareGroupState => {
             operations!(read_request::ReadShareGroupStateRequest, |partition| Operation::Read {
                 leader_epoch: LeaderEpoch(partition.leader_epoch),
             })
         }
-        ApiKey::WriteShareGroupState => {
+        ShareStateApi::WriteShareGroupState => {
             operations!(write_request::WriteShareGroupStateRequest, |partition| Operation::Write(written(
                 &partition
             )))
         }
-        ApiKey::DeleteShareGroupState => {
+        ShareStateApi::DeleteShareGroupState => {
             operations!(delete_request::DeleteShareGroupStateRequest, |partition| Operation::Delete)
         }
-        ApiKey::ReadShareGroupStateSummary => {
-            operations!(summary_request::ReadShareGroupStateSummaryRequest, |partition| Operation::ReadSummary)
+        ShareStateApi::ReadShareGroupStateSummary => {
+            operations!(summary_request::ReadShareGroupStateSummaryRequest, |partition| {
+                Operation::ReadSummary
+            })
         }
-        other => unreachable!("{other} is not asked of share coordinators"),
     })
 }
 
@@ -130,7 +132,7 @@ fn written(partition: &write_request::PartitionData) -> StateWrite {
 pub(crate) fn respond(
     cx: &mut ShardContext,
     origin: &RequestOrigin,
-    Layout(topics): Layout,
+    Layout(api, topics): Layout,
     parts: Vec<ShareStateResponse>,
 ) {
     let mut parts = parts.into_iter();
@@ -160,15 +162,15 @@ pub(crate) fn respond(
             cx.respond_with(origin, &response);
         }};
     }
-    match origin.context.api_key {
-        ApiKey::ReadShareGroupState => {
+    match api {
+        ShareStateApi::ReadShareGroupState => {
             respond!(read_response::{ReadShareGroupStateResponse, ReadStateResult}, |data, part| {
                 if let ShareStateResponse::State(state) = part {
                     fill_state(&mut data, &state);
                 }
             });
         }
-        ApiKey::ReadShareGroupStateSummary => {
+        ShareStateApi::ReadShareGroupStateSummary => {
             respond!(
                 summary_response::{ReadShareGroupStateSummaryResponse, ReadStateSummaryResult},
                 |data, part| {
@@ -178,13 +180,13 @@ pub(crate) fn respond(
                 }
             );
         }
-        ApiKey::InitializeShareGroupState => {
+        ShareStateApi::InitializeShareGroupState => {
             respond!(initialize_response::{InitializeShareGroupStateResponse, InitializeStateResult});
         }
-        ApiKey::WriteShareGroupState => {
+        ShareStateApi::WriteShareGroupState => {
             respond!(write_response::{WriteShareGroupStateResponse, WriteStateResult});
         }
-        _ => {
+        ShareStateApi::DeleteShareGroupState => {
             respond!(delete_response::{DeleteShareGroupStateResponse, DeleteStateResult});
         }
     }

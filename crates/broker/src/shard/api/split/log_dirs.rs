@@ -12,7 +12,7 @@ use ottla_protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use ottla_protocol::messages::describe_log_dirs_response::DescribeLogDirsResponse;
 
 use super::topics::{self, by_name};
-use super::{Split, Shards};
+use super::{Shards, Split};
 use crate::request::ShardId;
 use crate::shard::api::alter_replica_log_dirs;
 use crate::shard::log_manager::dirs::WISHES_MAX;
@@ -48,12 +48,13 @@ impl Split for AlterReplicaLogDirsRequest {
     /// The partitions of a topic that does not exist yet go to every shard, because their owner is not known.
     fn split(&self, shards: &Shards<'_>) -> BTreeMap<ShardId, Self> {
         let mut parts = BTreeMap::<ShardId, Self>::new();
-        // A shard keeps no more preferences than this, and copying the rest would multiply the request's memory.
+        // A shard keeps no more preferences than this, and copying the rest would multiply the request's
+        // memory.
         let mut broadcasts_left = WISHES_MAX;
         for dir in &self.dirs {
             let mut topics = BTreeMap::<ShardId, Vec<AlterReplicaLogDirTopic>>::new();
             for topic in &dir.topics {
-                let is_future = topic.name.len() <= NAME_LENGTH_MAX && !shards.knows(&topic.name);
+                let is_future = topic.name.len() <= NAME_LENGTH_MAX && !shards.has_topic(&topic.name);
                 let mut by_shard = BTreeMap::<ShardId, Vec<i32>>::new();
                 for index in &topic.partitions {
                     let owners = if is_future && broadcasts_left > 0 {

@@ -9,7 +9,7 @@ use ottla_protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
 };
 
-use super::{Split, Shards};
+use super::{Shards, Split};
 use crate::request::ShardId;
 
 impl Split for WriteTxnMarkersRequest {

@@ -9,7 +9,7 @@ use ottla_protocol::messages::{
     offset_for_leader_epoch_request, offset_for_leader_epoch_response,
 };
 
-use super::{PARTS_TIMEOUT, Split, Shards};
+use super::{PARTS_TIMEOUT, Shards, Split};
 use crate::request::ShardId;
 
 /// A topic with partitions in a message.
@@ -102,7 +102,8 @@ fn merge<A: Topic, T: Topic>(requested: &[A], parts: impl Iterator<Item = Vec<T>
             let (used, sorted) = of_topic.as_mut()?;
             let index = A::index(partition);
             let first = sorted.partition_point(|response| T::index(response) < index);
-            let response = sorted.get(first + used.get(first)?).filter(|response| T::index(response) == index)?;
+            let response =
+                sorted.get(first + used.get(first)?).filter(|response| T::index(response) == index)?;
             used[first] += 1;
             Some((*response).clone())
         });

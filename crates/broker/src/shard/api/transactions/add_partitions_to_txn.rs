@@ -18,7 +18,7 @@ use ottla_protocol::types::{ProducerEpoch, ProducerId};
 
 use super::MergeState;
 use crate::request::RequestOrigin;
-use crate::shard::api::{Apis, cluster_action, coordinators};
+use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 
 /// First version that brokers send. It batches transactions, and adds partitions for clients with transaction
@@ -44,10 +44,6 @@ pub(super) fn add_partitions(
     now: Now,
 ) {
     let is_batched = origin.context.api_version >= BATCHED_FROM;
-    if is_batched && let Err(error) = cluster_action::authorize(apis.cx, &origin.context) {
-        let response = AddPartitionsToTxnResponse { error_code: error.into(), ..Default::default() };
-        return apis.cx.respond_with(&origin, &response);
-    }
     let transactions = if is_batched {
         request.transactions
     } else {
@@ -76,7 +72,10 @@ pub(super) fn add_partitions(
     coordinators::send_to_transactions(apis, origin, MergeState::AddPartitions(entries), requests, now);
 }
 
-fn coordinator_request(transaction: &AddPartitionsToTxnTransaction, client_transaction_version: i16) -> TransactionRequest {
+fn coordinator_request(
+    transaction: &AddPartitionsToTxnTransaction,
+    client_transaction_version: i16,
+) -> TransactionRequest {
     // Each partition gets a copy of its topic's name, so repeated ones are dropped first.
     let mut topics = BTreeMap::<&str, BTreeSet<i32>>::new();
     for topic in &transaction.topics {

@@ -1,4 +1,5 @@
-//! ListTransactions. The request is copied for every coordinator, so filters that can be large are applied here, once.
+//! ListTransactions. The request is copied for every coordinator, so filters that can be large are applied
+//! here, once.
 //! Source: Kafka `TransactionStateManager.listTransactionStates`.
 
 use std::collections::BTreeSet;
@@ -43,8 +44,8 @@ pub(super) fn list(apis: &mut Apis<'_>, origin: RequestOrigin, request: ListTran
     coordinators::send_to_transactions(apis, origin, MergeState::List(filters), requests, now);
 }
 
-/// Combines the coordinators' lists. A partition that has moved to another broker lists nothing; any other error is the
-/// error of the whole response.
+/// Combines the coordinators' lists. A partition that has moved to another broker lists nothing; any other
+/// error is the error of the whole response.
 pub(super) fn finish(
     cx: &mut ShardContext,
     origin: &RequestOrigin,

@@ -134,7 +134,8 @@ fn park(apis: &mut Apis<'_>, mut delayed: DelayedWriteTxnMarkers, now: Now) {
     let origin = delayed.origin.clone();
     let (deadline, connection) =
         (now.mono + apis.cx.config.inter_node.request_timeout, Some(origin.request.connection));
-    let waiter = apis.state.purgatory.park(DelayedOperation::Markers(Box::new(delayed)), deadline, connection);
+    let waiter =
+        apis.state.purgatory.park(DelayedOperation::Markers(Box::new(delayed)), deadline, connection);
     for (id, end) in ends {
         match apis.replicas.partition_mut(id) {
             Some(partition) if partition.is_online() => partition.await_ack(end, waiter),

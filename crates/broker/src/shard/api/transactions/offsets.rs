@@ -1,7 +1,8 @@
 //! TxnOffsetCommit: offsets that take effect when the producer's transaction commits.
 //!
-//! Like a batch of records, they are written only after the partition of `__consumer_offsets` is known to be part of the
-//! transaction. Source: Kafka `KafkaApis.handleTxnOffsetCommitRequest`, `GroupCoordinatorService`.
+//! Like a batch of records, they are written only after the partition of `__consumer_offsets` is known to be
+//! part of the transaction. Source: Kafka `KafkaApis.handleTxnOffsetCommitRequest`,
+//! `GroupCoordinatorService`.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +22,7 @@ use ottla_protocol::types::{PartitionId, ProducerEpoch, ProducerId, TopicId};
 use crate::config::internal_topics::CONSUMER_OFFSETS;
 use crate::request::RequestOrigin;
 use crate::shard::api::groups::MergeState;
-use crate::shard::api::verification::{self, PendingWrite, Operation, Target, VerificationResult, Work};
+use crate::shard::api::verification::{self, Operation, PendingWrite, Target, VerificationResult, Work};
 use crate::shard::api::{Apis, coordinators};
 use crate::shard::context::ShardContext;
 use crate::shard::rpc::fan_out::SubRequest;
@@ -127,7 +128,13 @@ fn verify(apis: &mut Apis<'_>, pending: UnverifiedCommit, id: PartitionId, now: 
 }
 
 /// Continues a commit with the result of verifying the group's partition.
-pub(crate) fn verified(apis: &mut Apis<'_>, pending: UnverifiedCommit, target: &Target, verification_result: VerificationResult, now: Now) {
+pub(crate) fn verified(
+    apis: &mut Apis<'_>,
+    pending: UnverifiedCommit,
+    target: &Target,
+    verification_result: VerificationResult,
+    now: Now,
+) {
     // Pending markers must be appended first, because they invalidate the guard.
     apis.coordinators.run_group_coordinators(apis.cx, apis.replicas, now);
     let producer_id = ProducerId(pending.request.producer_id);

@@ -1,0 +1,129 @@
+//! The dispatch from a route's handler to the module that implements it.
+
+use ottla_protocol::api::ApiKey;
+use ottla_protocol::messages::metadata_request::MetadataRequest;
+use ottla_protocol::time::Now;
+use ottla_protocol::wire::DecodeError;
+
+use super::{
+    Apis, alter_replica_log_dirs, api_versions, decode, delete_records, describe_configs, describe_log_dirs,
+    describe_producers, describe_scram, describe_topic_partitions, fetch, find_coordinator, groups,
+    init_producer_id, list_config_resources, list_offsets, metadata, offset_for_leader_epoch, produce, sasl,
+    share, telemetry, transactions,
+};
+use crate::message::{NodeMessage, NodeRequest};
+use crate::request::response::{Dispatch, ResponseSink, respond};
+use crate::request::route::ShardApi;
+use crate::request::{RequestBody, RequestOrigin, describe_cluster};
+use crate::shard::rpc::ShardEffect;
+
+/// Runs a handler of the data plane on this shard. Errors: the body is malformed.
+pub(super) fn run(
+    apis: &mut Apis<'_>,
+    api: ShardApi,
+    origin: RequestOrigin,
+    body: &mut RequestBody<'_>,
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Result<Dispatch, DecodeError> {
+    let (context, version, bytes) = (&origin.context, origin.context.api_version, body.bytes);
+    /// Runs a handler that takes `origin`, and returns `None` if it responds later.
+    macro_rules! respond_or_defer {
+        ($handler:expr) => {{
+            let context = context.clone();
+            $handler.map_or(Dispatch::Deferred, |response| respond(sink, &context, response))
+        }};
+    }
+    Ok(match api {
+        ShardApi::Produce => produce::handle(apis, origin, bytes, sink, now)?,
+        ShardApi::Fetch => fetch::handle(apis, origin, body.as_fetch(version)?, sink, now),
+        ShardApi::Group(api) => groups::handle(apis, api, origin, bytes, now)?,
+        ShardApi::Transaction(api) => transactions::handle(apis, api, origin, bytes, now)?,
+        ShardApi::Share(api) => share::handle(apis, api, origin, bytes, now)?,
+        ShardApi::ShareState(api) => share::state::handle(apis, api, origin, bytes, now)?,
+        ShardApi::ListOffsets => {
+            respond_or_defer!(list_offsets::handle(apis, origin, &decode(bytes, version)?, now))
+        }
+        ShardApi::DeleteRecords => {
+            respond_or_defer!(delete_records::handle(apis, origin, decode(bytes, version)?, now))
+        }
+        ShardApi::InitProducerId => {
+            respond_or_defer!(init_producer_id::handle(apis, origin, &decode(bytes, version)?, now))
+        }
+        ShardApi::DescribeConfigs => describe_configs::handle(apis, origin, decode(bytes, version)?, sink),
+        ShardApi::ApiVersions => {
+            api_versions::handle(apis, context, &decode(bytes, version)?, sink);
+            Dispatch::Done
+        }
+        ShardApi::Metadata => {
+            let request: MetadataRequest = decode(bytes, version)?;
+            let response = match metadata::is_malformed(version, &request) {
+                true => metadata::malformed(request),
+                false => metadata::handle(apis.cx, context, request),
+            };
+            respond(sink, context, response)
+        }
+        ShardApi::SaslHandshake => respond(sink, context, sasl::reject_handshake(&decode(bytes, version)?)),
+        ShardApi::SaslAuthenticate => {
+            respond(sink, context, sasl::reject_authenticate(&decode(bytes, version)?))
+        }
+        ShardApi::DescribeCluster => {
+            let (cluster_id, request) = (&apis.cx.identity.cluster_id, decode(bytes, version)?);
+            respond(sink, context, describe_cluster::brokers(cluster_id, &apis.cx.image, context, &request))
+        }
+        ShardApi::DescribeUserScramCredentials => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, describe_scram::handle(&apis.cx.image.scram, request))
+        }
+        ShardApi::DescribeTopicPartitions => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, describe_topic_partitions::handle(apis.cx, context, &request))
+        }
+        ShardApi::FindCoordinator => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, find_coordinator::handle(apis.cx, context, request))
+        }
+        ShardApi::OffsetForLeaderEpoch => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, offset_for_leader_epoch::handle(apis.cx, apis.replicas, request, now))
+        }
+        ShardApi::DescribeLogDirs => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, describe_log_dirs::handle(apis.cx, apis.replicas, request, now))
+        }
+        ShardApi::AlterReplicaLogDirs => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, alter_replica_log_dirs::handle(apis.cx, apis.replicas, &request, now))
+        }
+        ShardApi::DescribeProducers => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, describe_producers::handle(apis.cx, apis.replicas, request, now))
+        }
+        ShardApi::ListConfigResources => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, list_config_resources::handle(apis.cx, version, &request))
+        }
+        ShardApi::GetTelemetrySubscriptions => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, telemetry::subscriptions(apis.cx, &request))
+        }
+        ShardApi::PushTelemetry => {
+            let request = decode(bytes, version)?;
+            respond(sink, context, telemetry::push(&request))
+        }
+    })
+}
+
+/// Passes a client's request to the control plane.
+pub(super) fn send_to_node(
+    apis: &mut Apis<'_>,
+    RequestOrigin { request, context }: RequestOrigin,
+    body: &[u8],
+) {
+    if context.api_key == ApiKey::BrokerHeartbeat {
+        apis.state.heartbeat_connections.insert(request.connection);
+    }
+    let body = apis.state.request_memory.copy_body(request, body);
+    let request = NodeRequest { shard: apis.cx.id, request, context, body, envelope: None };
+    apis.cx.rpc.push(ShardEffect::ToNode(NodeMessage::Request(request)));
+}

@@ -1,0 +1,212 @@
+//! The request pipeline, through which every request of a client passes on its connection's shard.
+//!
+//! ```text
+//! frame ─► header ─► route ─► authenticate ─► authorize ─► admit ─► handle ─► complete
+//!                                                            └ resume ┘  └ deferred ┘
+//! ```
+//!
+//! Source for the order of the checks: Kafka `SocketServer.Processor`, `KafkaApis.handle`.
+
+use std::sync::Arc;
+
+use ottla_protocol::api::{ApiKey, Listener};
+use ottla_protocol::frame::{self, RequestHeadError};
+use ottla_protocol::time::Now;
+use ottla_protocol::wire::DecodeError;
+
+use super::authorization::{Authorization, authorize};
+use super::request_memory::{self, Admission};
+use super::{ApiState, Apis, api_versions, handlers, listener_kind, split};
+use crate::request::connection::ConnectionState;
+use crate::request::response::{Dispatch, ResponseSink};
+use crate::request::route::{FanOut, Handler, route};
+use crate::request::{RequestBody, RequestContext, RequestId, RequestOrigin, error_response};
+
+#[cfg(test)]
+mod tests;
+
+/// The reason why a request gets no response. As in Kafka, its connection is closed.
+#[derive(Debug, thiserror::Error)]
+pub(super) enum RequestError {
+    #[error(transparent)]
+    Head(#[from] RequestHeadError),
+    #[error("{0}")]
+    Malformed(#[from] DecodeError),
+    #[error("{0} is not served")]
+    NotServed(ApiKey),
+    #[error("{api} request needs about {estimate} bytes of memory, and the limit is {limit}")]
+    TooLarge { api: ApiKey, estimate: usize, limit: usize },
+}
+
+/// A request that has passed the route and authorize stages.
+pub(super) struct AuthorizedRequest {
+    pub origin: RequestOrigin,
+    handler: Handler,
+    fan_out: FanOut,
+    authorization: Authorization,
+}
+
+/// Processes one request frame of a client, without its size field.
+pub(crate) fn process(
+    apis: &mut Apis<'_>,
+    connection: &mut ConnectionState,
+    request: RequestId,
+    frame: &[u8],
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Dispatch {
+    let dispatch = run_stages(apis, connection, request, frame, sink, now).unwrap_or_else(|error| {
+        if let Some(suppressed) = apis.state.rejection_log.allow(now.mono) {
+            let peer = connection.remote_addr();
+            tracing::warn!(%peer, %error, suppressed, "request rejected; closing the connection");
+        }
+        Dispatch::Close
+    });
+    if dispatch != Dispatch::Deferred {
+        complete(apis.state, request, dispatch);
+    }
+    dispatch
+}
+
+/// Runs the stages from the header to the handler.
+fn run_stages(
+    apis: &mut Apis<'_>,
+    connection: &mut ConnectionState,
+    request: RequestId,
+    frame: &[u8],
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Result<Dispatch, RequestError> {
+    // Header.
+    let head = frame::decode_request_head(frame)?;
+    let mut body = RequestBody::new(&frame[head.body_start..]);
+
+    // Route.
+    let route = route(head.api_key);
+    let listener = listener_kind(apis.cx, connection.listener());
+    let handler = route.handler(listener).ok_or(RequestError::NotServed(head.api_key))?;
+    if !head.is_version_known() {
+        // Only ApiVersions gets here: the header stage fails for an unknown version of any other API.
+        api_versions::reject_version(sink, head.correlation_id);
+        return Ok(Dispatch::Done);
+    }
+
+    // Authenticate.
+    let context = RequestContext {
+        api_key: head.api_key,
+        api_version: head.api_version,
+        correlation_id: head.correlation_id,
+        client_id: connection.share_client_id(head.client_id.as_deref()),
+        client_address: connection.remote_addr().ip(),
+        listener: Arc::clone(connection.listener()),
+        principal: connection.principal().clone(),
+    };
+    if tracing::enabled!(tracing::Level::TRACE) {
+        apis.state.traced_requests.insert(request, context.clone());
+    }
+
+    // Authorize. A denied request still passes admission, because its error response takes memory too.
+    let authorization = authorize(apis, route, listener, &context, &mut body)?;
+    let origin = RequestOrigin { request, context };
+    let request = AuthorizedRequest { origin, handler, fan_out: route.fan_out, authorization };
+
+    // Admit, and handle.
+    Ok(match request_memory::admit(apis, request, body.bytes, now)? {
+        Admission::Admitted(request) => handle(apis, request, &mut body, sink, now)?,
+        Admission::Queued => Dispatch::Deferred,
+        Admission::Stopping => Dispatch::Close,
+    })
+}
+
+/// The handle stage: fails a denied request, and passes any other to its handler, on each shard if it is
+/// split.
+fn handle(
+    apis: &mut Apis<'_>,
+    AuthorizedRequest { origin, handler, fan_out, authorization }: AuthorizedRequest,
+    body: &mut RequestBody<'_>,
+    sink: &mut ResponseSink,
+    now: Now,
+) -> Result<Dispatch, DecodeError> {
+    if let Authorization::Denied(error) = authorization {
+        return Ok(error_response::respond(sink, &origin.context, body.bytes, error));
+    }
+    if let FanOut::Split(api) = fan_out
+        && split::begin(apis, api, &origin, body.bytes, now)?
+    {
+        return Ok(Dispatch::Deferred);
+    }
+    match handler {
+        Handler::Shard(api) => handlers::run(apis, api, origin, body, sink, now),
+        Handler::Node(_) | Handler::Quorum => {
+            handlers::send_to_node(apis, origin, body.bytes);
+            Ok(Dispatch::Deferred)
+        }
+    }
+}
+
+/// The complete stage, which every response to a client passes: immediate ones in [`process`], and deferred
+/// ones when they leave the shard as an effect. Releases the request's memory, and writes the request log.
+pub(crate) fn complete(state: &mut ApiState, request: RequestId, dispatch: Dispatch) {
+    state.request_memory.release(request);
+    if let Some(context) = state.traced_requests.remove(&request) {
+        tracing::trace!(
+            api = %context.api_key,
+            version = context.api_version,
+            correlation_id = context.correlation_id,
+            client_id = context.client_id.as_deref(),
+            client = %context.client_address,
+            listener = &*context.listener,
+            principal = %context.principal,
+            quota = ?route(context.api_key).quota,
+            ?dispatch,
+            "request completed"
+        );
+    }
+}
+
+/// Handles a request that has waited for memory. Returns `false` if its connection must be closed.
+pub(super) fn resume(apis: &mut Apis<'_>, request: AuthorizedRequest, body: &[u8], now: Now) -> bool {
+    let (id, mut sink) = (request.origin.request, ResponseSink::default());
+    match handle(apis, request, &mut RequestBody::new(body), &mut sink, now) {
+        Ok(Dispatch::Done | Dispatch::NoResponse) => {
+            // The next waiting request needs the memory before this response reaches the complete stage.
+            apis.state.request_memory.release(id);
+            apis.cx.respond(id, sink);
+            true
+        }
+        Ok(Dispatch::Deferred) => true,
+        Ok(Dispatch::Close) | Err(_) => false,
+    }
+}
+
+/// Handles a request that this shard sends to its own broker. It needs no memory admission.
+pub(crate) fn handle_internal(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8], now: Now) {
+    let route = route(origin.context.api_key);
+    match authorize(apis, route, Listener::Broker, &origin.context, &mut RequestBody::new(body)) {
+        Ok(Authorization::Allowed) => handle_authorized(apis, origin, route.fan_out, body, now),
+        // An empty response fails the request.
+        Ok(Authorization::Denied(_)) | Err(_) => apis.cx.respond(origin.request, ResponseSink::default()),
+    }
+}
+
+/// Handles this shard's part of a request that its connection's shard has authorized and admitted.
+pub(crate) fn handle_sub_request(apis: &mut Apis<'_>, origin: RequestOrigin, body: &[u8], now: Now) {
+    handle_authorized(apis, origin, FanOut::None, body, now);
+}
+
+fn handle_authorized(apis: &mut Apis<'_>, origin: RequestOrigin, fan_out: FanOut, body: &[u8], now: Now) {
+    let (id, mut sink) = (origin.request, ResponseSink::default());
+    let dispatch = route(origin.context.api_key).handler(Listener::Broker).and_then(|handler| {
+        let request = AuthorizedRequest { origin, handler, fan_out, authorization: Authorization::Allowed };
+        handle(apis, request, &mut RequestBody::new(body), &mut sink, now).ok()
+    });
+    match dispatch {
+        Some(Dispatch::Done) => apis.cx.respond(id, sink),
+        Some(Dispatch::NoResponse | Dispatch::Deferred) => {}
+        Some(Dispatch::Close) | None => {
+            debug_assert!(false, "a shard sent a request that is malformed or not served");
+            // An empty response fails the request.
+            apis.cx.respond(id, ResponseSink::default());
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Tests of the authorize stage, through a real shard.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ottla_metadata::config::StaticConfig;
+use ottla_protocol::error::ErrorCode;
+use ottla_protocol::frame::{self, FRAME_LENGTH_SIZE};
+use ottla_protocol::message::{Message, Request};
+use ottla_protocol::messages::add_partitions_to_txn_request::AddPartitionsToTxnRequest;
+use ottla_protocol::messages::api_versions_request::ApiVersionsRequest;
+use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use ottla_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ReplicaState};
+use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
+use ottla_protocol::messages::heartbeat_request::HeartbeatRequest;
+use ottla_protocol::messages::metadata_request::MetadataRequest;
+use ottla_protocol::messages::produce_request::ProduceRequest;
+use ottla_protocol::messages::read_share_group_state_request::{
+    PartitionData, ReadShareGroupStateRequest, ReadStateData,
+};
+use ottla_protocol::time::{Monotonic, Now, Timestamp};
+use ottla_protocol::types::{BrokerId, DirectoryId, Uuid};
+use ottla_protocol::wire::{Reader, Writer};
+use ottla_storage::io::Disk;
+use ottla_storage::io::simulated::SimulatedDisk;
+
+use crate::config::internal_topics::internal_context;
+use crate::config::source::ConfigResolver;
+use crate::message::BootedLogDir;
+use crate::request::connection::ConnectionState;
+use crate::request::response::{Dispatch, ResponseSink};
+use crate::request::{ConnectionId, RequestContext, RequestId, RequestOrigin, ShardId};
+use crate::security::Principal;
+use crate::security::authorizer::{Authorizer, Permission, ResourceType};
+use crate::shard::{Identity, LogDirs, Shard, ShardEffect, ShardSetup};
+
+const NOW: Now = Now { wall: Timestamp(1_700_000_000_000), mono: Monotonic(0) };
+
+/// An authorizer that denies every operation on these resource types.
+struct Deny(&'static [ResourceType]);
+
+impl Authorizer for Deny {
+    fn allows_all(&self, context: &RequestContext, permission: Permission) -> bool {
+        assert_eq!(context.principal, Principal::Anonymous);
+        !self.0.contains(&permission.resource_type)
+    }
+}
+
+const EVERYTHING: &[ResourceType] =
+    &[ResourceType::Topic, ResourceType::Group, ResourceType::Cluster, ResourceType::TransactionalId];
+
+fn shard_denying(denied: &'static [ResourceType]) -> Shard {
+    let (disk, path) = (SimulatedDisk::new(1), PathBuf::from("/data"));
+    disk.create_dir_all(&path).unwrap();
+    let dir = BootedLogDir {
+        index: 0,
+        path,
+        directory_id: DirectoryId(Uuid::from_u128(1000)),
+        clean_shutdown: true,
+        is_offline: false,
+        replicas: Vec::new(),
+        copies: Vec::new(),
+        missing: Vec::new(),
+    };
+    let configs = [
+        ("node.id", "1"),
+        ("process.roles", "broker,controller"),
+        ("controller.listener.names", "CONTROLLER"),
+        ("listeners", "CLIENT://localhost:1,INTERNAL://localhost:2,CONTROLLER://localhost:3"),
+        ("listener.security.protocol.map", "CLIENT:PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
+        ("inter.broker.listener.name", "INTERNAL"),
+        ("controller.quorum.voters", "1@localhost:3"),
+        ("log.dirs", "/data"),
+    ];
+    let setup = ShardSetup {
+        id: ShardId(0),
+        shard_count: 1,
+        identity: Identity {
+            cluster_id: "cluster".into(),
+            node_id: BrokerId(1),
+            kraft_version: Default::default(),
+        },
+        disk: Arc::new(disk),
+        log_dirs: LogDirs::new(&[dir]),
+        settings: ConfigResolver::new(Arc::new(StaticConfig::from_iter(configs)), BrokerId(1)),
+        image: Arc::default(),
+        budgets: Default::default(),
+        seed: 7,
+        secret_seed: [0; 32],
+    };
+    let mut shard = Shard::new(setup, NOW).unwrap();
+    shard.api.set_authorizer(Box::new(Deny(denied)));
+    while shard.poll_effect().is_some() {}
+    shard
+}
+
+fn request_id() -> RequestId {
+    RequestId { connection: ConnectionId::new(ShardId(0), 0), sequence: 0 }
+}
+
+fn decode<R: Request>(sink: &ResponseSink, version: i16) -> R::Response {
+    let mut reader = Reader::new(&sink.bytes[FRAME_LENGTH_SIZE..]);
+    frame::decode_response_head(&mut reader, R::API_KEY, version).unwrap();
+    R::Response::decode(&mut reader, version).unwrap()
+}
+
+/// Sends a request in its newest version. Returns the immediate response, or the dispatch if there is none.
+fn call<R: Request>(shard: &mut Shard, listener: &str, request: &R) -> Result<R::Response, Dispatch> {
+    let (version, id) = (R::API_KEY.max_stable_version(), request_id());
+    let mut writer = Writer::new();
+    let _ = frame::begin_request(&mut writer, R::API_KEY, version, 1, None);
+    request.encode(&mut writer, version);
+    let mut connection = ConnectionState::new(id.connection, ([127, 0, 0, 1], 1).into(), listener.into());
+    let mut sink = ResponseSink::default();
+    match shard.request(&mut connection, id, &writer.into_vec()[FRAME_LENGTH_SIZE..], &mut sink, NOW) {
+        Dispatch::Done => Ok(decode::<R>(&sink, version)),
+        other => Err(other),
+    }
+}
+
+fn fetch_error(shard: &mut Shard, listener: &str, replica_id: i32) -> ErrorCode {
+    let request = FetchRequest {
+        replica_state: ReplicaState { replica_id, replica_epoch: 1 },
+        topics: vec![FetchTopic { partitions: vec![FetchPartition::default()], ..Default::default() }],
+        ..Default::default()
+    };
+    call(shard, listener, &request).unwrap().responses[0].partitions[0].error_code.into()
+}
+
+#[test]
+fn denied_request_gets_error_of_its_resource_type() {
+    let shard = &mut shard_denying(&[ResourceType::Group]);
+    let response = call(shard, "CLIENT", &HeartbeatRequest::default()).unwrap();
+    assert_eq!(ErrorCode::from(response.error_code), ErrorCode::GROUP_AUTHORIZATION_FAILED);
+    assert_eq!(call(shard, "CLIENT", &MetadataRequest::default()).unwrap().error_code, 0);
+}
+
+#[test]
+fn denied_request_never_reaches_control_plane() {
+    let topics = vec![CreatableTopic { name: "orders".into(), ..Default::default() }];
+    let request = CreateTopicsRequest { topics, ..Default::default() };
+    for listener in ["CLIENT", "CONTROLLER"] {
+        assert_eq!(call(&mut shard_denying(&[]), listener, &request), Err(Dispatch::Deferred));
+        let shard = &mut shard_denying(EVERYTHING);
+        let response = call(shard, listener, &request).unwrap();
+        assert_eq!(ErrorCode::from(response.topics[0].error_code), ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+        assert!(shard.poll_effect().is_none());
+    }
+}
+
+#[test]
+fn denied_request_without_error_response_closes_connection() {
+    let request = ProduceRequest { acks: 1, ..Default::default() };
+    assert!(call(&mut shard_denying(&[]), "CLIENT", &request).is_ok());
+    assert_eq!(call(&mut shard_denying(EVERYTHING), "CLIENT", &request), Err(Dispatch::Close));
+}
+
+#[test]
+fn api_without_permissions_is_always_allowed() {
+    let request = ApiVersionsRequest {
+        client_software_name: "test".into(),
+        client_software_version: "1".into(),
+        ..Default::default()
+    };
+    assert_eq!(call(&mut shard_denying(EVERYTHING), "CLIENT", &request).unwrap().error_code, 0);
+}
+
+#[test]
+fn follower_fetch_needs_inter_broker_listener_and_cluster_action() {
+    let (allowed, denied) = (ErrorCode::UNKNOWN_TOPIC_ID, ErrorCode::TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(fetch_error(&mut shard_denying(&[]), "CLIENT", 2), denied);
+    let shard = &mut shard_denying(&[ResourceType::Topic]);
+    assert_eq!(fetch_error(shard, "INTERNAL", 2), allowed);
+    assert_eq!(fetch_error(shard, "INTERNAL", -1), denied);
+    let shard = &mut shard_denying(&[ResourceType::Cluster]);
+    assert_eq!(fetch_error(shard, "INTERNAL", 2), denied);
+    assert_eq!(fetch_error(shard, "CLIENT", -1), allowed);
+}
+
+#[test]
+fn inter_broker_requests_are_denied_on_client_listener() {
+    let shard = &mut shard_denying(&[]);
+    let denied = i16::from(ErrorCode::CLUSTER_AUTHORIZATION_FAILED);
+    assert_eq!(call(shard, "CLIENT", &AddPartitionsToTxnRequest::default()).unwrap().error_code, denied);
+    let find =
+        FindCoordinatorRequest { key_type: 2, coordinator_keys: vec!["k".into()], ..Default::default() };
+    assert_eq!(call(shard, "CLIENT", &find).unwrap().coordinators[0].error_code, denied);
+    let topics = vec![ReadStateData { partitions: vec![PartitionData::default()], ..Default::default() }];
+    let read = ReadShareGroupStateRequest { group_id: "g".into(), topics };
+    assert_eq!(call(shard, "CLIENT", &read).unwrap().results[0].partitions[0].error_code, denied);
+    assert!(shard.poll_effect().is_none());
+}
+
+#[test]
+fn internal_request_bypasses_authorizer_and_listener_rule() {
+    let mut shard = shard_denying(EVERYTHING);
+    let context = internal_context(AddPartitionsToTxnRequest::API_KEY);
+    let version = context.api_version;
+    let body = AddPartitionsToTxnRequest::default().to_vec(version);
+    super::handle_internal(&mut shard.apis(), RequestOrigin { request: request_id(), context }, &body, NOW);
+    shard.end_round(NOW);
+    let Some(ShardEffect::Respond { response, .. }) = shard.poll_effect() else { panic!("no response") };
+    assert_eq!(decode::<AddPartitionsToTxnRequest>(&response, version).error_code, 0);
+}
