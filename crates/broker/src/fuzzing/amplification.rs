@@ -58,7 +58,7 @@ impl Fixture {
     /// The shards, or the control plane if that serves `api`.
     #[must_use]
     pub fn new(api: ApiKey) -> Self {
-        let is_control = api != ApiKey::Fetch && Node::serves(api, api::Listener::Controller);
+        let is_control = api != ApiKey::Fetch && crate::request::route::is_served_by_node(api, api::Listener::Controller);
         let mut fixture = Self(if is_control {
             Plane::Control(Box::new(Controller::new()))
         } else {
@@ -96,6 +96,7 @@ impl Fixture {
                     client_id: None,
                     client_address: [127, 0, 0, 1].into(),
                     listener: "CONTROLLER".into(),
+                    principal: crate::security::Principal::Anonymous,
                 };
                 let request = RequestId { connection: ConnectionId(0), sequence: 0 };
                 let body = Bytes::copy_from_slice(body);

@@ -177,6 +177,7 @@ impl Harness {
             client_id: None,
             client_address: [127, 0, 0, 1].into(),
             listener: "PLAINTEXT".into(),
+            principal: crate::security::Principal::Anonymous,
         };
         let body = Bytes::from(request.to_vec(version));
         self.handle(NodeInput::FromShard(NodeMessage::Request(NodeRequest {

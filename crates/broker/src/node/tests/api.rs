@@ -171,6 +171,7 @@ fn undecodable_body_closes_connection() {
         client_id: None,
         client_address: [127, 0, 0, 1].into(),
         listener: "PLAINTEXT".into(),
+        principal: crate::security::Principal::Anonymous,
     };
     let request = RequestId { connection: ConnectionId(1), sequence: 0 };
     let body = Bytes::from_static(&[0xff, 0xff]);

@@ -186,6 +186,7 @@ fn configs_of_another_broker_are_accepted_only_when_forwarded() {
             client_id: None,
             client_address: [10, 0, 0, 1].into(),
             listener: "PLAINTEXT".into(),
+            principal: crate::security::Principal::Anonymous,
         },
         body: request.to_vec(1).into(),
         envelope: None,
@@ -213,6 +214,7 @@ fn forwarded_request_gets_envelope_response() {
         client_id: Some("client".into()),
         client_address: [10, 0, 0, 1].into(),
         listener: "PLAINTEXT".into(),
+        principal: crate::security::Principal::Anonymous,
     };
     let forwarded = NodeRequest {
         shard: ShardId(0),

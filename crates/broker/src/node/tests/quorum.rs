@@ -224,7 +224,7 @@ impl Cluster {
         }
         let failure = if !self.nodes.contains_key(&to) {
             Some(PeerError::Refused)
-        } else if !Node::serves(api_key, Served::Controller) {
+        } else if !crate::request::route::is_served_by_node(api_key, Served::Controller) {
             Some(PeerError::UnsupportedVersion)
         } else {
             None
@@ -343,6 +343,7 @@ fn node_request(
         client_id: None,
         client_address: [127, 0, 0, 1].into(),
         listener: listener.into(),
+        principal: crate::security::Principal::Anonymous,
     };
     NodeInput::FromShard(NodeMessage::Request(NodeRequest {
         shard: ShardId(0),

@@ -158,6 +158,7 @@ mod tests {
             client_id: None,
             client_address: [127, 0, 0, 1].into(),
             listener: "PLAINTEXT".into(),
+            principal: crate::security::Principal::Anonymous,
         };
         let job = DescribeConfigsJob {
             origin: RequestOrigin {
