@@ -7,6 +7,7 @@ use ottla_protocol::api::ApiKey;
 use ottla_protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 
 use crate::request::RequestContext;
+use crate::security::Principal;
 
 pub use ottla_metadata::topic_name::{INTERNAL_TOPICS, is_internal};
 
@@ -104,5 +105,6 @@ pub fn internal_context(api_key: ApiKey) -> RequestContext {
         client_id: None,
         client_address: IpAddr::V4(Ipv4Addr::LOCALHOST),
         listener: INTERNAL_LISTENER.into(),
+        principal: Principal::Internal,
     }
 }

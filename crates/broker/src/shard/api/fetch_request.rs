@@ -1,11 +1,10 @@
-//! A Fetch request, read into the targets that sessions and logs work with.
+//! Conversion of a Fetch request into fetch parameters and a session request.
 
 use std::sync::Arc;
 
 use ottla_protocol::fetch_view::FetchView;
 use ottla_protocol::messages::fetch_request::FetchPartition;
 use ottla_protocol::types::{LeaderEpoch, Offset, TopicId, Uuid};
-use ottla_protocol::wire::DecodeError;
 
 use super::fetch_session::SessionRequest;
 use crate::request::ConnectionId;
@@ -14,14 +13,12 @@ use crate::shard::rpc::fetch::{FetchParams, FetchTarget, Isolation, TopicKey};
 /// First version that names topics by id.
 const TOPIC_IDS_FROM: i16 = 13;
 
-/// Reads a request. Errors: its body cannot be read.
+/// Converts a decoded request.
 pub(super) fn read(
-    frame: &[u8],
-    body_start: usize,
+    view: &FetchView<'_>,
     version: i16,
     connection: ConnectionId,
-) -> Result<(FetchParams, SessionRequest), DecodeError> {
-    let view = FetchView::new(frame, body_start, version)?;
+) -> (FetchParams, SessionRequest) {
     let params = FetchParams {
         version,
         replica_id: view.replica_id,
@@ -60,7 +57,7 @@ pub(super) fn read(
         targets,
         forgotten,
     };
-    Ok((params, session))
+    (params, session)
 }
 
 fn target(topic: TopicKey, partition: &FetchPartition) -> FetchTarget {

@@ -1,4 +1,4 @@
-//! FindCoordinator: which broker coordinates a group or transactional id.
+//! FindCoordinator: the broker that coordinates a group, a transactional id or a share partition.
 //!
 //! Source: KIP-699; Kafka `KafkaApis.handleFindCoordinatorRequest`.
 
@@ -7,7 +7,6 @@ use ottla_protocol::error::ErrorCode;
 use ottla_protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use ottla_protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
 
-use super::cluster_action;
 use crate::config::internal_topics;
 use crate::request::RequestContext;
 use crate::shard::context::ShardContext;
@@ -18,10 +17,15 @@ const GROUP: i8 = 0;
 const TRANSACTION: i8 = 1;
 /// `KeyType` of share partitions.
 const SHARE: i8 = 2;
-/// First version that knows of share partitions.
+/// First version that supports share partitions.
 const SHARE_FROM: i16 = 6;
 
-pub(crate) fn answer(
+/// Returns `true` if a request looks up share coordinators. In these versions `KeyType` is the first field.
+pub(super) fn is_for_share_partitions(version: i16, body: &[u8]) -> bool {
+    version >= SHARE_FROM && body.first().is_some_and(|key_type| key_type.cast_signed() == SHARE)
+}
+
+pub(crate) fn handle(
     cx: &mut ShardContext,
     context: &RequestContext,
     request: FindCoordinatorRequest,
@@ -36,7 +40,7 @@ pub(crate) fn answer(
     let found = coordinators.pop().unwrap_or_default();
     FindCoordinatorResponse {
         error_code: found.error_code,
-        // Later versions have no text at all.
+        // Batched versions have no error message.
         error_message: Some(match ErrorCode::from(found.error_code) {
             ErrorCode::NONE => "NONE".to_owned(),
             error => error.message().to_owned(),
@@ -52,8 +56,9 @@ fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: Stri
     let result = match key_type {
         GROUP => leader_of(cx, context, internal_topics::CONSUMER_OFFSETS, &key),
         TRANSACTION => leader_of(cx, context, internal_topics::TRANSACTION_STATE, &key),
-        SHARE if context.api_version >= SHARE_FROM => cluster_action::authorize(cx, context)
-            .and_then(|()| leader_of(cx, context, internal_topics::SHARE_GROUP_STATE, &key)),
+        SHARE if context.api_version >= SHARE_FROM => {
+            leader_of(cx, context, internal_topics::SHARE_GROUP_STATE, &key)
+        }
         _ => Err(ErrorCode::INVALID_REQUEST),
     };
     match result {
@@ -69,7 +74,8 @@ fn find(cx: &mut ShardContext, context: &RequestContext, key_type: i8, key: Stri
     }
 }
 
-/// The broker that leads the partition of an internal topic that `key` belongs to. A missing topic is created.
+/// Returns the leader of the partition of an internal topic that `key` belongs to. Creates the topic if it is
+/// missing.
 fn leader_of(
     cx: &mut ShardContext,
     context: &RequestContext,

@@ -1,6 +1,6 @@
-//! The APIs of share groups: their members, and how an operator moves them.
-//! Source: Kafka `KafkaApis.handleShareGroupHeartbeat`, `handleShareGroupDescribe`, `handleAlterShareGroupOffsetsRequest`,
-//! `handleDeleteShareGroupOffsetsRequest`.
+//! The share group APIs: heartbeats, descriptions, and altering and deleting offsets.
+//! Source: Kafka `KafkaApis.handleShareGroupHeartbeat`, `handleShareGroupDescribe`,
+//! `handleAlterShareGroupOffsetsRequest`, `handleDeleteShareGroupOffsetsRequest`.
 
 use ottla_coordinator::group::GroupRequest;
 use ottla_protocol::error::ErrorCode;
@@ -14,7 +14,7 @@ use ottla_protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeat
 use ottla_protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use ottla_protocol::time::Now;
 
-use super::{Gathered, ask_one, describing, distinct};
+use super::{MergeState, describe, distinct, send_to_group};
 use crate::request::RequestOrigin;
 use crate::shard::api::Apis;
 use crate::shard::api::share::is_member_id;
@@ -36,14 +36,13 @@ pub(super) fn heartbeat(
     };
     if let Some((error, text)) = error {
         let response = ShareGroupHeartbeatResponse {
-            error_code: error.into(),
             error_message: Some(text.to_owned()),
-            ..ShareGroupHeartbeatResponse::default()
+            ..ShareGroupHeartbeatResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::ShareGroupHeartbeat(Box::new(request)), now);
+    send_to_group(apis, origin, &group, GroupRequest::ShareGroupHeartbeat(Box::new(request)), now);
 }
 
 pub(super) fn alter_offsets(
@@ -55,14 +54,13 @@ pub(super) fn alter_offsets(
     if !apis.cx.has_share_groups() {
         let error = ErrorCode::UNSUPPORTED_VERSION;
         let response = AlterShareGroupOffsetsResponse {
-            error_code: error.into(),
             error_message: Some(error.message().to_owned()),
-            ..AlterShareGroupOffsetsResponse::default()
+            ..AlterShareGroupOffsetsResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::AlterShareGroupOffsets(request), now);
+    send_to_group(apis, origin, &group, GroupRequest::AlterShareGroupOffsets(request), now);
 }
 
 pub(super) fn delete_offsets(
@@ -74,17 +72,16 @@ pub(super) fn delete_offsets(
     if !apis.cx.has_share_groups() {
         let error = ErrorCode::UNSUPPORTED_VERSION;
         let response = DeleteShareGroupOffsetsResponse {
-            error_code: error.into(),
             error_message: Some(error.message().to_owned()),
-            ..DeleteShareGroupOffsetsResponse::default()
+            ..DeleteShareGroupOffsetsResponse::from_error(error)
         };
         return apis.cx.respond_with(&origin, &response);
     }
     let group = request.group_id.clone();
-    ask_one(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
+    send_to_group(apis, origin, &group, GroupRequest::DeleteShareGroupOffsets(request), now);
 }
 
-pub(super) fn describe(
+pub(super) fn handle_describe(
     apis: &mut Apis<'_>,
     origin: RequestOrigin,
     request: ShareGroupDescribeRequest,
@@ -92,12 +89,12 @@ pub(super) fn describe(
 ) {
     let order = distinct(request.group_ids);
     if !apis.cx.has_share_groups() {
-        return respond(apis.cx, &origin, describing::unsupported(order));
+        return respond(apis.cx, &origin, describe::unsupported(order));
     }
     let include_operations = request.include_authorized_operations;
-    let question = |groups| GroupRequest::ShareGroupDescribe { groups };
-    let kind = Gathered::ShareDescribe { order: order.clone(), include_operations };
-    describing::ask(apis, origin, &order, question, kind, now);
+    let sub_request = |groups| GroupRequest::ShareGroupDescribe { groups };
+    let kind = MergeState::ShareDescribe { order: order.clone(), include_operations };
+    describe::send(apis, origin, &order, sub_request, kind, now);
 }
 
 /// Sends the description of these groups.
